@@ -51,6 +51,9 @@ pub enum FailureKind {
     TooLarge,
     /// A path that exists, with another HTTP method.
     MethodNotAllowed,
+    /// A body whose `Content-Type` is not read here. A2A's own `ContentType` is about the
+    /// parts of a message. Source: RFC 9110 §15.5.16; A2A 1.0.1 §3.3.2.
+    MediaType,
     // A2A's own.
     /// A2A TaskNotFoundError.
     TaskNotFound,

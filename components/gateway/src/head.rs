@@ -162,7 +162,7 @@ impl RequestHead<'_> {
             None => "the Content-Type header is missing".to_owned(),
             Some(given) => format!("content type `{}` is not JSON", clip(given, 64)),
         };
-        Err(Failure::new(FailureKind::ContentType, message)
+        Err(Failure::new(FailureKind::MediaType, message)
             .hint("send the header Content-Type: application/json"))
     }
 

@@ -55,13 +55,14 @@ const fn own(mut words: Words) -> Words {
 
 impl FailureKind {
     /// Every kind, in the order of the enum.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::Malformed,
         Self::InvalidRequest,
         Self::UnknownMethod,
         Self::InvalidParams,
         Self::TooLarge,
         Self::MethodNotAllowed,
+        Self::MediaType,
         Self::TaskNotFound,
         Self::TaskNotCancelable,
         Self::PushNotSupported,
@@ -96,6 +97,7 @@ impl FailureKind {
             Self::InvalidParams => words(-32602, 200, 400, "INVALID_ARGUMENT", "INVALID_PARAMS"),
             Self::TooLarge => own(words(-32600, 413, 413, "RESOURCE_EXHAUSTED", "REQUEST_TOO_LARGE")),
             Self::MethodNotAllowed => own(words(-32601, 405, 405, "UNIMPLEMENTED", "METHOD_NOT_ALLOWED")),
+            Self::MediaType => own(words(-32005, 200, 415, "INVALID_ARGUMENT", "UNSUPPORTED_MEDIA_TYPE")),
             Self::TaskNotFound => words(-32001, 200, 404, "NOT_FOUND", "TASK_NOT_FOUND"),
             Self::TaskNotCancelable => words(-32002, 200, 400, PRECONDITION, "TASK_NOT_CANCELABLE"),
             Self::PushNotSupported => words(-32003, 200, 400, PRECONDITION, "PUSH_NOTIFICATION_NOT_SUPPORTED"),

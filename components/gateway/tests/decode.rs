@@ -751,7 +751,7 @@ fn a_body_must_say_that_it_is_json() {
             Ok(_) => assert!(fits, "{kind}"),
             Err(refusal) => assert_eq!(
                 (refusal.failure.kind, fits),
-                (FailureKind::ContentType, false),
+                (FailureKind::MediaType, false),
                 "{kind}"
             ),
         }
@@ -763,7 +763,7 @@ fn a_body_must_say_that_it_is_json() {
         headers: &headers,
         body: b"{}",
     };
-    assert_eq!(refused(send(&absent)).0, FailureKind::ContentType);
+    assert_eq!(refused(send(&absent)).0, FailureKind::MediaType);
 }
 
 #[test]

@@ -142,6 +142,7 @@ fn every_failure_is_said_in_every_binding() {
         (FailureKind::RateLimited, -32059, 429, 429),
         (FailureKind::TooLarge, -32600, 413, 413),
         (FailureKind::MethodNotAllowed, -32601, 405, 405),
+        (FailureKind::MediaType, -32005, 200, 415),
         (FailureKind::Agent, -32603, 200, 500),
     ];
     let standard = [

@@ -51,7 +51,7 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
 /// The method that a request asks for.
 ///
 /// # Errors
-/// `UnknownMethod`, `MethodNotAllowed`, `ContentType` or `VersionNotSupported`.
+/// `UnknownMethod`, `MethodNotAllowed`, `MediaType` or `VersionNotSupported`.
 pub fn asked(head: &RequestHead<'_>) -> Result<&'static Method, Failure> {
     if head.method != Verb::POST {
         return Err(Failure::new(
@@ -76,7 +76,7 @@ pub fn asked(head: &RequestHead<'_>) -> Result<&'static Method, Failure> {
             "content type `{}` is not gRPC with protobuf",
             clip(kind, 64)
         );
-        return Err(Failure::new(FailureKind::ContentType, message));
+        return Err(Failure::new(FailureKind::MediaType, message));
     }
     let encoding = head.headers.get(ENCODING).map(http::HeaderValue::as_bytes);
     if encoding.is_some_and(|encoding| encoding != IDENTITY.as_bytes()) {
@@ -111,7 +111,7 @@ fn malformed(what: &str) -> Failure {
 fn unread(why: Unread) -> Failure {
     match why {
         Unread::Compressed => {
-            Failure::new(FailureKind::ContentType, "compressed messages are not read")
+            Failure::new(FailureKind::MediaType, "compressed messages are not read")
                 .hint("send them without compression")
         }
         Unread::NoFrame => malformed("the body is no frame of gRPC"),

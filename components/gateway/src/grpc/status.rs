@@ -67,7 +67,7 @@ pub fn trailers(result: Result<(), &Failure>) -> HeaderMap {
 fn status(failure: &Failure) -> Status {
     let code = match failure.kind {
         // What gRPC itself says of a method, a type or a compression that is not there.
-        FailureKind::UnknownMethod | FailureKind::ContentType => code_of_name("UNIMPLEMENTED"),
+        FailureKind::UnknownMethod | FailureKind::MediaType => code_of_name("UNIMPLEMENTED"),
         _ => code_of_name(failure.words().rpc_name),
     };
     Status {

@@ -158,6 +158,7 @@ const fn exit_of_kind(kind: FailureKind) -> Exit {
         | K::InvalidParams
         | K::TooLarge
         | K::MethodNotAllowed
+        | K::MediaType
         | K::TaskNotFound
         | K::TaskNotCancelable
         | K::PushNotSupported

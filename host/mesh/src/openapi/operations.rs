@@ -7,7 +7,7 @@ use crate::pheromones::{PheromoneList, ShownPheromone};
 use crate::reflexes::{ForgottenReflex, ReflexDetail, ReflexList};
 use crate::routing::ShownDecision;
 use kgents_gateway::call::FailureKind::{
-    self, ContentType, Denied, Internal, InvalidParams, Malformed, Refused, TimedOut, TooLarge,
+    self, Denied, Internal, InvalidParams, Malformed, MediaType, Refused, TimedOut, TooLarge,
     Unauthenticated, Unavailable, UnknownAgent, UnknownMethod, Unreachable,
 };
 use kgents_gateway::call::{FeedbackDraft, PheromoneDraft, Registration};
@@ -271,7 +271,7 @@ impl Operation {
 
     fn takes(mut self, body: Body) -> Self {
         self.takes = Some(body);
-        self.fails(&[Malformed, InvalidParams, ContentType, TooLarge])
+        self.fails(&[Malformed, InvalidParams, MediaType, TooLarge])
     }
 
     fn answers(mut self, body: Body) -> Self {
