@@ -262,3 +262,24 @@ fn bytes_that_are_no_http_harm_nobody_else() {
     assert!(answer.is_ok_and(|answer| (400..500).contains(&answer.status)));
     assert_eq!(mesh.client().say("/agents/echo", "hello").status, 200);
 }
+
+#[test]
+fn a_failure_has_the_media_type_of_a2a_for_who_names_it() {
+    let mesh = Mesh::start();
+    let client = mesh.client();
+    let (a2a, plain) = ("application/a2a+json", "application/json");
+    for (header, value, expected) in [
+        ("accept", "*/*", plain),
+        ("content-type", plain, plain),
+        ("content-type", "application/a2a+json; charset=utf-8", a2a),
+        ("accept", "text/event-stream, Application/A2A+JSON", a2a),
+    ] {
+        let request = client.request("GET", "/agents/echo/tasks/none");
+        let answer = request
+            .header("a2a-version", "1.0")
+            .header(header, value)
+            .send();
+        assert_eq!(answer.refusal().reason, "TASK_NOT_FOUND");
+        assert_eq!(answer.header("content-type"), Some(expected), "{value}");
+    }
+}

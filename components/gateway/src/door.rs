@@ -14,7 +14,7 @@ use crate::call::{Call, Failure, FailureKind, Payload, ReplyHead};
 use crate::carry::Broken;
 use crate::decode::decode;
 use crate::head::RequestHead;
-use crate::path::accepts;
+use crate::path::{Refusal, accepts};
 use crate::reply::{Encoded, ReplyShape};
 
 /// Whether the process answers at all; public.
@@ -126,17 +126,18 @@ where
     F: Future<Output = Result<Bytes, Failure>>,
 {
     let body = match accepts(head.method, head.path) {
-        Err(refusal) => return (Err(*refusal.failure), refusal.reply),
-        Ok(route) if route.needs_body() => match read().await {
-            Ok(body) => body,
-            Err(failure) => return (Err(failure), route.reply()),
-        },
-        Ok(_) => Bytes::new(),
+        Err(refusal) => Err(refusal),
+        Ok(route) if route.needs_body() => {
+            let body = read().await;
+            body.map_err(|failure| Refusal::new(failure, route.reply()))
+        }
+        Ok(_) => Ok(Bytes::new()),
     };
-    match decode(&head, body) {
+    let (call, reply) = match body.and_then(|body| decode(&head, body)) {
         Ok(arrived) => (Ok(arrived.call), arrived.reply),
         Err(refusal) => (Err(*refusal.failure), refusal.reply),
-    }
+    };
+    (call, reply.negotiated(head.headers))
 }
 
 /// How an answer at once leaves.

@@ -3,8 +3,10 @@
 use std::hash::Hasher;
 
 use bytes::Bytes;
-use http::header::{ALLOW, CACHE_CONTROL, ETAG, RETRY_AFTER, WWW_AUTHENTICATE};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::header::{
+    ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, RETRY_AFTER, WWW_AUTHENTICATE,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use crate::call::{Dialect, Failure, FailureKind, Payload};
@@ -45,6 +47,9 @@ pub enum ReplyBinding {
     },
     /// A2A over HTTP+JSON.
     HttpJson,
+    /// The same for a caller that does not name [`A2A_JSON`], as none of 1.0.0 does. Its
+    /// failures are [`JSON`], as the official Python server has them.
+    HttpJsonPlain,
     /// A2A 0.3 over JSON-RPC.
     JsonRpc03 {
         /// The request's id, raw.
@@ -95,6 +100,19 @@ impl ReplyShape {
         Self::new(ReplyBinding::JsonRpc {
             id: Payload::trusted(Bytes::from_static(b"null")),
         })
+    }
+
+    /// The same for whoever sent these headers, by the media types that they name.
+    pub(crate) fn negotiated(mut self, headers: &HeaderMap) -> Self {
+        let names = |header| {
+            let values = headers.get_all(header).iter();
+            let mut named = values.flat_map(|value| value.as_bytes().split(|b| b",;".contains(b)));
+            named.any(|one| one.trim_ascii().eq_ignore_ascii_case(A2A_JSON.as_bytes()))
+        };
+        if self.binding == ReplyBinding::HttpJson && !names(CONTENT_TYPE) && !names(ACCEPT) {
+            self.binding = ReplyBinding::HttpJsonPlain;
+        }
+        self
     }
 
     /// A whole answer. Also how a stream that fails before its first event is
@@ -150,7 +168,7 @@ impl ReplyShape {
     #[must_use]
     pub fn content_type(&self) -> &'static str {
         match self.binding {
-            ReplyBinding::HttpJson => A2A_JSON,
+            ReplyBinding::HttpJson | ReplyBinding::HttpJsonPlain => A2A_JSON,
             _ => JSON,
         }
     }
@@ -190,6 +208,7 @@ impl ReplyShape {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let (content_type, body) = match self.reads_events_only() && status == StatusCode::OK {
             true => (EVENT_STREAM, self.event(Err(failure))),
+            false if self.binding == ReplyBinding::HttpJsonPlain => (JSON, Bytes::from(body)),
             false => (self.content_type(), Bytes::from(body)),
         };
         Encoded {
