@@ -22,6 +22,8 @@ const AGENT: &str = "conformance";
 /// The TCK shows no token, so that callers without identity are let in.
 const MESH: &str =
     "anonymous: allow\nreflexes: {shipped: []}\nnotifications: {allow: [loopback]}\n";
+/// The SDK's agent offers A2A 1.0 alone, and is compared with a mesh that does the same.
+const LIKE_THE_SDK: &str = "cards: {omit_legacy: true}\n";
 const POLICY: &str = "@id(\"tck\") permit (principal == User::\"anonymous\", action, resource);";
 
 /// It takes one minute on two idle cores, most of it waiting.
@@ -59,12 +61,12 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         || suite.checks("sdk", &suite.sdk("sdk")?.url),
         || {
             let agent = suite.sdk("sdk-mesh")?;
-            suite.through_mesh("sdk-mesh", AGENT, &agent.url)
+            suite.through_mesh("sdk-mesh", AGENT, &agent.url, LIKE_THE_SDK)
         },
     );
     let scripted = |name: &str, streams: bool| {
         let agent = Scripted::start(name, streams)?;
-        suite.through_mesh(name, name, &agent.url)
+        suite.through_mesh(name, name, &agent.url, "")
     };
     let (streaming, unary) = at_once(|| scripted("scripted", true), || scripted("unary", false));
     let revision = revision(&tck)?;
@@ -73,7 +75,8 @@ pub fn run(settings: &Settings) -> Result<Ended> {
             name: "a2a-tck",
             about: format!(
                 "The [A2A TCK](https://github.com/a2aproject/a2a-tck) at `{revision}` on an agent \
-                 of the official Python SDK (`tests/conformance/agent.py`)."
+                 of the official Python SDK (`tests/conformance/agent.py`). Its card is of A2A 1.0 \
+                 alone, and so is the mesh's in this run (`cards.omit_legacy`)."
             ),
             direct: Some(direct.context("directly")?),
             mesh: mesh.context("through the mesh")?,
@@ -81,7 +84,8 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         Comparison {
             name: "a2a-tck-scripted",
             about: "The same suite on the mesh in front of an agent that speaks JSON-RPC alone \
-                    (`tests/conformance/scripted`): the bindings are the mesh's. It runs twice, \
+                    (`tests/conformance/scripted`): the bindings are the mesh's, and its cards are \
+                    for both versions, as by default. It runs twice, \
                     the second time on an agent without streams, which counts where the \
                     first skipped a check."
                 .into(),
@@ -128,10 +132,10 @@ struct Tck<'a> {
 
 impl Tck<'_> {
     /// How the suite's tests end on an agent behind a mesh of its own: its tasks alone are
-    /// in the lists.
-    fn through_mesh(&self, side: &str, agent: &str, url: &str) -> Result<Checks> {
+    /// in the lists. `yaml` is added to its mesh.yaml.
+    fn through_mesh(&self, side: &str, agent: &str, url: &str, yaml: &str) -> Result<Checks> {
         let mesh = Mesh::with(Setup {
-            yaml: MESH.into(),
+            yaml: format!("{MESH}{yaml}"),
             files: vec![("policies/tck.cedar".into(), POLICY.into())],
             ..Setup::default()
         });

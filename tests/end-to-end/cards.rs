@@ -198,3 +198,31 @@ fn an_agent_that_moves_is_found_by_its_card_and_nobody_comes_in_its_place() {
     assert!(said.contains("the newest card of `taken`"), "{said}");
     assert!(said.contains("the card of `other` now"), "{said}");
 }
+
+#[test]
+fn cards_without_what_is_for_older_clients_are_signed_as_they_are_served() {
+    let mesh = Mesh::with(Setup {
+        yaml: "cards: {omit_legacy: true}\n".into(),
+        ..Setup::default()
+    });
+    let client = mesh.client();
+    let get = |path: &str| client.request("GET", path).send();
+    let keys = mesh.scratch().join("keys.json");
+    fs::write(&keys, get("/.well-known/jwks.json").text()).unwrap();
+    for base in ["", "/agents/echo"] {
+        let mut card = get(&format!("{base}/.well-known/agent-card.json")).json();
+        let file = mesh.scratch().join("card.json");
+        fs::write(&file, card.to_string()).unwrap();
+        let (file, keys) = (file.to_str().unwrap(), keys.to_str().unwrap());
+        mesh.cli(&["card", "verify", file, "--key", keys]).ended(0);
+        let interfaces = card["supportedInterfaces"].take();
+        let versions = interfaces.as_array().unwrap().iter();
+        let versions: Vec<_> = versions.map(|one| &one["protocolVersion"]).collect();
+        assert_eq!(versions, ["1.0"; 3]);
+        let scheme = card["securitySchemes"]["mesh"].as_object().unwrap();
+        assert!(scheme.keys().eq(["httpAuthSecurityScheme"]), "{card}");
+        for old in ["url", "protocolVersion", "security"] {
+            assert!(card.get(old).is_none(), "{card}");
+        }
+    }
+}

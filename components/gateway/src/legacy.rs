@@ -5,7 +5,7 @@
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::call::Failure;
+use crate::call::{Failure, Payload};
 use crate::card::NAME_CHARS_MAX;
 use crate::fields::{Fields, ONE_LINE, refused};
 use crate::head::A2A_VERSION_OLD;
@@ -103,4 +103,31 @@ pub(crate) fn members(url: &str, bindings: &[Binding], has_extended: bool) -> St
         json!(preferred),
         json!(interfaces),
     )
+}
+
+/// A card that the mesh has written, without all that is in it for clients of 0.3: for
+/// clients of 1.0 that refuse members which its schema does not have.
+#[must_use]
+pub fn without_legacy(card: &Payload) -> Payload {
+    const BEARER: &str = "httpAuthSecurityScheme";
+    let only = |name: &str, value| Payload::of(&json!({})).amended(&[(name, value)]);
+    let schemes = card.member("securitySchemes");
+    let bearer = schemes.and_then(|schemes| schemes.member("mesh")?.member(BEARER));
+    let old = Some(Payload::of(&A2A_VERSION_OLD));
+    let interfaces = card.member("supportedInterfaces");
+    let mut interfaces = interfaces.map(|all| all.elements()).unwrap_or_default();
+    interfaces.retain(|one| one.member("protocolVersion") != old);
+    card.amended(&[
+        ("supportedInterfaces", Some(Payload::of(&interfaces))),
+        (
+            "securitySchemes",
+            Some(only("mesh", Some(only(BEARER, bearer)))),
+        ),
+        ("url", None),
+        ("preferredTransport", None),
+        ("protocolVersion", None),
+        ("additionalInterfaces", None),
+        ("security", None),
+        (EXTENDED, None),
+    ])
 }

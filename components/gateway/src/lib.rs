@@ -79,6 +79,7 @@ pub use facts::{ResultFacts, TaskState};
 pub use head::{RequestHead, Version};
 pub use interface::{Binding, Interface};
 pub use json::json_text;
+pub use legacy::without_legacy;
 pub use own::{OwnAgent, mesh_card, own_card};
 pub use path::{Refusal, accepts, needs_body};
 pub use reply::{Encoded, ReplyBinding, ReplyShape};

@@ -151,7 +151,7 @@ pub struct Thresholds {
     pub prefer_local: f64,
 }
 
-/// Signed cards.
+/// Cards: whose signatures count, and how they are served.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Cards {
@@ -164,6 +164,8 @@ pub struct Cards {
     pub issuers: Vec<HttpUrl>,
     /// True: a card that is sent or fetched is refused unless one of these signed it.
     pub required: bool,
+    /// True: served cards are of A2A 1.0 alone, for clients that refuse unknown members.
+    pub omit_legacy: bool,
 }
 
 /// The audit trail.

@@ -52,6 +52,8 @@ cards:
   signers: {}
   issuers: []
   required: false
+  # true: served cards have nothing for clients of A2A 0.3.
+  omit_legacy: false
 
 # true: an agent is only called once the intent to do so is safe on disk, at the
 # price of a second wait for the disk. What was answered is on disk either way.

@@ -20,6 +20,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
         signers: trusted(cards, config.mesh_dir.as_deref())?,
         issuers: cards.issuers.iter().map(ToString::to_string).collect(),
         required: cards.required,
+        omit_legacy: cards.omit_legacy,
         addresses: own(config, listen),
     })
 }

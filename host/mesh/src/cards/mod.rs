@@ -43,6 +43,8 @@ pub struct Settings {
     pub issuers: Vec<String>,
     /// Whether cards from elsewhere are refused that nobody of those signed.
     pub required: bool,
+    /// Whether the cards that are served have nothing for clients of A2A 0.3.
+    pub omit_legacy: bool,
     /// How callers reach this mesh, `http://host:port`: cards are signed for these only.
     pub addresses: Vec<String>,
 }
@@ -62,6 +64,7 @@ pub struct Cards {
     trust: Arc<Trust>,
     dial: Arc<dyn Dial>,
     required: bool,
+    omit_legacy: bool,
     addresses: Vec<String>,
     keys: Keys,
     signed: quick_cache::sync::Cache<[u8; 32], Arc<[String]>>,
@@ -83,6 +86,7 @@ impl Cards {
             trust,
             dial,
             required: settings.required,
+            omit_legacy: settings.omit_legacy,
             addresses: settings.addresses.clone(),
             keys: Keys::open(dir, now_ms)?,
             signed: quick_cache::sync::Cache::new(SIGNED),
@@ -96,7 +100,10 @@ impl Cards {
 
     /// A card as callers get it: with the mesh's signature, where `base_url` is an address
     /// of the mesh. Signed once, as long as it stays the same.
-    pub fn served(&self, card: Payload, base_url: &str) -> Payload {
+    pub fn served(&self, mut card: Payload, base_url: &str) -> Payload {
+        if self.omit_legacy {
+            card = kgents_gateway::without_legacy(&card);
+        }
         let base_url = base_url.trim_end_matches('/');
         if !self.addresses.iter().any(|own| own == base_url) {
             return card;
