@@ -5,7 +5,7 @@
 use super::Nucleus;
 use super::background::interval;
 use crate::cards::Standing;
-use crate::registry::{Agent, Entry, Freshness};
+use crate::registry::{Agent, Freshness};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kgents_gateway::call::{Failure, FailureKind, Payload};
@@ -69,7 +69,7 @@ impl Nucleus {
     }
 
     /// Registers the card that an agent has now, where that is another one.
-    async fn take_over(&self, agent: &Agent, url: &str, raw: Payload) -> Result<(), Failure> {
+    async fn take_over(&self, agent: &Arc<Agent>, url: &str, raw: Payload) -> Result<(), Failure> {
         let cards = &self.exchange.cards;
         if unsigned(&raw) == unsigned(agent.card.raw()) && cards.standing(&raw) == agent.standing {
             return Ok(());
@@ -77,21 +77,17 @@ impl Nucleus {
         let card = self.exchange.foreign_card(raw)?;
         cards.admit(&card).await?;
         is_of(agent, &card, &cards.standing(card.raw()))?;
-        // What was removed or changed meanwhile stays as it is now.
-        let directory = self.registry.directory();
-        let now = directory.agent(&agent.name);
-        if now.is_none_or(|now| now.revision != agent.revision) {
-            return Ok(());
+        if self.renew(agent, card).await? {
+            tracing::info!(agent = agent.name, url, "its card has changed");
         }
-        let (name, source) = (agent.name.clone(), url.to_owned());
-        tracing::info!(agent = name, url, "its card has changed");
-        let entry = Entry { name, card, source };
-        let registry = Arc::clone(&self.registry);
-        let putting = tokio::task::spawn_blocking(move || registry.put(vec![entry]));
-        putting
-            .await
-            .unwrap_or_else(|_| Ok((0, Vec::new())))
-            .map(drop)
+        Ok(())
+    }
+
+    /// [`Registry::renew`](crate::registry::Registry::renew), where it may block.
+    pub(super) async fn renew(&self, agent: &Arc<Agent>, card: Card) -> Result<bool, Failure> {
+        let (registry, agent) = (Arc::clone(&self.registry), Arc::clone(agent));
+        let renewing = tokio::task::spawn_blocking(move || registry.renew(&agent, card));
+        renewing.await.unwrap_or(Ok(false))
     }
 }
 

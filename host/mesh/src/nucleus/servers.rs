@@ -5,7 +5,7 @@
 
 use super::Nucleus;
 use super::background::interval;
-use crate::registry::{Agent, Entry, Origin};
+use crate::registry::{Agent, Entry};
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kgents_gateway::call::{Failure, Payload};
@@ -86,33 +86,13 @@ impl Nucleus {
     }
 
     /// Makes a server's tools its skills, where these are others.
-    async fn learn(&self, server: &Agent, offer: &Payload) -> Result<(), Failure> {
-        let Origin::Registered { source } = &server.origin else {
-            return Ok(());
-        };
+    async fn learn(&self, server: &Arc<Agent>, offer: &Payload) -> Result<(), Failure> {
         let card = completed(&server.card, offer)?;
-        if card.skills == server.card.skills {
-            return Ok(());
+        let tools = card.skills.len();
+        if card.skills != server.card.skills && self.renew(server, card).await? {
+            tracing::info!(agent = server.name, tools, "its tools are read");
         }
-        // What was removed or changed meanwhile stays as it is now.
-        let directory = self.registry.directory();
-        let now = directory.agent(&server.name);
-        if now.is_none_or(|now| now.revision != server.revision) {
-            return Ok(());
-        }
-        let (name, source) = (server.name.clone(), source.clone());
-        tracing::info!(
-            agent = name,
-            tools = card.skills.len(),
-            "its tools are read"
-        );
-        let entry = Entry { name, card, source };
-        let registry = Arc::clone(&self.registry);
-        let putting = tokio::task::spawn_blocking(move || registry.put(vec![entry]));
-        putting
-            .await
-            .unwrap_or_else(|_| Ok((0, Vec::new())))
-            .map(drop)
+        Ok(())
     }
 
     /// A card of the mesh folder, which does not know what its server was found to have.

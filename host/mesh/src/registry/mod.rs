@@ -29,7 +29,7 @@ use arc_swap::ArcSwap;
 use embed::AT_ONCE;
 use kgents_gateway::call::{Failure, FailureKind, Payload};
 use kgents_gateway::card::Card;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,7 +196,32 @@ impl Registry {
         // Before the lock, as a card may have texts for many seconds: nobody
         // else who registers waits for them. Whoever is done last has the name.
         prepare(entries.iter().map(|entry| &entry.card), &self.embedder);
-        let _one_at_a_time = self.changing.lock();
+        self.store_all(entries, &self.changing.lock())
+    }
+
+    /// Gives an agent the card that it has now; blocks like [`Registry::put`]. False for one
+    /// that was removed or changed since it was looked at: that stays as it is.
+    ///
+    /// # Errors
+    /// As [`Registry::put`].
+    pub fn renew(&self, agent: &Agent, card: Card) -> Result<bool, Failure> {
+        let Origin::Registered { source } = agent.origin.clone() else {
+            return Ok(false);
+        };
+        prepare(std::iter::once(&card), &self.embedder);
+        let (name, changing) = (agent.name.clone(), self.changing.lock());
+        let is_same = self.directory().agent(&name).map(|now| now.revision) == Some(agent.revision);
+        if is_same {
+            self.store_all(vec![Entry { name, card, source }], &changing)?;
+        }
+        Ok(is_same)
+    }
+
+    fn store_all(
+        &self,
+        entries: Vec<Entry>,
+        _changing: &MutexGuard<'_, ()>,
+    ) -> Result<(u64, Vec<bool>), Failure> {
         let old = self.directory();
         let revision = old.revision + 1;
         let mut rows = Vec::new();
@@ -626,5 +651,21 @@ mod tests {
             assert_eq!(failure.kind, FailureKind::Refused);
             assert!(failure.message.starts_with(field), "{}", failure.message);
         }
+    }
+
+    #[test]
+    fn an_agent_that_is_removed_while_its_new_card_is_embedded_stays_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (registry, begun, go_on) = registry(&dir);
+        registry.put(vec![entry("a", "first")]).unwrap();
+        let known = || Arc::clone(registry.directory().agent("a").unwrap());
+        assert!(registry.renew(&known(), entry("a", "second").card).unwrap());
+        let (busy, agent) = (Arc::clone(&registry), known());
+        let slow = std::thread::spawn(move || busy.renew(&agent, entry("a", "slow").card));
+        begun.recv().unwrap();
+        registry.remove("a").unwrap();
+        go_on.send(()).unwrap();
+        assert!(!slow.join().unwrap().unwrap());
+        assert!(registry.directory().agent("a").is_none());
     }
 }
