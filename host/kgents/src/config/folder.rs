@@ -28,6 +28,17 @@ pub const ROUTING: &str = "routing";
 /// Where reflexes lie: specifications, and compiled ones.
 pub const REFLEXES: &str = "reflexes";
 
+/// How the files end that are read in a subfolder; none of one that is not read.
+pub fn endings(subfolder: &str) -> &'static [&'static str] {
+    match subfolder {
+        POLICIES => &["cedar"],
+        BUDGETS | ROUTING => &["yaml", "yml"],
+        AGENTS => &["yaml", "yml", "json"],
+        REFLEXES => &["yaml", "yml", "wasm"],
+        _ => &[],
+    }
+}
+
 /// One policy file; its text is judged by the policy decider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyFile {
@@ -185,14 +196,14 @@ pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileMistake>> {
 /// # Errors
 /// Every file that cannot be read.
 pub fn read_policies(dir: &Path) -> Result<Vec<PolicyFile>, Vec<FileMistake>> {
-    each(dir, POLICIES, &["cedar"], |file, text| {
+    each(dir, POLICIES, endings(POLICIES), |file, text| {
         Ok(policy_file(file, text))
     })
 }
 
 /// Those of policies/*.cedar that can be read, whatever is wrong with the others.
 pub fn readable_policies(dir: &Path) -> Vec<PolicyFile> {
-    let files = files(dir, POLICIES, &["cedar"]).unwrap_or_default();
+    let files = files(dir, POLICIES, endings(POLICIES)).unwrap_or_default();
     let read = |file: &PathBuf| Some(policy_file(file, text_of(dir, file).ok()?));
     files.iter().filter_map(read).collect()
 }
@@ -211,7 +222,7 @@ fn policy_file(file: &Path, text: String) -> PolicyFile {
 /// Every mistake in every file; two budgets for one account are one.
 pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileMistake>> {
     let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
-    each(dir, BUDGETS, &["yaml", "yml"], |file, text| {
+    each(dir, BUDGETS, endings(BUDGETS), |file, text| {
         let budget = parse::<Budget>(&text)?;
         let account = budget.spec.account.get().to_owned();
         match accounts.insert(account.clone(), file.to_owned()) {
@@ -230,8 +241,7 @@ pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileMistake>> {
 /// # Errors
 /// Why nobody can tell which there are.
 pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, String> {
-    let endings = ["yaml", "yml", "wasm"];
-    let files = files(dir, REFLEXES, &endings).map_err(|mistakes| listed(&mistakes))?;
+    let files = files(dir, REFLEXES, endings(REFLEXES)).map_err(|mistakes| listed(&mistakes))?;
     let read = |path: PathBuf| RuleFile {
         is_component: path.extension().is_some_and(|ending| ending == "wasm"),
         read: bytes_of(dir, &path).map_err(|mistakes| {
@@ -248,7 +258,7 @@ pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, String> {
 /// # Errors
 /// Every mistake in every file.
 pub fn read_taught(dir: &Path) -> Result<Vec<Taught>, Vec<FileMistake>> {
-    each(dir, ROUTING, &["yaml", "yml"], |file, text| {
+    each(dir, ROUTING, endings(ROUTING), |file, text| {
         taught(&file.display().to_string(), &text)
     })
 }
@@ -265,10 +275,7 @@ pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileMist
         })
     };
     let mut mistakes = Vec::new();
-    let mut cards = keep(
-        each(dir, AGENTS, &["yaml", "yml", "json"], card),
-        &mut mistakes,
-    );
+    let mut cards = keep(each(dir, AGENTS, endings(AGENTS), card), &mut mistakes);
     for (name, server) in &mesh.mcp {
         let path = PathBuf::from(MESH_FILE);
         match super::servers::card(name, server) {

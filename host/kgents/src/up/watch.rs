@@ -19,15 +19,6 @@ use tokio::sync::{mpsc, watch};
 
 /// Editors save in several steps; they are taken for one.
 const SETTLE: Duration = Duration::from_millis(150);
-/// What the mesh reads in its folder, whatever mesh.yaml says.
-const PARTS: [&str; 6] = [
-    folder::MESH_FILE,
-    folder::POLICIES,
-    folder::BUDGETS,
-    folder::AGENTS,
-    folder::ROUTING,
-    folder::REFLEXES,
-];
 /// How long to wait before a card's URL is tried again.
 const RETRY: Duration = Duration::from_secs(15);
 
@@ -96,14 +87,21 @@ impl Read {
     }
 
     fn has(&self, path: &Path) -> bool {
-        let inside = path.strip_prefix(&self.root).ok();
-        let Some(part) = inside.and_then(|inside| inside.iter().next()) else {
+        let Ok(inside) = path.strip_prefix(&self.root) else {
             return true;
         };
-        // Kubernetes replaces all files of a volume at once, by a link of such a name.
-        part.as_encoded_bytes().starts_with(b"..")
-            || PARTS.iter().any(|one| part == *one)
-            || self.cards.iter().any(|card| card.starts_with(path))
+        let mut names = inside.iter().map(|name| name.to_string_lossy());
+        let is_read = match (names.next(), names.next()) {
+            (None, _) => true,
+            // Kubernetes replaces all files of a volume at once, by a link of such a name.
+            (Some(name), _) | (_, Some(name)) if name.starts_with("..") => true,
+            (Some(part), None) => part == folder::MESH_FILE || !folder::endings(&part).is_empty(),
+            (Some(part), Some(_)) => {
+                let ending = path.extension().unwrap_or_default();
+                folder::endings(&part).iter().any(|read| ending == *read)
+            }
+        };
+        is_read || self.cards.iter().any(|card| card.starts_with(path))
     }
 }
 
@@ -337,6 +335,10 @@ mod tests {
             ("/mesh/cards", true),
             ("/mesh/./mesh.yaml", true),
             ("/mesh/policies/a.cedar", true),
+            ("/mesh/policies/up.log", false),
+            ("/mesh/agents/nohup.out", false),
+            ("/mesh/agents", true),
+            ("/mesh/agents/..data", true),
             ("/mesh/..data", true),
             ("/mesh", true),
         ] {
