@@ -184,8 +184,12 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     let _ = std::fs::remove_file(data_dir.join(RUN_FILE));
     let _ = stop.send(true);
     listened_to.mcp.close();
+    let finishing = async {
+        let _ = serving.await;
+        nucleus.exchange.heard_out().await;
+    };
     tokio::select! {
-        _ = serving => {}
+        () = finishing => {}
         () = cut_off(&nucleus.exchange) => {}
     }
     // What nobody waits for ends too, before the trail does.

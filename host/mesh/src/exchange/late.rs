@@ -15,11 +15,11 @@ use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
 use kgents_gateway::ResultFacts;
 use kgents_gateway::call::{Call, Failure, FailureKind, Notice, Operation, Payload, Target};
-use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument, Span};
 
@@ -36,6 +36,14 @@ type Answered = (Answer, Option<String>);
 type Answering = BoxFuture<'static, Result<Answered, Failure>>;
 
 impl Exchange {
+    /// Resolves when no agent is heard out any more whose caller is gone. A mesh that stops
+    /// before that does not know whose tasks these began.
+    pub async fn heard_out(&self) {
+        let mut taken = self.0.heard.0.subscribe();
+        // It cannot fail: what tells it is held here.
+        let _ = taken.wait_for(HashMap::is_empty).await;
+    }
+
     /// Sends a message to an agent of A2A's, and waits for as long as its caller does.
     pub(super) async fn send(
         &self,
@@ -212,7 +220,7 @@ impl Late {
 
 /// How many places are taken, by caller.
 #[derive(Clone, Default)]
-pub(super) struct Heard(Arc<Mutex<HashMap<String, usize>>>);
+pub(super) struct Heard(watch::Sender<HashMap<String, usize>>);
 
 /// Room for one message; free again when it is dropped.
 struct Place {
@@ -226,15 +234,15 @@ impl Heard {
     /// Room for a message of so many bytes; none where the caller has not enough left.
     fn place(&self, caller: String, bytes: usize) -> Option<Place> {
         let size = bytes / PLACE_BYTES + 1;
-        let mut taken = self.0.lock();
-        let count = taken.get(&caller).copied().unwrap_or_default();
-        if count + size > PLACES {
-            return None;
-        }
-        taken.insert(caller.clone(), count + size);
-        let heard = self.clone();
-        Some(Place {
-            heard,
+        let has_room = self.0.send_if_modified(|taken| {
+            let count = taken.get(&caller).copied().unwrap_or_default() + size;
+            if count <= PLACES {
+                taken.insert(caller.clone(), count);
+            }
+            count <= PLACES
+        });
+        has_room.then(|| Place {
+            heard: self.clone(),
             caller,
             size,
         })
@@ -243,14 +251,15 @@ impl Heard {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut taken = self.heard.0.lock();
-        let Some(count) = taken.get_mut(&self.caller) else {
-            return;
-        };
-        *count -= self.size;
-        if *count == 0 {
-            taken.remove(&self.caller);
-        }
+        self.heard.0.send_modify(|taken| {
+            let Some(count) = taken.get_mut(&self.caller) else {
+                return;
+            };
+            *count -= self.size;
+            if *count == 0 {
+                taken.remove(&self.caller);
+            }
+        });
     }
 }
 
@@ -274,7 +283,7 @@ mod tests {
         let taken: Vec<_> = (0..1_024).map(|_| place("ada").unwrap()).collect();
         assert!(place("ada").is_none() && place("eve").is_some());
         drop(taken);
-        assert!(heard.0.lock().is_empty());
+        assert!(heard.0.borrow().is_empty());
         assert!(place("ada").is_some());
     }
 
@@ -285,6 +294,6 @@ mod tests {
         let taken: Vec<_> = std::iter::from_fn(|| place(4 * 1024 * 1024)).collect();
         assert_eq!(taken.len(), 60);
         drop(taken);
-        assert!(heard.0.lock().is_empty());
+        assert!(heard.0.borrow().is_empty());
     }
 }

@@ -2,6 +2,7 @@
 
 use super::cancelled::abandon;
 use super::world::*;
+use futures_util::FutureExt;
 use kgents_audit::DecisionOutcome;
 use kgents_gateway::call::{FailureKind, Operation, Payload};
 use kgents_mesh::exchange::Limits;
@@ -34,7 +35,10 @@ fn with_push() -> Operation {
 
 /// The agent answers now: what came of it is its caller's, and told.
 async fn is_not_lost(world: &World, answer: oneshot::Sender<Payload>) {
+    let stops = world.exchange.heard_out().now_or_never();
+    assert!(stops.is_none(), "a mesh that stops waits for it");
     answer.send(task("t1", "TASK_STATE_COMPLETED")).unwrap();
+    world.exchange.heard_out().await;
     until(|| !world.mailbox.states(HOOK).is_empty()).await;
     assert_eq!(world.mailbox.states(HOOK), ["COMPLETED"]);
     until(|| world.outcomes().len() == 2).await;
