@@ -554,8 +554,10 @@ async fn a_state_of_something_else_is_refused() {
     let given = json!({ "requestState": state });
     let mut stolen = call("greet", &given);
     stolen.client.session = "mallory".into();
-    // And one's own is of no use to another tool.
-    for wrong in [stolen, call("work", &given)] {
+    // And one's own is of no use to another tool, or with other arguments.
+    let mut changed = call("greet", &given);
+    changed.params.set("arguments", &json!({ "amount": 1 }));
+    for wrong in [stolen, call("work", &given), changed] {
         let (_, refused) = answer(&remote, wrong).await;
         assert_eq!(refused.unwrap_err(), fault::INVALID_PARAMS);
     }

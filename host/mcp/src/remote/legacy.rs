@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::beside;
 use super::session::{Session, key};
-use super::work::{ACKNOWLEDGED, ASKED, Asking, What, Work, events};
+use super::work::{ACKNOWLEDGED, ASKED, About, Asking, What, Work, events};
 use super::{Outgoing, Received, Server, broke_off, modern, outcome};
 use crate::ask::{Ask, Client, Events, META, SERVER_INFO, once};
 use crate::fault::Fault;
@@ -155,7 +155,7 @@ async fn request(
         params.set(META, &meta);
     }
     let mut asking = Asking {
-        about: about(method, &params),
+        about: About::of(method, &params),
         wire: Arc::clone(&server.wire),
         session: Arc::clone(session),
         id: Some(id.clone()),
@@ -272,15 +272,11 @@ async fn answered(
     Ok(answered)
 }
 
-/// What a request is about: a client repeats that when it gives its answers.
-fn about(method: &str, params: &Object) -> String {
-    format!("{method} {}", params.text("name").unwrap_or_default())
-}
-
 /// Gives the server what it wanted to know, and lets it go on.
 async fn go_on(server: &Server, ask: &Ask, word: &str) -> Result<Work, Fault> {
-    let gone = || Fault::params("`requestState` is not, or no longer, one of yours");
-    let about = about(&ask.method, &ask.params);
+    let gone =
+        || Fault::params("`requestState` is not, or no longer, one of yours for this request");
+    let about = About::of(&ask.method, &ask.params);
     let work = server.sessions.resume(&ask.client, word, &about);
     let mut work = work.ok_or_else(gone)?;
     if let What::Answer(asking) = &mut work.what {

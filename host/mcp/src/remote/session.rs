@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::beside::Beside;
-use super::work::Work;
+use super::work::{About, Work};
 use super::{Outgoing, Wire};
 use crate::ask::Client;
 use crate::legacy::SESSION;
@@ -235,7 +235,7 @@ impl Sessions {
     }
 
     /// Work that waits for this client under that word, if it is about this.
-    pub fn resume(&self, client: &Client, word: &str, about: &str) -> Option<Work> {
+    pub fn resume(&self, client: &Client, word: &str, about: &About) -> Option<Work> {
         let mut waiting = self.waiting.lock();
         let is_theirs = waiting
             .get(word)

@@ -8,7 +8,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use super::legacy::tell;
 use super::session::{PATIENCE, Session};
 use super::{Outgoing, Server, Wire, broke_off, send_off};
-use crate::ask::{Client, Event, Events, INPUT_REQUIRED, RESULT_TYPE};
+use crate::ask::{Client, Event, Events, INPUT_REQUIRED, RESULT_TYPE, name_member};
 use crate::fault::{self, Fault};
 use crate::message::{self, Id, Message};
 use crate::object::{Object, Raw};
@@ -36,7 +36,7 @@ pub(super) enum What {
 /// A request without an answer yet. Dropping it cancels it.
 pub(super) struct Asking {
     /// What it is about, as whoever gives answers for it has to say again.
-    pub about: String,
+    pub about: About,
     pub wire: Arc<dyn Wire>,
     pub session: Arc<Session>,
     /// None once it is answered.
@@ -44,6 +44,32 @@ pub(super) struct Asking {
     /// What its client calls its progress; to the server that has the request's id, since
     /// several clients may share a session.
     pub token: Option<Raw>,
+}
+
+/// What a request is about. The server goes on with that, so who gives answers for it may not
+/// have anything else judged and recorded.
+pub(super) struct About {
+    method: String,
+    name: Option<String>,
+    arguments: Object,
+}
+
+impl About {
+    pub fn of(method: &str, params: &Object) -> Self {
+        Self {
+            method: method.to_owned(),
+            name: name_member(method).and_then(|member| params.text(member)),
+            arguments: params.object("arguments"),
+        }
+    }
+
+    /// Whether it is the same, however its arguments are written.
+    fn is(&self, other: &Self) -> bool {
+        let read = |of: &Self| serde_json::to_value(&of.arguments).ok();
+        let is_alike = || read(self).is_some_and(|ours| Some(ours) == read(other));
+        (&self.method, &self.name) == (&other.method, &other.name)
+            && (self.arguments == other.arguments || is_alike())
+    }
 }
 
 impl Drop for Asking {
@@ -66,9 +92,9 @@ impl Drop for Asking {
 
 impl What {
     /// Whether answers to a question about this may come with it.
-    pub fn is_of(&self, about: &str) -> bool {
+    pub fn is_of(&self, about: &About) -> bool {
         match self {
-            Self::Answer(asking) => asking.about == about,
+            Self::Answer(asking) => asking.about.is(about),
             Self::Changes(_) => true,
         }
     }
