@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{BoxStream, StreamExt};
+use futures_util::stream::StreamExt;
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -25,7 +25,7 @@ use crate::fault::{self, Fault};
 use crate::message::{self, Id, Message};
 use crate::mirror;
 use crate::object::Object;
-use crate::reply::{Piece, Reply};
+use crate::reply::Reply;
 use crate::version;
 
 use line::Lines;
@@ -201,38 +201,6 @@ impl Sessions {
         })?;
         session.touch();
         Ok(session)
-    }
-}
-
-/// A session over a standard stream: there is one, and nobody else's.
-pub struct Alone(Arc<Session>);
-
-impl Alone {
-    /// Begins it, with the answer to `initialize`.
-    ///
-    /// # Errors
-    /// When the service cannot say what it is.
-    pub async fn begin(
-        params: &Object,
-        service: Arc<dyn Service>,
-    ) -> Result<(Self, Object), Fault> {
-        let caller = String::new();
-        let session = Session::new(Serving { caller, service }, client(params)?, wanted(params));
-        let result = introduced(&session).await?;
-        Ok((Self(Arc::new(session)), result))
-    }
-
-    /// Answers a request.
-    #[must_use]
-    pub fn answer(
-        &self,
-        id: Id,
-        method: String,
-        params: Object,
-        service: Arc<dyn Service>,
-    ) -> BoxStream<'static, Piece> {
-        self.0.serve(Arc::clone(&service));
-        work::pieces(Arc::clone(&self.0), id, method, params, service)
     }
 }
 
