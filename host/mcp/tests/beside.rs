@@ -415,3 +415,28 @@ async fn a_list_has_changed_where_a_server_says_so_to_one_caller_alone() {
     assert!(events.count().await > 0);
     assert!(within.now_or_never().is_some(), "within an answer");
 }
+
+#[tokio::test]
+async fn who_listens_hears_once_of_a_list_in_whichever_sessions_that_is_said() {
+    let (server, remote) = talker();
+    assert_eq!(session_of(&remote, "user/ada/").await, 0);
+    let wanted = json!({ "toolsListChanged": true, "promptsListChanged": true });
+    let mut heard = remote.answer(Ask {
+        method: "subscriptions/listen".into(),
+        params: Object::of(&json!({ "notifications": wanted })),
+        ..Ask::default()
+    });
+    let mut next = async || match heard.next().await {
+        Some(Event::Notification { method, .. }) => method,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(next().await, "notifications/subscriptions/acknowledged");
+    for (list, sessions) in [("tools", 0..1), ("prompts", 0..2), ("tools", 1..2)] {
+        let changed = notification(&format!("{list}/list_changed"), json!({}));
+        for session in sessions {
+            server.say(session, notification("resources/list_changed", json!({})));
+            server.say(session, changed.clone());
+        }
+        assert_eq!(changed["method"], next().await);
+    }
+}

@@ -10,12 +10,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, PollNext, StreamExt};
 use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::lists::Lists;
 use super::session::Session;
-use super::work::{asked, flag};
+use super::work::asked;
 use super::{Outgoing, Received, Server, Wire, send_off};
 use crate::ask::Client;
 use crate::fault::Fault;
@@ -128,23 +129,18 @@ fn later(sending: Sending) -> Messages {
 /// Hands on what concerns who calls, and that a list has changed, until the stream ends.
 async fn read(
     mut said: Messages,
-    (calls, lists): (Arc<Calls>, watch::Sender<()>),
+    (calls, lists): (Arc<Calls>, Lists),
     wire: Arc<dyn Wire>,
     headers: HeaderMap,
 ) {
     while let Some(Ok(message)) = said.next().await {
-        if is_about_list(&message) {
-            lists.send_replace(());
-        } else if is_for_calls(&message)
+        lists.note(&message);
+        if is_for_calls(&message)
             && let Some(unheard) = tell(&calls, message).await
         {
             refuse(&wire, &headers, unheard);
         }
     }
-}
-
-fn is_about_list(message: &Message) -> bool {
-    matches!(message, Message::Notification { method, .. } if flag(method).is_some())
 }
 
 fn is_for_calls(message: &Message) -> bool {

@@ -197,7 +197,7 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
             Ok((received, asking)) if is_last || !session.is_gone(received.status) => {
                 return Ok(Work {
                     session,
-                    messages: received.messages,
+                    messages: server.lists.noting(received.messages),
                     asked: None,
                     what: What::Answer(asking),
                 });
@@ -346,6 +346,10 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
         received.messages
     } else {
         stream::pending().boxed()
+    };
+    let told = match server.keeps_session(&ask.client) {
+        true => server.lists.noting(told),
+        false => server.lists.joined(told),
     };
     Ok(Work {
         session,

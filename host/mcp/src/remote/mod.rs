@@ -4,10 +4,11 @@
 //! comes again with the answers.
 //!
 //! Reading order: this file, `wire` (messages over HTTP), `modern`, `legacy`, `work` (what
-//! comes of one request there), `beside` (what it says besides), `session`.
+//! comes of one request there), `beside` (what it says besides), `lists`, `session`.
 
 mod beside;
 mod legacy;
+mod lists;
 mod modern;
 mod session;
 mod wire;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, StatusCode};
-use tokio::sync::{Mutex, OnceCell, watch};
+use tokio::sync::{Mutex, OnceCell};
 
 use crate::ask::{Ask, Client, Events, Service};
 use crate::fault::{self, Fault};
@@ -99,8 +100,7 @@ struct Server {
     sessions: session::Sessions,
     /// Held while a session begins, so that nobody begins a second one for a client.
     beginning: Mutex<()>,
-    /// Told each time that it says, in whatever session, that one of its lists has changed.
-    lists: watch::Sender<()>,
+    lists: lists::Lists,
     next: AtomicU64,
 }
 
@@ -119,7 +119,7 @@ impl Remote {
             patience,
             sessions: session::Sessions::default(),
             beginning: Mutex::default(),
-            lists: watch::Sender::default(),
+            lists: lists::Lists::default(),
             next: AtomicU64::new(1),
         }))
     }
@@ -127,9 +127,7 @@ impl Remote {
     /// Resolves when a server of an earlier revision says to any client that one of its lists has
     /// changed. It may say so to the one alone whose call has changed it.
     pub async fn lists_changed(&self) {
-        let mut lists = self.0.lists.subscribe();
-        // It cannot fail: what tells it is held here.
-        let _ = lists.changed().await;
+        self.0.lists.changed().await;
     }
 
     /// Ends the sessions there that no request has, and the server if it runs only for us; waits

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
 use super::legacy::tell;
+use super::lists::flag;
 use super::session::{PATIENCE, Session};
 use super::{Outgoing, Server, Wire, broke_off, send_off};
 use crate::ask::{Client, Event, Events, INPUT_REQUIRED, RESULT_TYPE, name_member};
@@ -130,16 +131,6 @@ impl What {
 /// What a stream of changes begins with.
 pub(super) const ACKNOWLEDGED: &str = "notifications/subscriptions/acknowledged";
 
-/// The member of a filter that is about a notification, where that tells of a list.
-pub(super) fn flag(method: &str) -> Option<&'static str> {
-    Some(match method {
-        "notifications/tools/list_changed" => "toolsListChanged",
-        "notifications/prompts/list_changed" => "promptsListChanged",
-        "notifications/resources/list_changed" => "resourcesListChanged",
-        _ => return None,
-    })
-}
-
 /// What comes of it, up to its end or to a question.
 pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events {
     let state = Some((server, client, work));
@@ -160,9 +151,6 @@ pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events 
                     return Some((Event::End(outcome.map_err(newer)), None));
                 }
                 Some(Ok(Message::Notification { method, params })) => {
-                    if flag(&method).is_some() {
-                        server.lists.send_replace(());
-                    }
                     if let Some(params) = work.what.told(&client, &method, params) {
                         let told = Event::Notification { method, params };
                         return Some((told, Some((server, client, work))));
