@@ -236,6 +236,10 @@ pub struct ReplyHead {
     /// True when nobody fitted and the configured fallback answered.
     #[serde(default)]
     pub fallback: bool,
+    /// The deprecated agent that a message was for: the one that answered, or the one
+    /// whose successor did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deprecated: Option<String>,
     /// Agents that did not answer, where an answer is made of several's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,

@@ -32,6 +32,7 @@ impl ReplyHead {
                 "kgents-fallback",
                 Some(if self.fallback { "true" } else { "false" }),
             ),
+            ("kgents-deprecated", self.deprecated.as_deref()),
             ("kgents-missing", missing.as_deref()),
             (EXTENSIONS_HEADER, self.extensions.as_deref()),
             // Callers of either version look for their own.
@@ -97,6 +98,7 @@ mod tests {
             method: Some("search".into()),
             confidence: Some(0.87),
             fallback: false,
+            deprecated: Some("a-gent".into()),
             missing: vec!["planner".into(), "other".into()],
             extensions: Some("https://e.example/1".into()),
         };
@@ -113,6 +115,7 @@ mod tests {
                 "kgents-method: search",
                 "kgents-confidence: 0.8700",
                 "kgents-fallback: false",
+                "kgents-deprecated: a-gent",
                 "kgents-missing: planner, other",
                 "a2a-extensions: https://e.example/1",
                 "x-a2a-extensions: https://e.example/1",

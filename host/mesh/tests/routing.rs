@@ -652,6 +652,17 @@ fn a_deprecated_agent_answers_while_its_successor_cannot_and_says_so() {
 }
 
 #[test]
+fn whom_a_successor_answers_for_is_known_from_memory_too() {
+    let world = world(None);
+    world.registry.put(vec![old_kites("tax")]).unwrap();
+    for text in ["skill-of-kites", "fly silk kites", "fly silk kites"] {
+        let routed = world.decide(text);
+        assert_eq!(routed.instead_of.as_deref(), Some("kites"), "{routed:?}");
+    }
+    assert_eq!(world.decide("tax").instead_of, None);
+}
+
+#[test]
 fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();

@@ -16,6 +16,9 @@ pub struct Head {
     pub confidence: Option<f64>,
     /// Whether nobody fitted and the fallback answered.
     pub fallback: bool,
+    /// The deprecated agent that it was for: the one that answered, or its predecessor.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deprecated: Option<String>,
     /// Name of the audit event.
     pub event: Option<String>,
 }
@@ -35,6 +38,7 @@ impl Head {
                 .and_then(|value| value.parse().ok())
                 .filter(|share| (0.0..=1.0).contains(share)),
             fallback: text("kgents-fallback").as_deref() == Some("true"),
+            deprecated: text("kgents-deprecated"),
             event: text("kgents-event"),
         }
     }

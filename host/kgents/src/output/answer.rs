@@ -145,6 +145,14 @@ pub fn attribution(head: &Head, said: &Said, style: &Style) -> String {
             None => method.clone(),
         });
     }
+    facts.extend(
+        head.deprecated
+            .as_ref()
+            .map(|old| match head.agent == head.deprecated {
+                true => "deprecated".to_owned(),
+                false => format!("in place of {old}, which is deprecated"),
+            }),
+    );
     facts.extend(said.remark());
     facts.extend(head.event.clone());
     style.dim(&safe(&format!("— {}", facts.join(" · "))))
@@ -218,10 +226,24 @@ mod tests {
             method: Some("search".into()),
             confidence: Some(0.934),
             fallback: false,
+            deprecated: None,
             event: Some("evt-1".into()),
         };
         let line = |head: &Head| attribution(head, &Said::default(), &Style::plain());
         assert_eq!(line(&head), "— b-gent in local · search, 93 % sure · evt-1");
+        for (old, says) in [
+            ("b-gent", "· deprecated ·"),
+            ("a-gent", "· in place of a-gent,"),
+        ] {
+            let deprecated = Some(old.into());
+            assert!(
+                line(&Head {
+                    deprecated,
+                    ..head.clone()
+                })
+                .contains(says)
+            );
+        }
         let fallback = Head {
             fallback: true,
             ..head

@@ -36,6 +36,8 @@ pub(super) struct Case {
     pub reserved: Option<u64>,
     /// The agent that answers, once known.
     pub agent: Option<String>,
+    /// The deprecated agent that a message was for.
+    pub deprecated: Option<String>,
     /// Whether the caller may not know that the target exists.
     pub hidden: bool,
     /// Agents that did not answer, where several were asked.
@@ -92,6 +94,7 @@ impl Case {
             judgement: None,
             reserved: None,
             agent: None,
+            deprecated: None,
             hidden: false,
             missing: Vec::new(),
             extensions: None,
@@ -167,6 +170,7 @@ impl Case {
             method: routing.map(|routing| routing.method.clone()),
             confidence: routing.map(|routing| routing.confidence as f32),
             fallback: routing.is_some_and(|routing| routing.fallback),
+            deprecated: self.deprecated.clone().filter(|_| !self.hidden),
             missing: self.missing.clone(),
             extensions: self.extensions.clone(),
         }

@@ -31,6 +31,9 @@ impl Exchange {
         self.permit(it, who, &agent, Action::Invoke)?;
         self.screen_led(it, who, call, &agent.name)?;
         it.agent = Some(agent.name.clone());
+        if agent.card.deprecated().is_some() {
+            it.deprecated = Some(agent.name.clone());
+        }
         for task in message.task_id.iter().chain(&message.reference_task_ids) {
             self.check_owner(who, &agent, task)?;
         }
@@ -87,6 +90,7 @@ impl Exchange {
         self.at_hand(it, who, &message.text, &routed);
         let method = method_name(&routed.decision);
         it.routed(method, routed.decision.confidence, routed.decision.fallback);
+        it.deprecated.clone_from(&routed.instead_of);
         if let Some(context) = message.context_id.as_deref()
             && routed.ends_conversation
         {

@@ -19,6 +19,8 @@ pub struct Routed {
     pub decision: Decision,
     /// The chosen agent.
     pub agent: Option<Arc<Agent>>,
+    /// The deprecated agent from which that one takes over.
+    pub instead_of: Option<String>,
     /// The policies' answer for the chosen agent.
     pub judgement: Judgement,
     /// Revision of the registry in which it was decided.
@@ -57,6 +59,10 @@ impl Routing {
             keep(lead, &decision, climb);
         }
         let encoder = self.encoder_of(&decision, climb);
+        let remembered = climb.evidence.cache.iter().flatten().next();
+        let remembered = remembered.filter(|_| decision.method == Method::Cache);
+        let chosen = remembered.and_then(|known| known.instead_of.as_ref());
+        let chosen = chosen.or(decision.agent.as_ref()).cloned();
         let (mut decision, agent) = self.answerer(decision, climb)?;
         let mut denied = None;
         if let Some(passed) = passed.filter(|_| decision.fallback) {
@@ -78,6 +84,7 @@ impl Routing {
         }
         let had_conversation = climb.evidence.conversation.iter().flatten().next();
         Ok(Routed {
+            instead_of: chosen.filter(|name| Some(name) != decision.agent.as_ref()),
             ends_conversation: decision.fallback && had_conversation.is_some(),
             decision,
             agent,
