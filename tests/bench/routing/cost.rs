@@ -1,6 +1,7 @@
 //! What it takes from a question to its decision, policies and all, rung by rung.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -20,6 +21,9 @@ const FEW: usize = 20;
 const QUESTIONS: usize = 500;
 /// Questions after which an empty loop runs as often.
 const IN_A_ROW: usize = 500;
+
+/// How often a memory is filled, and asked what it has not seen.
+const ROUNDS: usize = 20;
 
 /// What the figures go into.
 pub fn table() -> Table {
@@ -67,6 +71,10 @@ pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table)
         way.besides.push(nanoseconds(times.beside()));
     }
     let is_by_words = trial.encoder().is_none();
+    if is_by_words {
+        let rounds = if settings.quick { 1 } else { ROUNDS };
+        as_in_a_mesh(clinc, trial, &texts, rounds, table)?;
+    }
     for (method, way) in ways {
         let questions = way.texts.len();
         if questions < FEW {
@@ -74,7 +82,7 @@ pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table)
         }
         let name = match method {
             "classifier" if is_by_words => {
-                let name = "classified by words";
+                let name = "classified by words, remembering nothing";
                 at_once(trial, &forgets, &way.texts, times, name, table)?;
                 continue;
             }
@@ -87,6 +95,47 @@ pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table)
             let name = format!("{name}, beside the language model");
             told(trial, &name, Times::of(way.besides), questions, None, table);
         }
+    }
+    Ok(())
+}
+
+/// New questions to a mesh that has been asked all training lines: each is looked for in
+/// memory, compared with what is there, and remembered.
+fn as_in_a_mesh(
+    clinc: &Clinc,
+    trial: &Trial,
+    texts: &[&str],
+    rounds: usize,
+    table: &mut Table,
+) -> Result<()> {
+    let mut ways = [
+        (Method::Similar, "much like one decided before"),
+        (Method::Classifier, "classified by words"),
+    ]
+    .map(|(method, name)| (method, name, Vec::new(), Vec::new()));
+    // The file has them route by route, which would find each route's tables in the cache.
+    let mut texts = texts.to_vec();
+    texts.sort_by_key(|text| BuildHasherDefault::<DefaultHasher>::default().hash_one(text));
+    for _ in 0..rounds {
+        let routing = trial.routing(ENTRIES)?;
+        for line in &clinc.train {
+            trial.decide_in(&routing, &line.query)?;
+        }
+        for text in &texts {
+            let (routed, times) = trial.decide_in(&routing, text)?;
+            let way = ways.iter_mut().find(|way| way.0 == routed.decision.method);
+            if let Some((_, _, taken, _)) = way {
+                taken.push(nanoseconds(times.whole));
+            }
+        }
+        for (_, _, taken, idled) in &mut ways {
+            let idling = Idling::of(Times::of(taken.clone()).median());
+            idled.extend(Times::measure(IN_A_ROW, || idling.run()).nanoseconds());
+        }
+    }
+    for (_, name, taken, idled) in ways {
+        let (questions, idled) = (taken.len() / rounds, Times::of(idled).quantile(0.99));
+        told(trial, name, Times::of(taken), questions, Some(idled), table);
     }
     Ok(())
 }
