@@ -47,9 +47,21 @@ same!(wit::Holder => pure::Holder { agent, cluster });
 same!(wit::Candidate => pure::Candidate { agent, cluster, skill, lexical, coverage, vector, is_taught });
 same!(wit::Alternative => pure::Alternative { agent, cluster, confidence });
 same!(pure::Alternative => wit::Alternative { agent, cluster, confidence });
-same!(wit::Similar => pure::Similar {
-    agent, cluster, confidence, cosine, probability, probability_min, cosine_min,
-});
+
+impl From<wit::Similar> for pure::Similar {
+    fn from(found: wit::Similar) -> Self {
+        Self {
+            agent: found.agent,
+            cluster: found.cluster,
+            confidence: found.confidence,
+            cosine: found.cosine,
+            probability: found.probability,
+            probability_min: found.probability_min,
+            cosine_min: found.cosine_min,
+            alternatives: all(found.alternatives.unwrap_or_default()),
+        }
+    }
+}
 
 impl From<wit::Evidence> for pure::Evidence {
     fn from(evidence: wit::Evidence) -> Self {

@@ -102,6 +102,8 @@ pub struct Similar {
     pub probability_min: f32,
     /// Smallest `cosine` that counts.
     pub cosine_min: f32,
+    /// Who came next for that text.
+    pub alternatives: Vec<Alternative>,
 }
 
 /// One agent with the scores of its best skill.

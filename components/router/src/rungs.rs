@@ -137,7 +137,10 @@ impl Rungs<'_> {
                 in_scope: confidence,
                 fallback: false,
                 reason: reason::similar(found, confidence),
-                alternatives: Vec::new(),
+                alternatives: alternatives(
+                    found.alternatives.clone(),
+                    Some((&found.agent, &found.cluster)),
+                ),
             })
         })
     }

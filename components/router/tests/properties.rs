@@ -81,8 +81,12 @@ prop_compose! {
     fn similar()(
         agent in name(), cluster in cluster(), confidence in number(), cosine in number(),
         probability in number(), probability_min in number(), cosine_min in number(),
+        alternatives in prop::collection::vec(alternative(), 0..9),
     ) -> Similar {
-        Similar { agent, cluster, confidence, cosine, probability, probability_min, cosine_min }
+        Similar {
+            agent, cluster, confidence, cosine, probability, probability_min, cosine_min,
+            alternatives,
+        }
     }
 }
 

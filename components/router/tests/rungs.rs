@@ -60,6 +60,11 @@ fn alike() -> Similar {
         probability: 0.85,
         probability_min: 0.7,
         cosine_min: 0.7,
+        alternatives: vec![kgents_router::question::Alternative {
+            agent: "films".into(),
+            cluster: "home".into(),
+            confidence: 0.02,
+        }],
     }
 }
 
@@ -121,6 +126,7 @@ fn a_safe_likeness_decides_and_is_as_sure_as_the_less_sure_of_both() {
     };
     let decision = check(&evidence, Some("books"), Method::Similar);
     assert_eq!((decision.confidence, decision.in_scope), (0.85, 0.85));
+    assert_eq!(decision.alternatives, alike().alternatives);
     let expected = "a question much like this one (cosine 0.88) went to `books` before; \
                     so does this one at 0.85";
     assert_eq!(decision.reason, expected);

@@ -34,6 +34,12 @@ pub fn evidence(evidence: &router::Evidence) -> question::Evidence {
         probability: found.probability,
         probability_min: found.probability_min,
         cosine_min: found.cosine_min,
+        alternatives: found
+            .alternatives
+            .iter()
+            .flatten()
+            .map(alternative)
+            .collect(),
     };
     question::Evidence {
         exact: evidence

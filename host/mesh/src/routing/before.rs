@@ -73,15 +73,24 @@ impl Routing {
             route.is_some_and(|r| r.agent == decided.agent && r.cluster == decided.cluster)
         };
         let shares = self.ranked(climb, &learnt).iter().filter(is_its);
-        let shares = shares.map(|ranked| ranked.probability);
+        let probability: f32 = shares.map(|ranked| ranked.probability).sum();
+        let is_refuted = |agent: &str| climb.rejections.rejects(&climb.asked.normal, agent);
+        if is_refuted(&decided.agent) {
+            return Ok(None);
+        }
+        let others = decided
+            .alternatives
+            .iter()
+            .filter(|one| !is_refuted(&one.agent));
         Ok(Some(Similar {
             confidence: decided.confidence,
             cosine,
-            probability: shares.sum::<f32>().min(1.0),
+            probability: probability.min(1.0),
             probability_min,
             cosine_min,
-            agent: served.agent,
-            cluster: served.cluster,
+            agent: decided.agent.clone(),
+            cluster: decided.cluster.clone(),
+            alternatives: Some(others.cloned().collect()),
         }))
     }
 

@@ -64,6 +64,9 @@ impl Climb {
         }
         if let Some(Some(before)) = similar {
             unite(&mut before.agent, &mut before.cluster);
+            for other in before.alternatives.iter_mut().flatten() {
+                unite(&mut other.agent, &mut other.cluster);
+            }
         }
         if let Some(Some(classified)) = classifier {
             for one in &mut classified.agents {
