@@ -2,13 +2,13 @@
 
 use super::entry::Entry;
 use super::key::Scope;
-use super::scan::{self, BLOCK_ROWS, Block};
+use super::scan::Rows;
 use super::steps::Steps;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// Texts of one scope: what is compared in some ten microseconds.
+/// Texts of one scope: what is compared in a few microseconds.
 pub const SCOPE_MAX: usize = 4_096;
 /// Texts of all scopes together; each some 200 bytes beside the decision.
 pub const ALL_MAX: usize = 65_536;
@@ -33,7 +33,7 @@ struct Inner {
 /// The texts of one scope, in a ring: number `n` lies in row `n` modulo its size.
 #[derive(Default)]
 struct Texts {
-    blocks: Vec<Block>,
+    directions: Rows,
     rows: Vec<Option<Arc<Entry>>>,
     /// The next number.
     next: u64,
@@ -73,7 +73,7 @@ impl Similar {
         {
             let mut texts = texts.lock();
             for _ in 0..TRIES {
-                let Some((row, cosine)) = scan::nearest(&texts.blocks, to) else {
+                let Some((row, cosine)) = texts.directions.nearest(to) else {
                     break;
                 };
                 match texts.rows.get(row).and_then(Option::as_ref) {
@@ -130,12 +130,7 @@ impl Texts {
         while self.rows.len() <= row {
             self.rows.push(None);
         }
-        while self.blocks.len() * BLOCK_ROWS <= row {
-            self.blocks.push(Block::new());
-        }
-        if let Some(block) = self.blocks.get_mut(row / BLOCK_ROWS) {
-            block.set(row % BLOCK_ROWS, Some(vector));
-        }
+        self.directions.set(row, vector);
         if let Some(place) = self.rows.get_mut(row)
             && place.replace(entry).is_none()
         {
@@ -151,9 +146,7 @@ impl Texts {
     }
 
     fn empty(&mut self, row: usize) -> bool {
-        if let Some(block) = self.blocks.get_mut(row / BLOCK_ROWS) {
-            block.set(row % BLOCK_ROWS, None);
-        }
+        self.directions.clear(row);
         let was_there = self.rows.get_mut(row).and_then(Option::take).is_some();
         if was_there {
             self.count = self.count.saturating_sub(1);

@@ -29,7 +29,8 @@ impl Steps {
         if !is_finite || largest < f32::MIN_POSITIVE {
             return None;
         }
-        let steps = vector.map(|x| (x / largest * STEP_MAX).round() as i8);
+        // Half away from zero, as a cast cuts off: `round` is a call on most processors.
+        let steps = vector.map(|x| (x / largest * STEP_MAX + 0.5_f32.copysign(x)) as i8);
         let square: i32 = steps.iter().map(|step| i32::from(*step).pow(2)).sum();
         Some(Self {
             steps,
@@ -37,7 +38,14 @@ impl Steps {
         })
     }
 
+    /// A bit for each number, set where that is negative.
+    pub(super) fn signs(&self) -> u64 {
+        let each = self.steps.iter();
+        each.fold(0, |signs, step| signs << 1 | u64::from(*step < 0))
+    }
+
     /// Cosine of both, -1.0 to 1.0, within .01 of the cosine of the vectors.
+    #[inline(always)]
     pub fn cosine(&self, other: &Self) -> f32 {
         let products = self.steps.iter().zip(&other.steps);
         let sum: i32 = products.map(|(a, b)| i32::from(*a) * i32::from(*b)).sum();
