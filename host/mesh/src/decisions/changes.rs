@@ -8,7 +8,7 @@
 
 use super::entry::Entry;
 use super::fleet::Fleet;
-use super::steps::Encode;
+use super::steps::{Encode, Steps};
 use super::texts::{self, Texts};
 use crate::registry::{Agent, Directory, Status};
 use std::cmp::Ordering;
@@ -190,10 +190,13 @@ impl Changes {
         }
     }
 
-    /// The cosine of a question and the nearest text of the agent that it was led to.
-    fn nearest(&self, entry: &Entry, encode: Option<&Encode>) -> Option<f32> {
+    /// A question's direction, and its cosine with the nearest text of the agent that it was
+    /// led to.
+    fn nearest(&self, entry: &Entry, encode: Option<&Encode>) -> Option<(Steps, f32)> {
         let agent = self.directory.agent(&entry.decided.agent)?;
-        entry.nearest(|vector| Some(texts::nearest(agent, vector, encode?)))
+        let vector = encode?(&entry.text)?;
+        let cosine = texts::nearest(agent, &vector, encode?);
+        Some((vector, cosine))
     }
 
     /// Whether a decision still holds; notes it when it does.
@@ -221,12 +224,12 @@ impl Changes {
 
 impl Step {
     /// Whether a question could be led to the agent that changed.
-    fn could_lead(&self, entry: &Entry, nearest: impl FnOnce() -> Option<f32>) -> bool {
-        let shares_a_word = self.texts.share_a_word(&entry.words);
+    fn could_lead(&self, entry: &Entry, nearest: impl FnOnce() -> Option<(Steps, f32)>) -> bool {
+        let shares_a_word = self.texts.share_a_word(entry.words());
         if shares_a_word || entry.decided.by_words_alone {
             return shares_a_word;
         }
-        let direction = entry.vector.as_ref().zip(nearest());
+        let direction = entry.direction(nearest);
         let direction = direction.map(|(vector, nearest)| (vector, nearest - SLACK));
         self.texts.are_near(direction)
     }

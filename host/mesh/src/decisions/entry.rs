@@ -101,13 +101,10 @@ impl Decided {
 pub(super) struct Entry {
     pub(super) decided: Arc<Decided>,
     pub(super) text: Arc<str>,
-    /// The question's words that tell something.
-    pub(super) words: Words,
-    /// The question's direction; `None` without an encoder or a known word.
-    pub(super) vector: Option<Steps>,
-    /// Cosine of the question and the nearest text of the decided agent, once
-    /// somebody wanted to know.
-    nearest: OnceLock<Option<f32>>,
+    /// The question's words that tell something, once an agent has changed.
+    words: OnceLock<Words>,
+    /// See [`Entry::direction`].
+    direction: OnceLock<Option<(Steps, f32)>>,
     /// How large the fleet was when it was decided.
     pub(super) size: Size,
     /// The last step of the changes at which it was known to hold.
@@ -115,28 +112,28 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn new(
-        decided: Decided,
-        key: &Key,
-        vector: Option<Steps>,
-        (step, size): (u64, Size),
-    ) -> Self {
+    pub(super) fn new(decided: Decided, key: &Key, (step, size): (u64, Size)) -> Self {
         Self {
             decided: Arc::new(decided),
             text: key.text().into(),
-            words: Words::of_question(key.text()),
-            vector,
-            nearest: OnceLock::new(),
+            words: OnceLock::new(),
+            direction: OnceLock::new(),
             size,
             step: AtomicU64::new(step),
         }
     }
 
-    /// Cosine of the question and the nearest text of the decided agent; computed
-    /// at most once.
-    pub(super) fn nearest(&self, compute: impl FnOnce(&Steps) -> Option<f32>) -> Option<f32> {
-        let compute = || self.vector.as_ref().and_then(compute);
-        *self.nearest.get_or_init(compute)
+    pub(super) fn words(&self) -> &Words {
+        self.words.get_or_init(|| Words::of_question(&self.text))
+    }
+
+    /// The question's direction, and its cosine with the nearest text of the decided agent;
+    /// `None` without an encoder or a known word. Computed at most once.
+    pub(super) fn direction(
+        &self,
+        compute: impl FnOnce() -> Option<(Steps, f32)>,
+    ) -> Option<&(Steps, f32)> {
+        self.direction.get_or_init(compute).as_ref()
     }
 
     pub(super) fn step(&self) -> u64 {

@@ -92,9 +92,7 @@ impl<'a> Lead<'a> {
 
     /// Remembers a decision in this process.
     pub(super) fn take_over(self, decided: Decided) -> Arc<Entry> {
-        let encode = self.decisions.encode.as_ref();
-        let vector = encode.and_then(|encode| encode(self.key.text()));
-        let entry = Arc::new(Entry::new(decided, &self.key, vector, self.state.now));
+        let entry = Arc::new(Entry::new(decided, &self.key, self.state.now));
         // Refused when it was put out meanwhile.
         let _ = self.guard.insert(Slot::Decided(Arc::clone(&entry)));
         entry

@@ -180,7 +180,7 @@ mod tests {
             by_words_alone: false,
         };
         let key = Key::new(scope, text).unwrap();
-        Arc::new(Entry::new(decided, &key, None, (0, Size::default())))
+        Arc::new(Entry::new(decided, &key, (0, Size::default())))
     }
 
     /// A direction that differs for each number below 64 × 126.
