@@ -60,6 +60,14 @@ impl Workspace {
             .current_dir(&self.root)
             .arg(subcommand)
             .env("KGENTS_COMPONENTS", &self.components);
+        // `cargo run` has set these for this program. ring's build script watches them, so with
+        // them it, and all that stands on it, is built anew after each cargo that a person runs.
+        for (name, _) in env::vars_os() {
+            let begins = |prefix: &str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
+            if begins("CARGO_PKG_") || begins("CARGO_MANIFEST_") {
+                command.env_remove(name);
+            }
+        }
         if self.target != self.root.join("target") {
             command.env("CARGO_TARGET_DIR", &self.target);
         }
