@@ -10,7 +10,8 @@
 //! [`conversation`] (who keeps it) over [`follow_up`] (what its form tells), [`search`] (scores become one ranked list of
 //! probabilities), [`features`] (what such a probability is made of), [`model`]
 //! (what was learnt from the cards, checked), [`classify`] (what it says of a
-//! question), `confidence` (how sure that makes of each agent), `neighbours` (the examples nearest to it), `steps` (their arithmetic), `softmax`, `best` (the best of
+//! question), [`settle`] (that and the ladder at once),
+//! `confidence` (how sure that makes of each agent), `neighbours` (the examples nearest to it), `steps` (their arithmetic), `softmax`, `best` (the best of
 //! many scores), [`order`] (short lists),
 //! [`calibration`] (the search's weights, which are data), [`reason`] (the sentence
 //! for a person).
@@ -31,6 +32,7 @@ pub mod question;
 pub mod reason;
 pub mod rungs;
 pub mod search;
+pub mod settle;
 mod softmax;
 mod steps;
 

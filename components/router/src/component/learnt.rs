@@ -3,7 +3,7 @@
 
 use super::exports::kgents::router::routing as wit;
 use super::{all, same};
-use crate::{classify, model, question};
+use crate::{classify, model, settle};
 
 impl wit::GuestModel for model::Model {
     fn load(tables: wit::Tables) -> Result<wit::Model, String> {
@@ -26,24 +26,15 @@ impl wit::GuestModel for model::Model {
         vectors: wit::Vectors,
         among: wit::Among,
     ) -> wit::Settled {
-        let vectors = vectors.into();
-        let (classified, routes) = match among {
-            wit::Among::Best(limit) => self.judge_best(&vectors, limit),
-            wit::Among::These(these) => {
-                let routes = these.iter().map(|one| one.route).collect();
-                let among: Vec<classify::Ranked> = all(these);
-                (self.judge(&vectors, &among), routes)
-            }
+        let among = match among {
+            wit::Among::Best(limit) => settle::Among::Best(limit),
+            wit::Among::These(these) => settle::Among::These(all(these)),
         };
-        let mut evidence: question::Evidence = evidence.into();
-        evidence.classifier = Some(classified);
-        let step = crate::decide(&question.into(), &evidence);
-        let classified = evidence.classifier.flatten();
-        let is_open = matches!(step, question::Step::Need(_));
+        let settled = self.settle(&question.into(), evidence.into(), &vectors.into(), &among);
         wit::Settled {
-            step: step.into(),
-            routes,
-            classified: classified.filter(|_| is_open).map(Into::into),
+            step: settled.step.into(),
+            routes: settled.routes,
+            classified: settled.classified.map(Into::into),
         }
     }
 }

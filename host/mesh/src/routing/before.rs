@@ -9,6 +9,9 @@ use std::time::Duration;
 /// How long to wait for whoever decides the same question: as long as deciding takes
 /// on a machine that is busy.
 const PATIENCE: Duration = Duration::from_millis(250);
+/// Routes whose shares count for a paraphrase, which needs half of all at least. One whose
+/// agent has that only over more of them is left to the classifier.
+const SHARES: u32 = 4;
 
 impl Routing {
     pub(super) fn cache<'a>(
@@ -58,7 +61,9 @@ impl Routing {
         let nearest = self
             .parts
             .decisions
-            .nearest(&asked.scope, &direction, &asked.directory);
+            .nearest(&asked.scope, direction, &asked.directory);
+        // What is further away is no evidence, but an explanation tells how far.
+        let nearest = nearest.filter(|(cosine, _)| *cosine >= cosine_min || asked.explain);
         let Some((cosine, served)) = nearest else {
             return Ok(None);
         };
@@ -72,7 +77,8 @@ impl Routing {
             let route = routes.get(ranked.route as usize);
             route.is_some_and(|r| r.agent == decided.agent && r.cluster == decided.cluster)
         };
-        let shares = self.ranked(climb, &learnt).iter().filter(is_its);
+        let ranked = self.ranked(climb, &learnt, SHARES);
+        let shares = ranked.iter().filter(is_its);
         let probability: f32 = shares.map(|ranked| ranked.probability).sum();
         let is_refuted = |agent: &str| climb.rejections.rejects(&climb.asked.normal, agent);
         if is_refuted(&decided.agent) {

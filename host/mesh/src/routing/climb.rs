@@ -42,8 +42,8 @@ pub struct Climb {
 /// The question in the static encoder.
 pub(super) struct Words {
     pub(super) vectors: Vectors,
-    /// What the model makes of that alone; none until somebody wants to know.
-    pub(super) ranked: Option<Vec<Ranked>>,
+    /// By which it is compared with those decided before; none without a known word.
+    direction: Option<Steps>,
 }
 
 /// Whether a rung could be gathered.
@@ -84,8 +84,8 @@ impl Climb {
     }
 
     /// The question's direction in the static encoder, for those alike to come.
-    pub(super) fn direction(&self) -> Option<Steps> {
-        Steps::of(&self.words.as_ref()?.vectors.words)
+    pub(super) fn direction(&self) -> Option<&Steps> {
+        self.words.as_ref()?.direction.as_ref()
     }
 }
 
@@ -246,17 +246,9 @@ impl Routing {
             return Ok(None);
         }
         let vectors = self.vectors(climb, &learnt);
-        // By words alone the best may be known.
-        let is_by_words = vectors.sentence.is_none();
-        let words = climb.words.as_ref().filter(|_| is_by_words);
-        let mut known = words.and_then(|words| words.ranked.clone());
         let mut limit = RANKED;
         let ranked = loop {
-            let ranked = match known.take() {
-                Some(ranked) => Ok(ranked),
-                None => learnt.router.rank(&vectors, limit),
-            };
-            let ranked = match ranked {
+            let ranked = match learnt.router.rank(&vectors, limit) {
                 Ok(ranked) => self.among(climb, &learnt, ranked, limit)?,
                 Err(error) => return Ok(Some(self.not_judged(climb, &error))),
             };
@@ -275,26 +267,21 @@ impl Routing {
     /// The question in the static encoder.
     pub(super) fn in_words<'a>(&self, climb: &'a mut Climb, learnt: &Learnt) -> &'a mut Words {
         let text = &climb.asked.text;
-        climb.words.get_or_insert_with(|| Words {
-            vectors: vectors(&learnt.model.vectors(text, None)),
-            ranked: None,
+        climb.words.get_or_insert_with(|| {
+            let vectors = vectors(&learnt.model.vectors(text, None));
+            let direction = Steps::of(&vectors.words);
+            Words { vectors, direction }
         })
     }
 
-    /// What the model makes of the words alone.
-    pub(super) fn ranked<'a>(&self, climb: &'a mut Climb, learnt: &Learnt) -> &'a [Ranked] {
+    /// The best routes by the words alone.
+    pub(super) fn ranked(&self, climb: &mut Climb, learnt: &Learnt, limit: u32) -> Vec<Ranked> {
         let words = self.in_words(climb, learnt);
-        if words.ranked.is_none() {
-            match learnt.router.rank(&words.vectors, RANKED) {
-                Ok(ranked) => words.ranked = Some(ranked),
-                Err(error) => {
-                    self.not_judged(climb, &error);
-                }
-            }
-        }
-        let words = climb.words.as_ref();
-        let ranked = words.and_then(|words| words.ranked.as_deref());
-        ranked.unwrap_or_default()
+        let ranked = learnt.router.rank(&words.vectors, limit);
+        ranked.unwrap_or_else(|error| {
+            self.not_judged(climb, &error);
+            Vec::new()
+        })
     }
 
     /// The question in all encoders that the model has a say of.

@@ -267,7 +267,7 @@ impl Routing {
         let mut lead: Option<Lead<'_>> = None;
         self.gather_quick(climb, &mut lead)?;
         // Somebody else may have decided the same since likeness was looked for.
-        let is_new = climb.evidence.cache == Some(None) && climb.evidence.similar == Some(None);
+        let is_new = climb.evidence.cache == Some(None) && climb.evidence.similar.is_some();
         let mut next = None;
         if is_new && climb.evidence.classifier.is_none() {
             next = match self.settled(&question, climb)? {
@@ -275,7 +275,7 @@ impl Routing {
                     return self.routed(decision, climb, lead).map(Some);
                 }
                 Some(Step::Need(rung)) => Some(rung),
-                None => Some(Rung::Classifier),
+                None => (climb.evidence.similar == Some(None)).then_some(Rung::Classifier),
             };
         }
         for _ in 0..STEPS_MAX {
@@ -304,7 +304,9 @@ impl Routing {
         let Some(learnt) = climb.learnt.clone() else {
             return Ok(None);
         };
-        let is_long = learnt.model.tables().sentences.is_some() && !climb.may_block;
+        // A paraphrase is not to wait for the sentence encoder.
+        let may_encode = climb.may_block && climb.evidence.similar == Some(None);
+        let is_long = learnt.model.tables().sentences.is_some() && !may_encode;
         if is_long || self.parts.router.origin() == Origin::Remote {
             return Ok(None);
         }

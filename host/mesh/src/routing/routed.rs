@@ -192,7 +192,7 @@ fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb) {
         in_scope: decision.in_scope,
         by_words_alone: climb.is_by_words_alone(),
     };
-    lead.keep(decided, climb.direction().as_ref());
+    lead.keep(decided, climb.direction());
 }
 
 /// Who would answer a question, and why.
