@@ -48,8 +48,12 @@ pub fn normalise(text: &str) -> String {
         if !out.is_empty() {
             out.push(' ');
         }
-        out.extend(word.chars().flat_map(char::to_lowercase));
+        match word.is_ascii() {
+            true => out.push_str(word),
+            false => out.extend(word.chars().flat_map(char::to_lowercase)),
+        }
     }
+    out.make_ascii_lowercase();
     let is_between = |c: char| !c.is_alphanumeric();
     let words = out.trim_end_matches(is_between);
     if words.is_empty() {
