@@ -2,11 +2,14 @@
 //! policies, the budget and the trail.
 
 use super::interaction::Interaction;
+use super::seal::Seal;
 use super::{Done, Exchange, bug, caller};
 use crate::ports::Action;
 use crate::principal::Principal;
 use crate::registry::Agent;
+use futures_util::{StreamExt, TryStreamExt};
 use kgents_gateway::call::{Call, Failure, FailureKind, McpCall, Message, Operation, Target};
+use std::sync::Arc;
 
 /// Among so many agents the server is looked for by the words of a question.
 const AGENTS_MAX: usize = 64;
@@ -44,6 +47,13 @@ impl Exchange {
         for task in asked.tasks() {
             self.check_owner(who, &agent, &task)?;
         }
+        let audit = Arc::clone(&self.audit);
+        let seal = Seal {
+            caller: caller(who),
+            server: agent.name.clone(),
+            hash: move |bytes: &[u8]| audit.input_hash(bytes),
+        };
+        let params = seal.open(&asked.params)?;
         if asked.acts() {
             self.pass(it, who, &agent)?;
             self.reserve(it, who, &agent).await?;
@@ -52,6 +62,7 @@ impl Exchange {
         }
         let session = session(who, &asked.session);
         let operation = Operation::Mcp(McpCall {
+            params,
             session,
             ..asked.clone()
         });
@@ -59,7 +70,12 @@ impl Exchange {
             operation,
             ..call.clone()
         };
-        self.forward(it, who, &call, &agent).await
+        Ok(match self.forward(it, who, &call, &agent).await? {
+            Done::Once(piece) => Done::Once(seal.close(piece)),
+            Done::Events(pieces) => {
+                Done::Events(pieces.map_ok(move |piece| seal.close(piece)).boxed())
+            }
+        })
     }
 
     /// A question in plain words to a server, for the one of its tools that resembles it

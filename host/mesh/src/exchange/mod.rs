@@ -43,6 +43,7 @@ mod permit;
 mod push;
 mod reflex;
 mod rights;
+mod seal;
 mod shown;
 mod standing;
 mod stop;
