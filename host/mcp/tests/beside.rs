@@ -383,8 +383,16 @@ async fn no_session_is_left_at_a_server_that_is_used_no_more() {
     for (session, user) in ["user/ada/", "user/bob/"].into_iter().enumerate() {
         assert_eq!(session_of(&remote, user).await, session);
     }
+    // Nor one whose question nobody has answered.
+    let mut unanswered = modern(&remote, "user/eve/", "wait");
+    let asking = async {
+        server.called.notified().await;
+        server.say(2, question());
+    };
+    let (asked, ()) = tokio::join!(unanswered.next(), asking);
+    assert!(matches!(asked, Some(Event::End(Ok(_)))));
     remote.close().await;
-    assert_eq!(server.ended.load(Ordering::SeqCst), 2);
+    assert_eq!(server.ended.load(Ordering::SeqCst), 3);
 }
 
 #[tokio::test]

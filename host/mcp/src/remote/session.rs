@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -43,6 +44,7 @@ pub(super) struct Session {
     /// What the server says beside its answers.
     pub beside: Beside,
     begun: Instant,
+    has_ended: AtomicBool,
 }
 
 impl Session {
@@ -57,6 +59,7 @@ impl Session {
             level: tokio::sync::Mutex::default(),
             beside: Beside::default(),
             begun: Instant::now(),
+            has_ended: AtomicBool::new(false),
         }
     }
 
@@ -83,11 +86,10 @@ impl Session {
     }
 
     /// What tells the server that it has ended; nothing where that was told.
-    fn end(&mut self) -> Option<Outgoing> {
-        let headers = self.headers();
-        self.id.take()?;
-        Some(Outgoing {
-            headers,
+    fn end(&self) -> Option<Outgoing> {
+        let is_untold = self.is_named() && !self.has_ended.swap(true, Ordering::Relaxed);
+        is_untold.then(|| Outgoing {
+            headers: self.headers(),
             ends: true,
             ..Outgoing::default()
         })
@@ -192,12 +194,15 @@ impl Sessions {
         waiting.retain(|_, waiting| !is_of(&waiting.client, session));
     }
 
-    /// Ends all that no request has; resolves when the server has been told.
+    /// Ends all that no request has, or one that waits for a client's answers; resolves when the
+    /// server has been told.
     pub fn close(&self) -> BoxFuture<'static, ()> {
         let open = std::mem::take(&mut *self.open.lock());
-        let unused = open.into_values();
-        let unused = unused.filter_map(|(session, _)| Arc::into_inner(session));
-        let telling = unused.filter_map(|mut session| {
+        let unused = open.into_values().map(|(session, _)| session);
+        let unused = unused.filter(|session| Arc::strong_count(session) == 1);
+        let waiting = std::mem::take(&mut *self.waiting.lock());
+        let waiting = waiting.into_values().map(|waiting| waiting.work.session);
+        let telling = unused.chain(waiting).filter_map(|session| {
             let end = session.end()?;
             Some(session.wire.send(end))
         });
