@@ -159,7 +159,11 @@ impl Late {
     async fn hear(self, answering: Answering) {
         let answered = tokio::select! {
             biased;
-            () = self.exchange.stopped() => return,
+            () = self.exchange.stopped() => {
+                let (caller, agent) = (self.who.name(), &self.agent.name);
+                tracing::warn!(caller, agent, "a task that it began is lost: the mesh stops");
+                return;
+            }
             answered = answering => answered,
         };
         if let Ok((Answer::Once(answer), _)) = answered {
