@@ -6,6 +6,7 @@ use super::{Done, Exchange};
 use crate::ports::{About, Answer};
 use crate::principal::Principal;
 use crate::registry::Agent;
+use crate::trace::TraceContext;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use kgents_gateway::call::{Call, Dialect, Failure, FailureKind, Operation, Payload, TaskCall};
@@ -45,7 +46,37 @@ impl Exchange {
             Answer::Once(event) => stream::iter([Ok(event)]).boxed(),
         };
         let later = unrepeated(&first, later);
+        let ending = self
+            .clone()
+            .ending(Arc::clone(agent), get, it.trace.clone());
+        let later = later.chain(stream::once(ending).filter_map(ready).map(Ok));
         Ok(Done::Events(stream::iter([Ok(first)]).chain(later).boxed()))
+    }
+
+    /// How a task has ended whose stream ended without a word, as the official server of 0.3
+    /// has it for one that is cancelled; none where it has not.
+    async fn ending(
+        self,
+        agent: Arc<Agent>,
+        get: Operation,
+        trace: TraceContext,
+    ) -> Option<Payload> {
+        let about = About {
+            trace: &trace,
+            extensions: None,
+            activated: None,
+            who: None,
+            deadline: tokio::time::Instant::now() + self.limits.answer,
+        };
+        let task = self.tell(&agent, &get, &about).await.ok()?;
+        let empty = Payload::of(&serde_json::json!({}));
+        let update = empty.amended(&[
+            ("taskId", task.member("id")),
+            ("contextId", task.member("contextId")),
+            ("status", task.member("status")),
+        ]);
+        let event = empty.amended(&[("statusUpdate", Some(update))]);
+        ResultFacts::of(&event).terminal.then_some(event)
     }
 }
 
