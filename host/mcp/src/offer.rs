@@ -116,10 +116,13 @@ impl Offer {
             let title = tool
                 .text("title")
                 .or_else(|| tool.object("annotations").text("title"));
+            let name = title.unwrap_or_else(|| id.clone());
+            // A2A wants one.
+            let description = tool.text("description").filter(|text| !text.is_empty());
             Some(json!({
                 "id": line(&id, NAME_CHARS_MAX),
-                "name": line(&title.unwrap_or_else(|| id.clone()), NAME_CHARS_MAX),
-                "description": clip(&tool.text("description").unwrap_or_default(), DESCRIPTION_CHARS_MAX),
+                "name": line(&name, NAME_CHARS_MAX),
+                "description": clip(description.as_ref().unwrap_or(&name), DESCRIPTION_CHARS_MAX),
                 "tags": ["mcp"],
             }))
         };
