@@ -270,6 +270,8 @@ fn a_failure_has_the_media_type_of_a2a_for_who_names_it() {
     let (a2a, plain) = ("application/a2a+json", "application/json");
     for (header, value, expected) in [
         ("accept", "*/*", plain),
+        ("accept", "application/a2a+json;q=0.0", plain),
+        ("accept", "application/a2a+json;q=1.0", a2a),
         ("content-type", plain, plain),
         ("content-type", "application/a2a+json; charset=utf-8", a2a),
         ("accept", "text/event-stream, Application/A2A+JSON", a2a),

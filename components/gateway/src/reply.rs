@@ -106,8 +106,8 @@ impl ReplyShape {
     pub(crate) fn negotiated(mut self, headers: &HeaderMap) -> Self {
         let names = |header| {
             let values = headers.get_all(header).iter();
-            let mut named = values.flat_map(|value| value.as_bytes().split(|b| b",;".contains(b)));
-            named.any(|one| one.trim_ascii().eq_ignore_ascii_case(A2A_JSON.as_bytes()))
+            let lists = values.filter_map(|value| value.to_str().ok());
+            lists.flat_map(|list| list.split(',')).any(is_a2a)
         };
         if self.binding == ReplyBinding::HttpJson && !names(CONTENT_TYPE) && !names(ACCEPT) {
             self.binding = ReplyBinding::HttpJsonPlain;
@@ -225,6 +225,16 @@ impl ReplyShape {
     const fn reads_events_only(&self) -> bool {
         self.stream && matches!(self.binding, ReplyBinding::JsonRpc03 { .. })
     }
+}
+
+/// Whether a media type is [`A2A_JSON`], and not named to refuse it. Source: RFC 9110 §12.4.2.
+fn is_a2a(named: &str) -> bool {
+    let mut parts = named.split(';').map(str::trim);
+    let refuses = |part: &str| matches!(part.trim_end_matches(['0', '.']), "q=" | "Q=");
+    parts
+        .next()
+        .is_some_and(|kind| kind.eq_ignore_ascii_case(A2A_JSON))
+        && !parts.any(refuses)
 }
 
 /// A card, or that the caller has it. Callers may keep one for a while; what needed an
