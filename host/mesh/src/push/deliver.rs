@@ -224,8 +224,10 @@ impl Push {
                 }
                 Err(why) => {
                     self.metrics.sent(why.name());
+                    let hint = "see `notifications.allow` in mesh.yaml";
+                    let hint = (why == Unsent::Forbidden).then_some(hint);
                     let (agent, task, why) = (&key.agent, &key.task, why.name());
-                    tracing::warn!(agent, task, why, tries, "nobody took a notification");
+                    tracing::warn!(agent, task, why, tries, hint, "nobody took a notification");
                     return;
                 }
             }
