@@ -72,6 +72,7 @@ impl Exchange {
         };
         Ok(match self.forward(it, who, &call, &agent).await? {
             Done::Once(piece) => Done::Once(seal.close(piece)),
+            Done::Recorded(piece) => Done::Recorded(seal.close(piece)),
             Done::Events(pieces) => {
                 Done::Events(pieces.map_ok(move |piece| seal.close(piece)).boxed())
             }
