@@ -301,6 +301,20 @@ async fn a_subscription_begins_with_the_task_where_the_agent_speaks_0_3() {
         assert!(events.next().await.is_none());
     }
 
+    // Where it just hangs up, it is asked why.
+    for (state, has_ended) in [("TASK_STATE_WORKING", false), ("TASK_STATE_CANCELED", true)] {
+        world.agent.will(Act::Stream(Vec::new()));
+        world.agent.will(Act::Answer(bare("TASK_STATE_WORKING")));
+        world.agent.will(Act::Answer(bare(state)));
+        let ReplyBody::Events(mut events) = world.ask("helper", subscribe()).await.body else {
+            panic!("a stream is expected");
+        };
+        events.next().await.unwrap().unwrap();
+        let last = events.next().await.unwrap().ok();
+        let status = last.and_then(|last| last.member("statusUpdate")?.member("status"));
+        assert_eq!(status, bare(state).member("status").filter(|_| has_ended));
+    }
+
     // What it says of a task that has ended, if it says anything.
     for opened in [Act::Refuse(-32602), Act::Stream(vec![Event::Hang])] {
         world.agent.will(opened);
