@@ -5,12 +5,24 @@ use std::borrow::Cow;
 /// Longest text that is read, in bytes; what is beyond is not looked at.
 pub const QUESTION_BYTES_MAX: usize = 16 * 1024;
 
-/// The words of a text, each as [`word_form`] has it: runs of letters and digits.
+/// What English hangs on a word with an apostrophe. Few cards have these, so as words they
+/// would count as rare and telling.
+const CLITICS: [&str; 7] = ["s", "t", "d", "m", "re", "ve", "ll"];
+const APOSTROPHES: [char; 2] = ['\'', '’'];
+
+/// The words of a text, each as [`word_form`] has it: runs of letters and digits, but for
+/// the `s` of "Ann's" and its like.
 pub fn words(text: &str) -> impl Iterator<Item = Cow<'_, str>> {
+    let is_between = |c: char| !c.is_alphanumeric();
+    let mut hangs_on = false;
     clip(text)
-        .split(|c: char| !c.is_alphanumeric())
-        .filter(|word| !word.is_empty())
-        .map(word_form)
+        .split_inclusive(is_between)
+        .filter_map(move |piece| {
+            let word = piece.strip_suffix(is_between).unwrap_or(piece);
+            let is_clitic = hangs_on && CLITICS.iter().any(|one| one.eq_ignore_ascii_case(word));
+            hangs_on = !word.is_empty() && piece.ends_with(APOSTROPHES);
+            (!word.is_empty() && !is_clitic).then(|| word_form(word))
+        })
 }
 
 /// The form in which a word is indexed and looked up: lower case, without the `s` of a
@@ -118,6 +130,12 @@ mod tests {
         assert_eq!(found, ["gdpr", "request", "2", "für", "köln"]);
     }
 
+    #[test]
+    fn what_an_apostrophe_hangs_on_a_word_is_none() {
+        let found: Vec<_> = words("Ann's pay, WE’LL size 's' O'Neil").collect();
+        assert_eq!(found, ["ann", "pay", "we", "size", "s", "o", "neil"]);
+    }
+
     proptest! {
         #[test]
         fn normalising_twice_changes_nothing(text in "[ -~äß]{0,200}") {
@@ -131,7 +149,7 @@ mod tests {
         }
 
         #[test]
-        fn a_word_is_what_lower_casing_makes_of_it_but_for_a_plural(text in ".{0,100}") {
+        fn a_word_is_what_lower_casing_makes_of_it_but_for_a_plural(text in "[^'’]{0,100}") {
             let plain: Vec<String> = text
                 .split(|c: char| !c.is_alphanumeric())
                 .filter(|word| !word.is_empty())
