@@ -663,6 +663,20 @@ fn whom_a_successor_answers_for_is_known_from_memory_too() {
 }
 
 #[test]
+fn a_successor_keeps_the_questions_of_an_agent_that_is_switched_off() {
+    let world = world(None);
+    world.registry.put(vec![old_kites("tax")]).unwrap();
+    let directory = world.registry.directory();
+    for (fails, answers) in [("kites", Some("tax")), ("tax", None)] {
+        directory.agent(fails).unwrap().set_status(Status::Failed);
+        for text in ["skill-of-kites", "fly silk kites", "kites"] {
+            let decision = world.decide(text).decision;
+            assert_eq!(decision.agent.as_deref(), answers, "{text}: {decision:?}");
+        }
+    }
+}
+
+#[test]
 fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();

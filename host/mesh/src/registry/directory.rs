@@ -155,7 +155,8 @@ impl Agent {
 /// it up by name took a fifth of a search among 100,000 skills.
 impl Availability for Agent {
     fn is_available(&self) -> bool {
-        self.status() != Status::Failed
+        // A deprecated agent's card still leads to its successor.
+        self.status() != Status::Failed || self.card.deprecated().is_some()
     }
 }
 
@@ -332,8 +333,8 @@ impl Directory {
         same.any(|((_, agent), ())| **agent != *by.name)
     }
 
-    /// Agents whose skills resemble the text, without those that fail their probes;
-    /// see [`Index::search`].
+    /// Agents whose skills resemble the text, without those that fail their probes and are
+    /// not deprecated; see [`Index::search`].
     pub fn search(
         &self,
         text: &str,

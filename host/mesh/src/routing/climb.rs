@@ -176,7 +176,11 @@ impl Routing {
         // Who says an agent's name wants that one. Other names are what its card says.
         let is_name = |via: &Via| *via == Via::Name;
         let judged = found.into_iter().zip(usable.into_iter().zip(eligible));
-        let kept = judged.filter(|((_, via), (usable, fits))| *fits || (*usable && is_name(via)));
+        let kept = judged.filter(|((_, via), (usable, fits))| match via {
+            Via::Name => *usable,
+            Via::Alias => *usable && *fits,
+            _ => *fits,
+        });
         let mut kept: Vec<(&Arc<Agent>, Via)> = kept.map(|(found, _)| found).collect();
         // An agent and its successor that share a skill are one, and not to be told apart.
         unite(&directory, &mut kept, |a, b| is_name(b).cmp(&is_name(a)));

@@ -80,6 +80,15 @@ impl Routing {
         asked: &Asked,
         agents: &[&Arc<Agent>],
     ) -> Result<Vec<bool>, Failure> {
+        let mut usable = self.permitted(asked, agents)?;
+        for (is_usable, agent) in usable.iter_mut().zip(agents) {
+            *is_usable &= agent.status() != Status::Failed;
+        }
+        Ok(usable)
+    }
+
+    /// The same by the policies alone.
+    fn permitted(&self, asked: &Asked, agents: &[&Arc<Agent>]) -> Result<Vec<bool>, Failure> {
         // Most questions name nobody.
         if agents.is_empty() {
             return Ok(Vec::new());
@@ -104,18 +113,17 @@ impl Routing {
             judged = judge(&**policy, &asked.who, &asks)?;
         }
         let mut judged = judged.chunks(NEEDED.len());
-        let usable = agents.iter().zip(known).map(|(agent, known)| {
-            let allowed = known.unwrap_or_else(|| {
+        let permitted = agents.iter().zip(known).map(|(agent, known)| {
+            known.unwrap_or_else(|| {
                 // An answer that is missing allows nothing.
                 let answers = judged.next().unwrap_or_default();
                 let allowed =
                     answers.len() == NEEDED.len() && answers.iter().all(|answer| answer.allowed);
                 sight.note(agent.number(), allowed);
                 allowed
-            });
-            allowed && agent.status() != Status::Failed
+            })
         });
-        Ok(usable.collect())
+        Ok(permitted.collect())
     }
 
     /// Whether the policies are known to keep some agent from the caller.
@@ -126,6 +134,7 @@ impl Routing {
 
     /// Which of these a question may be led to that does not name them: usable, not
     /// refuted for these words, and neither is the successor that would answer instead.
+    /// Who has such a one may fail its probes: only its card is needed.
     pub(super) fn eligible(
         &self,
         climb: &Climb,
@@ -147,15 +156,16 @@ impl Routing {
         refuted: &[Box<str>],
         agents: &[&Arc<Agent>],
     ) -> Result<Vec<bool>, Failure> {
-        let mut eligible = self.usable(asked, agents)?;
+        let mut eligible = self.permitted(asked, agents)?;
         let is_refuted = |agent: &Agent| refuted.iter().any(|name| **name == *agent.name);
         for (is_eligible, agent) in eligible.iter_mut().zip(agents) {
             *is_eligible = *is_eligible
                 && !is_refuted(agent)
                 && asked.without.as_ref() != Some(&agent.name)
-                && !self
-                    .heir(asked, agent)?
-                    .is_some_and(|heir| is_refuted(heir));
+                && match self.heir(asked, agent)? {
+                    Some(heir) => !is_refuted(heir),
+                    None => agent.status() != Status::Failed,
+                };
         }
         Ok(eligible)
     }
