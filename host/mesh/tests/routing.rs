@@ -676,6 +676,66 @@ fn a_successor_keeps_the_questions_of_an_agent_that_is_switched_off() {
     }
 }
 
+/// The card of an agent with these examples.
+fn entry_of(name: &str, examples: &[String], extensions: &serde_json::Value) -> Entry {
+    let mut entry = entry_with(name, name, name, extensions);
+    let mut card: serde_json::Value = serde_json::from_slice(entry.card.raw().as_bytes()).unwrap();
+    card["skills"][0]["examples"] = examples.into();
+    entry.card = Card::parse(Payload::of(&card)).unwrap();
+    entry
+}
+
+/// A mesh that has learnt from examples; `meteo` has these extensions.
+fn world_of_cities(extensions: &serde_json::Value) -> World {
+    let world = world(None);
+    let cities = ["Paris", "Rome", "Oslo", "Lima", "Cairo", "Tokyo"];
+    let none = serde_json::json!([]);
+    let cards = [
+        (
+            "meteo",
+            ["how is the weather in", "will it rain in"],
+            extensions,
+        ),
+        ("flights", ["book a flight to", "find a plane to"], &none),
+        (
+            "hotels",
+            ["reserve a hotel in", "a room for tonight in"],
+            &none,
+        ),
+    ];
+    let cards = cards.map(|(name, asks, extensions)| {
+        let examples = asks.map(|ask| cities.map(|city| format!("{ask} {city}")));
+        entry_of(name, examples.as_flattened(), extensions)
+    });
+    world.registry.put(cards.into()).unwrap();
+    world
+}
+
+#[test]
+fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
+    let world = world_of_cities(&serde_json::json!([
+        { "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": "tax" } }
+    ]));
+    world.decide("how is the weather in Berlin");
+    let asking = Asking {
+        text: "how is the weather in Rome",
+        explain: true,
+        ..Asking::default()
+    };
+    let ask = || world.routing.ask(&user("ada"), &asking);
+    let explained = world.routing.decide(&mut ask()).unwrap();
+    let anew = world.routing.decide_at(&mut ask(), 0.5).unwrap().decision;
+    let routed = world.decide(asking.text);
+    assert_eq!(method_name(&routed.decision), "similar");
+    assert_eq!(routed.instead_of.as_deref(), Some("meteo"));
+    assert!(!routed.decision.alternatives.is_empty());
+    assert!(anew.confidence > routed.decision.confidence);
+    let told = serde_json::to_string(&explained.explanation).unwrap();
+    let surest = (f64::from(anew.confidence) * 1e4).round() / 1e4;
+    assert!(told.contains(&format!("above {surest}:")), "{told}");
+    assert!(told.contains("for the deprecated `meteo`"), "{told}");
+}
+
 #[test]
 fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
     let world = world(None);

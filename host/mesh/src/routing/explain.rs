@@ -129,9 +129,9 @@ impl Routing {
         decision: &Decision,
     ) -> Result<Vec<String>, Failure> {
         // Whoever was chosen, its successor answers.
+        let chosen = climb.chosen(decision);
         let (decision, _) = self.answerer(decision.clone(), climb)?;
         let mut otherwise = Vec::new();
-        let sure = rounded(decision.confidence);
         let remembered = matches!(
             decision.method,
             Method::Rule | Method::Cache | Method::Similar | Method::Conversation
@@ -157,11 +157,16 @@ impl Routing {
             }
             (Some(agent), _) if !decision.fallback => {
                 if !matches!(decision.method, Method::Rule | Method::Conversation) {
+                    let sure = rounded(self.surest(question, climb, &decision)?);
                     otherwise.push(format!(
                         "`thresholds.accept` above {sure}: it would refuse `{agent}`"
                     ));
                 }
-                if let Some(next) = decision.alternatives.first() {
+                if let Some(old) = chosen.filter(|chosen| chosen != agent) {
+                    otherwise.push(format!(
+                        "without `{agent}`, it is for the deprecated `{old}`"
+                    ));
+                } else if let Some(next) = decision.alternatives.first() {
                     let next_sure = rounded(next.confidence);
                     otherwise.push(format!(
                         "without `{agent}`, `{}` came next at {next_sure}",
@@ -185,6 +190,21 @@ impl Routing {
             }
         }
         Ok(otherwise)
+    }
+
+    /// The highest threshold at which the same agent answers: a rung further on may be surer
+    /// than the first that decides.
+    fn surest(&self, question: &Question, climb: &Climb, first: &Decision) -> Result<f32, Failure> {
+        let (mut question, mut sure) = (question.clone(), first.confidence);
+        for _ in RUNGS {
+            question.accept = sure.next_up();
+            let (next, _) = self.answerer(self.decision(&question, &climb.evidence)?, climb)?;
+            if next.agent != first.agent || next.confidence <= sure {
+                break;
+            }
+            sure = next.confidence;
+        }
+        Ok(sure)
     }
 
     fn decision(&self, question: &Question, evidence: &Evidence) -> Result<Decision, Failure> {

@@ -38,6 +38,16 @@ pub struct Routed {
     pub explanation: Option<Explanation>,
 }
 
+impl Climb {
+    /// Whom a decision of the router chose, before any successor took over.
+    pub(super) fn chosen(&self, decision: &Decision) -> Option<String> {
+        let remembered = self.evidence.cache.iter().flatten().next();
+        let remembered = remembered.filter(|_| decision.method == Method::Cache);
+        let old = remembered.and_then(|known| known.instead_of.as_ref());
+        old.or(decision.agent.as_ref()).cloned()
+    }
+}
+
 impl Routing {
     /// What follows from a decision: whose it is now, whether policy lets the caller
     /// be led there, and what is remembered.
@@ -59,10 +69,7 @@ impl Routing {
             keep(lead, &decision, climb);
         }
         let encoder = self.encoder_of(&decision, climb);
-        let remembered = climb.evidence.cache.iter().flatten().next();
-        let remembered = remembered.filter(|_| decision.method == Method::Cache);
-        let chosen = remembered.and_then(|known| known.instead_of.as_ref());
-        let chosen = chosen.or(decision.agent.as_ref()).cloned();
+        let chosen = climb.chosen(&decision);
         let (mut decision, agent) = self.answerer(decision, climb)?;
         let mut denied = None;
         if let Some(passed) = passed.filter(|_| decision.fallback) {
