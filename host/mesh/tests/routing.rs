@@ -737,6 +737,28 @@ fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
 }
 
 #[test]
+fn a_neighbour_that_came_and_went_leaves_nothing_behind() {
+    let none = serde_json::json!([]);
+    let world = world_of_cities(&none);
+    let sure = |who| {
+        world
+            .decide_as(who, "how is the weather in Madrid")
+            .decision
+            .confidence
+    };
+    let before = sure("ada");
+    let examples = ["how is the weather", "will it rain", "what is the weather"];
+    let examples = examples.map(|ask| format!("{ask} in Madrid"));
+    world
+        .registry
+        .put(vec![entry_of("madrid", &examples, &none)])
+        .unwrap();
+    world.settle();
+    world.registry.remove("madrid").unwrap();
+    assert_eq!(sure("bob"), before);
+}
+
+#[test]
 fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();

@@ -19,10 +19,22 @@ use std::time::Instant;
 /// How sure a model has to be of a line that a change brought: what routing asks for where
 /// nobody set `thresholds.accept`.
 const SURE: f32 = 0.8;
+/// From here on a line that is gone counts as one that another agent would take.
+const LIKELY: f32 = 0.5;
 /// Most of these that are looked at, from all over the change.
 const LOOKED_AT: usize = 50;
 /// One in so many may be missed: descriptions are lines too, and no questions.
 const ONE_IN: usize = 5;
+
+/// Whether something holds of nearly all of these agents with their lines.
+fn nearly_all(lines: &[(&str, &str)], holds: impl Fn(&str, &str) -> bool) -> bool {
+    let every = lines.len().div_ceil(LOOKED_AT).max(1);
+    let looked_at = lines.iter().step_by(every);
+    let missed = looked_at
+        .clone()
+        .filter(|(agent, text)| !holds(agent, text));
+    missed.count() * ONE_IN <= looked_at.count()
+}
 
 /// What the thread works with.
 pub(super) struct Training<'a> {
@@ -143,7 +155,7 @@ impl<'a> Training<'a> {
                     return false;
                 }
                 self.course.changed(lesson.clone(), &report);
-                let is_enough = self.leads(&added(old.model.lesson(), lesson), sentences);
+                let is_enough = self.is_enough(old.model.lesson(), lesson, sentences);
                 if is_enough {
                     self.room.stand(State::Learnt, None);
                 }
@@ -165,29 +177,26 @@ impl<'a> Training<'a> {
         }
     }
 
-    /// Whether the model in force surely leads nearly all of these lines to the agents
-    /// named before them. A change hardly moves what a skill was known by, so a line unlike
-    /// the others of its skill takes a training in full.
-    fn leads(&self, lines: &[(&str, &str)], sentences: Option<&dyn Sentences>) -> bool {
+    /// Whether the change in force does without a training in full. A change hardly moves what
+    /// a skill was known by. So it does not where new lines are not surely led to their agent,
+    /// nor where lines are gone that a neighbour would take: that one has learnt to keep off them.
+    fn is_enough(&self, before: &Lesson, now: &Lesson, sentences: Option<&dyn Sentences>) -> bool {
         let Some(learnt) = self.room.learnt.load_full() else {
             return false;
         };
         let tables = learnt.model.tables();
-        let is_led = |agent: &str, text: &str| {
+        let led_to = |text: &str, sure: f32| {
             let sentence = sentences.and_then(|sentences| sentences.encode(text));
             let question = learnt.model.vectors(text, sentence);
-            let judged = judged(&learnt.router, tables, &question).ok().flatten();
-            judged.is_some_and(|judged| {
-                let route = tables.routes.get(judged.route as usize);
-                judged.confidence >= SURE && route.is_some_and(|route| route.agent == agent)
-            })
+            let judged = judged(&learnt.router, tables, &question).ok().flatten()?;
+            let route = tables.routes.get(judged.route as usize)?;
+            (judged.confidence >= sure).then_some(route.agent.as_str())
         };
-        let every = lines.len().div_ceil(LOOKED_AT).max(1);
-        let looked_at = lines.iter().step_by(every);
-        let missed = looked_at
-            .clone()
-            .filter(|(agent, text)| !is_led(agent, text));
-        missed.count() * ONE_IN <= looked_at.count()
+        nearly_all(&added(before, now), |agent, text| {
+            led_to(text, SURE) == Some(agent)
+        }) && nearly_all(&added(now, before), |agent, text| {
+            led_to(text, LIKELY).is_none_or(|to| to == agent)
+        })
     }
 
     /// Puts a model in force that knows a lesson by words alone, until the one with
