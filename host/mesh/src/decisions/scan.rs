@@ -8,7 +8,7 @@ use super::steps::Steps;
 
 /// So many more signs may differ than for the best. At a cosine of 0.8, 13 differ, give or
 /// take 3.
-const SLACK: u8 = 6;
+const SLACK: u8 = 7;
 /// Rows that are passed over at once where none of them is near.
 const STRIDE: usize = 32;
 
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_real_questions_nearly_all_find_what_comparing_one_by_one_finds() {
+    fn nearly_all_texts_find_what_comparing_one_by_one_finds() {
         let table = kgents_learn::Table::shipped().unwrap();
         let lines = include_str!("../../../learn/table/background.txt").lines();
         let all: Vec<Steps> = lines
@@ -129,8 +129,7 @@ mod tests {
             near += usize::from(best >= 0.7);
             found += usize::from(best >= 0.7 && cosine == best);
         }
-        println!("{found} of {near}");
-        assert!(near >= 50 && found * 100 >= near * 95);
+        assert!(near >= 50 && found * 100 >= near * 95, "{found} of {near}");
     }
 
     #[test]
