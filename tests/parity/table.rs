@@ -65,7 +65,7 @@ nobody's task over HTTP+JSON   | operator | GET /tasks/t-1                      
 a wrong HTTP method            | operator | DELETE /agents/parrot                           | 405 |
 an unknown HTTP method         | operator | BREW /agents/parrot                             | 405 |
 a version not spoken           | operator | POST /agents/parrot {a2a-version: 0.2}          | 200 | $send hello
-a content type not spoken      | operator | POST /message:send {content-type: text/plain}   | 400 | hello
+a content type not spoken      | operator | POST /message:send {content-type: text/plain}   | 415 | hello
 an agent that fails            | user     | POST /agents/parrot                             | 200 | $send fail
 an agent that talks nonsense   | user     | POST /agents/parrot                             | 200 | $send garbage
 an agent that breaks off       | user     | POST /agents/parrot                             | 200 | $send break
