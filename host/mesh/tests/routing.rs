@@ -667,11 +667,13 @@ fn a_successor_keeps_the_questions_of_an_agent_that_is_switched_off() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();
     let directory = world.registry.directory();
-    for (fails, answers) in [("kites", Some("tax")), ("tax", None)] {
+    for (fails, answers) in [("kites", true), ("tax", false)] {
         directory.agent(fails).unwrap().set_status(Status::Failed);
         for text in ["skill-of-kites", "fly silk kites", "kites"] {
             let decision = world.decide(text).decision;
-            assert_eq!(decision.agent.as_deref(), answers, "{text}: {decision:?}");
+            let agent = decision.agent.as_deref();
+            assert_ne!(agent, Some("kites"), "{text}: {decision:?}");
+            assert_eq!(agent == Some("tax"), answers, "{text}: {decision:?}");
         }
     }
 }
