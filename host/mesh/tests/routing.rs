@@ -724,9 +724,9 @@ fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
         explain: true,
         ..Asking::default()
     };
-    let ask = || world.routing.ask(&user("ada"), &asking);
-    let explained = world.routing.decide(&mut ask()).unwrap();
-    let anew = world.routing.decide_at(&mut ask(), 0.5).unwrap().decision;
+    let mut climb = world.routing.ask(&user("ada"), &asking);
+    let explained = world.routing.decide(&mut climb).unwrap();
+    let anew = world.decide_as("bob", asking.text).decision;
     let routed = world.decide(asking.text);
     assert_eq!(method_name(&routed.decision), "similar");
     assert_eq!(routed.instead_of.as_deref(), Some("meteo"));
@@ -829,7 +829,9 @@ fn an_explanation_names_the_successor_that_would_answer() {
         "{anew}"
     );
     let is_old = |told: &serde_json::Value| told.to_string().contains("kites");
-    assert!(!otherwise.iter().any(is_old), "{json}");
+    let (without, with) = otherwise.split_last().unwrap();
+    assert!(!with.iter().any(is_old), "{json}");
+    assert_eq!(without, "without `tax`, it is for the deprecated `kites`");
 }
 
 #[test]
