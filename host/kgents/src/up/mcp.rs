@@ -255,6 +255,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
                     .iter()
                     .map(|skill| skill.id.clone())
                     .collect(),
+                streams: agent.card.streaming && !agent.is_own(),
                 is_server,
                 offer: is_server.then(|| self.exchange.dial.offer(agent)).flatten(),
             }

@@ -4,10 +4,12 @@
 //! here, and a caller finds what policies let it use.
 //!
 //! Reading order: this file, `rights` (what the caller may), `tools`, `skills`, `speech`
-//! (between A2A's messages and tools' contents), `tasks` (long work), `resources`, `prompts`,
+//! (between A2A's messages and tools' contents), `followed` (for who waits),
+//! `tasks` (long work), `resources`, `prompts`,
 //! `servers` (those behind the mesh, all at one address), `passed` (one by itself), `listen`,
 //! `watched` (what is told of theirs).
 
+mod followed;
 mod listen;
 mod passed;
 mod prompts;
@@ -81,6 +83,8 @@ pub struct Known {
     pub name: String,
     /// Ids of its skills.
     pub skills: Vec<String>,
+    /// Whether it tells of its tasks as they go.
+    pub streams: bool,
     /// Whether it is a server of tools itself.
     pub is_server: bool,
     /// What that has, if it was read: an [`crate::offer::Offer`].

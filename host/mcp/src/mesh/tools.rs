@@ -198,15 +198,18 @@ impl Mesh {
             }
             wanted.map(|operation| (Target::Agent(agent), operation))
         };
-        let (target, mut operation) = match wanted {
+        let (target, operation) = match wanted {
             Ok(wanted) => wanted,
             Err(fault) => return Ok(speech::mistaken(&fault.message)),
         };
         let takes_tasks = tasks::is_spoken(&ask.client);
-        if takes_tasks {
-            operation = tasks::at_once(operation);
-        }
-        let replied = self.exchange.run(call(target, operation)).await;
+        let replied = match takes_tasks {
+            true => {
+                let operation = tasks::at_once(operation);
+                self.exchange.run(call(target, operation)).await
+            }
+            false => self.followed(target, operation).await,
+        };
         // Who may not see an agent is told the same as of one that is not there.
         let is_hidden = matches!(
             &replied.body,

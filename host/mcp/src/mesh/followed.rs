@@ -1,0 +1,244 @@
+//! A call of an agent for a client that waits for the result. A2A cancels by a task's id, which
+//! a whole answer tells only at the end; so an agent that streams is asked for a stream. Its first
+//! event names the task, which is cancelled if the client gives up, and the others add up to the
+//! answer. Source: A2A 1.0.1 §3.1.2, §4.2.
+
+use std::collections::HashMap;
+
+use futures_util::stream::{BoxStream, StreamExt};
+use kgents_gateway::call::{Failure, FailureKind, Operation, Payload, Target, TaskCall};
+use kgents_gateway::facts::{ResultFacts, TaskState};
+use serde_json::json;
+
+use super::{Answered, Mesh, Replied, agent_part, call};
+use crate::object::{Object, Raw};
+
+/// Bytes of all events with artifacts, at most: a result is held whole.
+const ARTIFACT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+impl Mesh {
+    /// Takes a call through the exchange, and gives its answer whole. Dropping it cancels the task
+    /// that it began, if the agent has told of that.
+    pub(super) async fn followed(&self, target: Target, operation: Operation) -> Replied {
+        let operation = match operation {
+            // Who goes on with a task knows its id.
+            Operation::SendMessage(new) if new.task_id.is_none() && self.streams(&target) => {
+                Operation::StreamMessage(new)
+            }
+            other => other,
+        };
+        let Replied { head, mut body } = self.exchange.run(call(target, operation)).await;
+        if let Answered::Events(events) = body {
+            let at = head.agent.clone().map_or(Target::Mesh, Target::Agent);
+            let mut waiting = Waiting {
+                mesh: self,
+                at,
+                task: None,
+            };
+            body = Answered::Once(whole(events, &mut waiting.task).await);
+            waiting.task = None;
+        }
+        Replied { head, body }
+    }
+
+    /// Whether a stream can be asked for there. The mesh answers at once for who has none.
+    fn streams(&self, target: &Target) -> bool {
+        let Target::Agent(name) = target else {
+            return true;
+        };
+        let agents = self.exchange.agents(agent_part(name));
+        agents.iter().any(|one| one.name == *name && one.streams)
+    }
+}
+
+/// Cancels a task when it is dropped, in the caller's name.
+struct Waiting<'a> {
+    mesh: &'a Mesh,
+    at: Target,
+    task: Option<String>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some(task_id) = self.task.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let params = Payload::of(&json!({ "id": task_id }));
+            let cancel = Operation::CancelTask(TaskCall { task_id, params });
+            // How it went stands in the trail.
+            runtime.spawn(self.mesh.exchange.run(call(self.at.clone(), cancel)));
+        }
+    }
+}
+
+/// The answer that events add up to; `task` gets its id as soon as that is known.
+async fn whole(
+    mut events: BoxStream<'static, Result<Payload, Failure>>,
+    task: &mut Option<String>,
+) -> Result<Payload, Failure> {
+    let (mut sum, mut bytes) = (Sum::default(), 0);
+    while let Some(event) = events.next().await.transpose()? {
+        let facts = ResultFacts::of(&event);
+        let told: Object = serde_json::from_slice(event.as_bytes()).unwrap_or_default();
+        if task.is_none() && told.has("message") {
+            return Ok(event);
+        }
+        if facts
+            .task_id
+            .is_some_and(|id| *task.get_or_insert_with(|| id.clone()) != id)
+        {
+            continue;
+        }
+        if told.has("task") || told.has("artifactUpdate") {
+            bytes += event.as_bytes().len();
+        }
+        if bytes > ARTIFACT_BYTES_MAX {
+            let message = format!("the agent's artifacts are above {ARTIFACT_BYTES_MAX} bytes");
+            let failure = Failure::new(FailureKind::InvalidAgentResponse, message);
+            return Err(failure.hint("ask it for a stream by A2A"));
+        }
+        sum.add(&told);
+        if facts.state.is_some_and(TaskState::is_interrupted) {
+            break;
+        }
+    }
+    Ok(sum.answer(task.as_deref()))
+}
+
+/// What a result shows of a task.
+#[derive(Default)]
+struct Sum {
+    status: Object,
+    /// Each one's parts.
+    artifacts: Vec<Vec<Raw>>,
+    /// Where those are that have an id.
+    places: HashMap<String, usize>,
+}
+
+impl Sum {
+    fn add(&mut self, event: &Object) {
+        for (kind, _) in event.iter() {
+            let told = event.object(kind);
+            match kind {
+                "task" | "statusUpdate" => self.status = told.object("status"),
+                "artifactUpdate" => {
+                    self.put(&told.object("artifact"), told.read("append") == Some(true))
+                }
+                // Its last word.
+                "message" => {
+                    self.status.set("message", &told);
+                    self.status.remove("state");
+                }
+                _ => continue,
+            }
+            for artifact in told.read::<Vec<Object>>("artifacts").unwrap_or_default() {
+                self.put(&artifact, false);
+            }
+        }
+    }
+
+    fn put(&mut self, artifact: &Object, appends: bool) {
+        let (id, next) = (artifact.text("artifactId"), self.artifacts.len());
+        let place = id.map_or(next, |id| *self.places.entry(id).or_insert(next));
+        let parts: Vec<Raw> = artifact.read("parts").unwrap_or_default();
+        match self.artifacts.get_mut(place) {
+            Some(known) if appends => known.extend(parts),
+            Some(known) => *known = parts,
+            None => self.artifacts.push(parts),
+        }
+    }
+
+    fn answer(self, id: Option<&str>) -> Payload {
+        let parts = self.artifacts.into_iter().flatten();
+        let [mut artifact, mut task, mut answer] = <[Object; 3]>::default();
+        artifact.set("parts", &parts.collect::<Vec<Raw>>());
+        task.set("id", &id);
+        task.set("status", &self.status);
+        task.set("artifacts", &[artifact]);
+        answer.set("task", &task);
+        Payload::of(&answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mesh::{Exchange, Known, Revision, Words, say, speech};
+    use futures_util::future::{BoxFuture, FutureExt};
+    use futures_util::stream;
+    use kgents_gateway::call::{Call, ReplyHead};
+    use parking_lot::Mutex;
+    use serde_json::Value;
+    use std::sync::Arc;
+
+    /// Says this, and then nothing for ever.
+    struct Agent(Vec<Value>, Mutex<Vec<&'static str>>);
+
+    impl Exchange for Agent {
+        fn run(&self, call: Call) -> BoxFuture<'static, Replied> {
+            self.1.lock().push(call.operation.name());
+            let said = stream::iter(self.0.clone()).map(|event| Ok(Payload::of(&event)));
+            let body = Answered::Events(said.chain(stream::pending()).boxed());
+            let head = ReplyHead::default();
+            Box::pin(async { Replied { head, body } })
+        }
+
+        fn revision(&self) -> Revision {
+            Revision::default()
+        }
+
+        fn agents(&self, _: &str) -> Vec<Known> {
+            Vec::new()
+        }
+    }
+
+    /// What is answered without waiting, and what the agent was asked when that is over.
+    fn check(events: Vec<Value>) -> (Option<Replied>, Vec<&'static str>) {
+        let agent = Arc::new(Agent(events, Mutex::default()));
+        let mesh = Mesh::new(Arc::clone(&agent) as Arc<dyn Exchange>);
+        let replied = mesh
+            .followed(Target::Mesh, say(Words::default()))
+            .now_or_never();
+        (replied, agent.1.lock().clone())
+    }
+
+    fn status(state: &str) -> Value {
+        json!({ "statusUpdate": { "taskId": "t", "status": { "state": state } } })
+    }
+
+    fn piece(task: &str, id: &str, text: &str, append: bool) -> Value {
+        let artifact = json!({ "artifactId": id, "parts": [{ "text": text }] });
+        json!({ "artifactUpdate": { "taskId": task, "artifact": artifact, "append": append } })
+    }
+
+    #[tokio::test]
+    async fn a_task_is_cancelled_whose_client_gives_up() {
+        let (_, asked) = check(vec![status("TASK_STATE_WORKING")]);
+        assert_eq!(asked, ["SendStreamingMessage", "CancelTask"]);
+    }
+
+    #[tokio::test]
+    async fn the_events_of_a_task_add_up_to_its_answer() {
+        let (replied, asked) = check(vec![
+            piece("t", "a", "one", false),
+            piece("t", "b", "a draft", false),
+            piece("another", "a", "foreign", true),
+            piece("t", "a", "two", true),
+            piece("t", "b", "three", false),
+            status("TASK_STATE_AUTH_REQUIRED"),
+        ]);
+        assert_eq!(asked, ["SendStreamingMessage"]);
+        let result = speech::result(replied.unwrap()).await.unwrap();
+        let content: Vec<Object> = result.read("content").unwrap();
+        let texts: Vec<String> = content.iter().filter_map(|one| one.text("text")).collect();
+        assert_eq!(texts[..3], ["one", "two", "three"]);
+        assert!(texts[3].contains("task_id `t`"), "{texts:?}");
+    }
+
+    #[tokio::test]
+    async fn artifacts_without_end_are_not_held() {
+        let half = piece("t", "a", &"x".repeat(ARTIFACT_BYTES_MAX / 2), true);
+        let (replied, _) = check(vec![half; 2]);
+        assert!(matches!(replied.unwrap().body, Answered::Once(Err(_))));
+    }
+}
