@@ -283,6 +283,7 @@ impl Exchange {
             self.allow(it, who, ask, &entry.name)?;
         }
         it.target.clone_from(&entry.name);
+        self.registry.check_unfiled(&entry.name)?;
         let (registry, name) = (Arc::clone(&self.registry), entry.name.clone());
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
         self.metrics.count_agents(self.registry.directory().len());

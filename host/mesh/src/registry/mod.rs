@@ -268,11 +268,7 @@ impl Registry {
     pub fn remove(&self, name: &str) -> Result<u64, Failure> {
         let directory = self.directory();
         let agent = directory.agent(name);
-        if let Some(file) = agent.and_then(|agent| agent.origin.file()) {
-            let message = format!("`{name}` comes from `{file}` in the mesh folder and stays");
-            return Err(Failure::new(FailureKind::Refused, message)
-                .hint("delete it there; after a change of mesh.yaml restart the mesh"));
-        }
+        self.check_unfiled(name)?;
         if let Some(url) = agent.and_then(|agent| self.listed_as(agent)) {
             let message = format!("mesh.yaml lists `{url}`, so `{name}` would be back");
             return Err(Failure::new(FailureKind::Refused, message)
@@ -281,7 +277,21 @@ impl Registry {
         self.withdraw(name)
     }
 
-    /// The same for one whose file is gone.
+    /// Whether callers may replace or remove the agent of this name, if there is one.
+    ///
+    /// # Errors
+    /// `Refused` for one that a file of the mesh folder would bring back.
+    pub fn check_unfiled(&self, name: &str) -> Result<(), Failure> {
+        let directory = self.directory();
+        let Some(file) = directory.agent(name).and_then(|agent| agent.origin.file()) else {
+            return Ok(());
+        };
+        let message = format!("`{name}` comes from `{file}` in the mesh folder and stays");
+        Err(Failure::new(FailureKind::Refused, message)
+            .hint("change or delete it there; after a change of mesh.yaml restart the mesh"))
+    }
+
+    /// Takes an agent out whose file is gone.
     ///
     /// # Errors
     /// As [`Registry::remove`], wherever the agent comes from.
