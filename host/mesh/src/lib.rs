@@ -5,9 +5,9 @@
 //! Reading order: `principal`, `ports`, `exchange` and its `routing`; then what
 //! the ports are in truth: `identity`, `evidence` over `registry` and `tasks`,
 //! `policy`, `journal` over `ledger` and `store` (budget and audit), `dial`; then
-//! `cards` (whose signatures count, and ours), `decisions` (what was decided before),
-//! `learning` (what cards and people teach the router), `own`, `pheromones`, `health`,
-//! `push` (who is notified of tasks), `reflexes` (rules that act by themselves),
+//! `cards` (whose signatures count, and ours) over `keyring`, `decisions` (what was decided
+//! before), `learning` (what cards and people teach the router), `own`, `pheromones`,
+//! `health`, `push` (who is notified of tasks), `reflexes` (rules that act by themselves),
 //! `openapi` (what of all this callers reach by REST); and `nucleus`, which puts it all
 //! together.
 
@@ -20,6 +20,7 @@ pub mod exchange;
 pub mod health;
 pub mod identity;
 pub mod journal;
+pub mod keyring;
 pub mod learning;
 pub mod ledger;
 pub mod nucleus;

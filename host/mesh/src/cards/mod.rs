@@ -2,22 +2,21 @@
 //! over the cards that it serves, which are not the agents' any more once their addresses
 //! are the mesh's.
 //!
-//! Reading order: `trust` (whose keys count), `keys` (ours, and how they change), this file
-//! (fetching theirs, signing what is served).
+//! Reading order: `trust` (whose keys count), this file (fetching theirs, signing what is
+//! served).
 //!
 //! INVARIANT: a card is signed only for an address that the mesh knows to be its own. The
 //! `Host` of a request is anybody's word: who could have it signed would have a genuine
 //! card that leads callers, and their tokens, elsewhere.
 
-mod keys;
 mod trust;
 
 pub use trust::{MESH, Signature, Signer, SignerKeys, Standing, Trust, Wanted};
 
+use crate::keyring::{Error, Keyring};
 use crate::ports::Dial;
 use crate::registry::Registry;
 use bytes::Bytes;
-use keys::Keys;
 use kgents_gateway::call::{Failure, FailureKind, Payload};
 use kgents_gateway::card::Card;
 use kgents_signing::{sign, with_signatures};
@@ -49,16 +48,6 @@ pub struct Settings {
     pub addresses: Vec<String>,
 }
 
-/// The mesh's own keys cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[error("the key that signs cards, `{path}`, cannot be used: {why}")]
-pub struct Error {
-    /// The file, or its folder.
-    pub path: std::path::PathBuf,
-    /// What is wrong with it.
-    pub why: String,
-}
-
 /// Whom to trust, and what we sign.
 pub struct Cards {
     trust: Arc<Trust>,
@@ -66,7 +55,7 @@ pub struct Cards {
     required: bool,
     omit_legacy: bool,
     addresses: Vec<String>,
-    keys: Keys,
+    keys: Keyring,
     signed: quick_cache::sync::Cache<[u8; 32], Arc<[String]>>,
 }
 
@@ -88,7 +77,7 @@ impl Cards {
             required: settings.required,
             omit_legacy: settings.omit_legacy,
             addresses: settings.addresses.clone(),
-            keys: Keys::open(dir, now_ms)?,
+            keys: Keyring::open(dir, "cards", now_ms)?,
             signed: quick_cache::sync::Cache::new(SIGNED),
         })
     }

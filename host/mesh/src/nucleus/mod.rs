@@ -112,9 +112,9 @@ pub enum Error {
     /// A card of our own.
     #[error(transparent)]
     Card(#[from] Failure),
-    /// The key that signs cards.
+    /// A key that signs cards or notifications.
     #[error(transparent)]
-    Cards(#[from] cards::Error),
+    Keyring(#[from] crate::keyring::Error),
     /// TLS for calls to agents.
     #[error("TLS cannot be set up")]
     Tls(#[source] std::io::Error),
@@ -139,7 +139,7 @@ impl Error {
             Self::Identity(error) => error.code(),
             Self::Policy(error) => error.code(),
             Self::Card(failure) => failure.kind.code(),
-            Self::Cards(_) => "cards-key",
+            Self::Keyring(_) => "signing-key",
             Self::Tls(_) => "tls",
             Self::Decisions(_) => "decisions",
             Self::Reflexes(_) => "reflexes",

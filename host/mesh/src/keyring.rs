@@ -1,7 +1,6 @@
-//! The mesh's own keys for cards: one signs; those before and after it are published too,
-//! so that neither a card nor a key set that somebody has kept is ever worthless.
+//! The mesh's own keys for one purpose: one signs; those before and after it are published
+//! too, so that neither a signature nor a key set that somebody has kept is ever worthless.
 
-use super::Error;
 use arc_swap::ArcSwap;
 use kgents_gateway::call::Payload;
 use kgents_signing::{PrivateKey, jwks};
@@ -16,13 +15,25 @@ const RENEWED_AFTER_MS: u64 = 90 * DAY_MS;
 const ANNOUNCED_MS: u64 = DAY_MS;
 /// How long a key stays published once another signs: so long a card may be kept.
 const KEPT_MS: u64 = 30 * DAY_MS;
-/// How their files begin; then comes when they were made, in milliseconds.
-const PREFIX: &str = "cards-";
+/// How their files end, after the purpose and when they were made, in milliseconds.
 const ENDING: &str = ".p8";
 
-/// The keys in the data folder.
-pub(super) struct Keys {
+/// The mesh's own keys cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("the key that signs {purpose}, `{path}`, cannot be used: {why}")]
+pub struct Error {
+    /// What it signs: `cards` or `notifications`.
+    pub purpose: &'static str,
+    /// The file, or its folder.
+    pub path: PathBuf,
+    /// What is wrong with it.
+    pub why: String,
+}
+
+/// The keys of one purpose in the data folder.
+pub(crate) struct Keyring {
     dir: PathBuf,
+    purpose: &'static str,
     current: ArcSwap<Current>,
 }
 
@@ -61,32 +72,37 @@ fn plan(made: &[u64], now_ms: u64) -> Plan {
     }
 }
 
-impl Keys {
-    pub(super) fn open(dir: &Path, now_ms: u64) -> Result<Self, Error> {
-        let current = load(dir, now_ms)?;
+impl Keyring {
+    /// Opens the files `PURPOSE-*.p8` in `dir`, making one (mode 0600) on first use.
+    pub(crate) fn open(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<Self, Error> {
+        let current = load(dir, purpose, now_ms)?;
         Ok(Self {
             dir: dir.to_owned(),
+            purpose,
             current: ArcSwap::from_pointee(current),
         })
     }
 
     /// Makes, changes and drops keys as it is time to.
-    pub(super) fn renew(&self, now_ms: u64) -> Result<(), Error> {
-        self.current.store(Arc::new(load(&self.dir, now_ms)?));
+    pub(crate) fn renew(&self, now_ms: u64) -> Result<(), Error> {
+        let current = load(&self.dir, self.purpose, now_ms)?;
+        self.current.store(Arc::new(current));
         Ok(())
     }
 
-    pub(super) fn signing(&self) -> Arc<PrivateKey> {
+    pub(crate) fn signing(&self) -> Arc<PrivateKey> {
         Arc::clone(&self.current.load().signing)
     }
 
-    pub(super) fn published(&self) -> Payload {
+    pub(crate) fn published(&self) -> Payload {
         self.current.load().published.clone()
     }
 }
 
-fn load(dir: &Path, now_ms: u64) -> Result<Current, Error> {
+fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<Current, Error> {
+    let prefix = format!("{purpose}-");
     let fail = |path: &Path, why: String| Error {
+        purpose,
         path: path.to_owned(),
         why,
     };
@@ -98,12 +114,12 @@ fn load(dir: &Path, now_ms: u64) -> Result<Current, Error> {
     let mut made = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(io(dir))? {
         let name = entry.map_err(io(dir))?.file_name();
-        let name = name.to_str().and_then(|name| name.strip_prefix(PREFIX));
+        let name = name.to_str().and_then(|name| name.strip_prefix(&prefix));
         let time = name.and_then(|name| name.strip_suffix(ENDING));
         made.extend(time.and_then(|time| time.parse::<u64>().ok()));
     }
     made.sort_unstable();
-    let file = |made: u64| dir.join(format!("{PREFIX}{made}{ENDING}"));
+    let file = |made: u64| dir.join(format!("{prefix}{made}{ENDING}"));
     if plan(&made, now_ms).make {
         let key = PrivateKey::generate().map_err(|error| fail(dir, error.to_string()))?;
         write(&file(now_ms), &key).map_err(io(&file(now_ms)))?;
@@ -179,10 +195,10 @@ mod tests {
     #[test]
     fn keys_outlive_the_process_and_are_the_owners_alone() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Keys::open(dir.path(), DAY_MS).unwrap();
-        let again = Keys::open(dir.path(), 2 * DAY_MS).unwrap();
+        let first = Keyring::open(dir.path(), "cards", DAY_MS).unwrap();
+        let again = Keyring::open(dir.path(), "cards", 2 * DAY_MS).unwrap();
         assert_eq!(first.signing().id, again.signing().id);
-        let file = dir.path().join(format!("{PREFIX}{DAY_MS}{ENDING}"));
+        let file = dir.path().join(format!("cards-{DAY_MS}{ENDING}"));
         #[cfg(unix)]
         {
             use std::os::unix::fs::PermissionsExt as _;
