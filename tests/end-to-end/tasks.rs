@@ -1,9 +1,12 @@
 //! Tasks from outside: listed over all agents, subscribed to after a restart, and their
 //! callers notified of how they end.
 
+use jsonwebtoken::jwk::JwkSet;
+use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use kgents_tests::http::message;
 use kgents_tests::{Agent, AgentOptions, Client, Mesh, Setup, until};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 const YAML: &str = "notifications: {allow: [loopback]}\n";
 
@@ -161,6 +164,46 @@ fn whoever_a_caller_names_is_told_how_its_task_ended() {
     let guessed = format!("/v1/notifications/{}", "0".repeat(64));
     assert_eq!(mesh.stranger().post(&guessed, &forged).status, 401);
     assert!(!mesh.log().contains("s3cret"));
+}
+
+#[test]
+fn a_receiver_that_shares_no_secret_gets_a_token_that_the_mesh_signed() {
+    let (agents, receiver) = (agents(), Agent::named("receiver"));
+    let hook = format!("http://{}/hook", receiver.address());
+    let mesh = mesh_with(&agents, YAML);
+    let ada = mesh.client_of("ada");
+    let task = begin(&ada, "parrot");
+    let path = format!("/tasks/{task}/pushNotificationConfigs");
+    let config = json!({"url": hook, "authentication": {"scheme": "Bearer"}});
+    assert_eq!(ada.rest("POST", &path, Some(&config)).status, 200);
+    agents[1].finish(&task);
+    let seen = until("a notification", || receiver.seen().into_iter().next());
+
+    let token = seen.header("authorization").strip_prefix("Bearer ").unwrap();
+    let id = jsonwebtoken::decode_header(token).unwrap().kid.unwrap();
+    let keys = |path| serde_json::from_value::<JwkSet>(mesh.stranger().get(path).json()).unwrap();
+    // The key of cards signs whatever a card says.
+    assert!(keys("/.well-known/jwks.json").find(&id).is_none());
+    let keys = keys("/.well-known/notifications-jwks.json");
+    let key = DecodingKey::from_jwk(keys.find(&id).unwrap()).unwrap();
+    let mut expected = Validation::new(Algorithm::ES256);
+    expected.set_required_spec_claims(&["iss", "sub", "aud", "exp"]);
+    expected.set_issuer(&["spiffe://mesh.local"]);
+    expected.set_audience(&[&hook]);
+    expected.sub = Some("spiffe://mesh.local/users/ada".to_owned());
+    let verified = jsonwebtoken::decode::<Value>(token, &key, &expected);
+    let claims = verified.unwrap().claims;
+    let digest = format!("{:x}", Sha256::digest(&seen.body));
+    assert_eq!(
+        ["agent", "taskId", "request_body_sha256"].map(|name| &claims[name]),
+        ["parrot", &task, &digest]
+    );
+
+    let listed = ada.rest("GET", &path, None).json();
+    assert_eq!(listed["configs"][0]["authentication"], config["authentication"]);
+    let replayed = mesh.stranger().request("GET", "/v1/agents");
+    let replayed = replayed.header("authorization", &format!("Bearer {token}"));
+    assert_eq!(replayed.send().status, 401);
 }
 
 #[test]

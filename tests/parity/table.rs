@@ -12,6 +12,7 @@ an agent's card                | user     | GET /agents/parrot/.well-known/agent
 a card without identity        | nobody   | GET /agents/parrot/.well-known/agent-card.json  | 401 |
 a card that is not there       | operator | GET /agents/nobody/.well-known/agent-card.json  | 404 |
 the keys that sign cards       | nobody   | GET /.well-known/jwks.json                      | 200 |
+those that sign notifications  | nobody   | GET /.well-known/notifications-jwks.json        | 200 |
 what REST is                   | nobody   | GET /v1/openapi.json                            | 200 |
 a card as its agent gave it    | user     | GET /v1/agents/parrot/card                      | 200 |
 no card but the mesh's         | operator | GET /v1/agents/b-gent/card                      | 404 |

@@ -72,6 +72,8 @@ pub enum Operation {
     OriginalCard,
     /// The public keys with which the mesh signs cards (`GET /.well-known/jwks.json`).
     CardKeys,
+    /// Those with which it signs push notifications (`GET /.well-known/notifications-jwks.json`).
+    NotificationKeys,
     /// What the mesh's own REST is, in OpenAPI (`GET /v1/openapi.json`).
     OpenApi,
     /// Decide who would answer, without calling anyone (`/v1/route`).
@@ -267,6 +269,7 @@ impl Operation {
             Self::Card => "GetAgentCard",
             Self::OriginalCard => "GetOriginalCard",
             Self::CardKeys => "GetCardKeys",
+            Self::NotificationKeys => "GetNotificationKeys",
             Self::OpenApi => "GetOpenApi",
             Self::Route(_) => "Route",
             Self::ListAgents => "ListAgents",

@@ -128,6 +128,7 @@ fn operation(
     match &route.what {
         What::Card => Ok(Operation::Card),
         What::CardKeys => Ok(Operation::CardKeys),
+        What::NotificationKeys => Ok(Operation::NotificationKeys),
         What::OpenApi => Ok(Operation::OpenApi),
         What::OriginalCard => Ok(Operation::OriginalCard),
         What::Send => http_json_message(head, body).map(Operation::SendMessage),

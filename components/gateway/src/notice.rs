@@ -70,18 +70,39 @@ pub struct Authentication {
     pub credentials: Option<String>,
 }
 
+impl Authentication {
+    /// Whether the receiver wants a token that the mesh signs: `Bearer`, without credentials
+    /// of its own. Source: A2A 1.0.1 §6.6.
+    #[must_use]
+    pub fn wants_signature(&self) -> bool {
+        self.is_bare() && self.scheme.eq_ignore_ascii_case("bearer")
+    }
+
+    fn is_bare(&self) -> bool {
+        self.credentials.as_deref().is_none_or(str::is_empty)
+    }
+}
+
 impl PushTarget {
     /// Reads one that a caller sends, which has a limit; what the mesh adds has none.
     ///
     /// # Errors
-    /// As [`PushTarget::of`], and when it is too long.
+    /// As [`PushTarget::of`], when it is too long, and for a scheme that nothing could follow.
     pub fn asked(config: &Payload) -> Result<Self, Failure> {
         if config.as_bytes().len() > CONFIG_BYTES_MAX {
             return Err(invalid(format!(
                 "`taskPushNotificationConfig` has more than {CONFIG_BYTES_MAX} bytes"
             )));
         }
-        Self::of(config)
+        let target = Self::of(config)?;
+        if let Some(asked) = &target.authentication
+            && asked.is_bare()
+            && !asked.wants_signature()
+        {
+            return Err(missing("authentication.credentials")
+                .hint("give them, or use the scheme Bearer: then the mesh signs a token"));
+        }
+        Ok(target)
     }
 
     /// Reads a `TaskPushNotificationConfig`. Whether its URL may be called is not said.
@@ -239,6 +260,10 @@ mod tests {
             ),
             (
                 r#"{"url":"https://a/","authentication":{"scheme":"Bearer","credentials":"s3cret\r\nX: 1"}}"#,
+                "credentials",
+            ),
+            (
+                r#"{"url":"https://a/","authentication":{"scheme":"Basic"}}"#,
                 "credentials",
             ),
         ] {

@@ -37,15 +37,17 @@ pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal>
         _ => {}
     }
     let Some(rest) = inner.strip_prefix("agents/") else {
-        if inner == ".well-known/jwks.json" {
-            let shape = || ReplyShape::new(ReplyBinding::Card { known: None });
-            return Ok(Route {
-                target: Target::Mesh,
-                what: only(&Method::GET, method, What::CardKeys, shape)?,
-                version: Version::Current,
-            });
-        }
-        return versioned(method, path, inner, Target::Mesh);
+        let keys = match inner {
+            ".well-known/jwks.json" => What::CardKeys,
+            ".well-known/notifications-jwks.json" => What::NotificationKeys,
+            _ => return versioned(method, path, inner, Target::Mesh),
+        };
+        let shape = || ReplyShape::new(ReplyBinding::Card { known: None });
+        return Ok(Route {
+            target: Target::Mesh,
+            what: only(&Method::GET, method, keys, shape)?,
+            version: Version::Current,
+        });
     };
     let (name, rest) = rest.split_once('/').unwrap_or((rest, ""));
     let mut route = versioned(method, path, rest, Target::Mesh)?;

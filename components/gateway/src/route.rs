@@ -25,6 +25,8 @@ pub enum What<'a> {
     Card,
     /// `GET /.well-known/jwks.json`, of the mesh itself.
     CardKeys,
+    /// `GET /.well-known/notifications-jwks.json`, of the mesh itself.
+    NotificationKeys,
     /// JSON-RPC: `POST /`.
     JsonRpc,
     /// `POST /message:send`.
@@ -116,7 +118,7 @@ impl Route<'_> {
             });
         }
         match self.what {
-            What::Card | What::CardKeys | What::OpenApi => {
+            What::Card | What::CardKeys | What::NotificationKeys | What::OpenApi => {
                 ReplyShape::new(ReplyBinding::Card { known: None })
             }
             What::JsonRpc => ReplyShape::rpc_without_id(),

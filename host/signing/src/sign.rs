@@ -121,6 +121,19 @@ impl PrivateKey {
         }
     }
 
+    /// A JWT with these claims, which are a JSON object. Source: RFC 7519 §7.1.
+    ///
+    /// # Errors
+    /// Without random numbers.
+    pub fn token(&self, claims: &str) -> Result<String, SignError> {
+        let header =
+            serde_json::json!({ "alg": self.algorithm().name(), "kid": self.id, "typ": "JWT" });
+        let [header, claims] = [&header.to_string(), claims].map(|it| URL_SAFE_NO_PAD.encode(it));
+        let message = format!("{header}.{claims}");
+        let signature = URL_SAFE_NO_PAD.encode(self.sign(message.as_bytes())?);
+        Ok(format!("{message}.{signature}"))
+    }
+
     /// Its public half as a JWK. Source: RFC 7517, RFC 7518 §6, RFC 8037.
     fn jwk(&self) -> Json {
         let bytes = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);

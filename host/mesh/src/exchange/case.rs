@@ -210,7 +210,7 @@ fn kind(operation: &Operation) -> &'static str {
         Operation::ExtendedCard
         | Operation::Card
         | Operation::OriginalCard
-        | Operation::CardKeys
+        | Operation::CardKeys | Operation::NotificationKeys
         | Operation::OpenApi => "CARD",
         Operation::Route(_) => "ROUTE",
         Operation::Mcp(call) if call.acts() => "INVOKE",

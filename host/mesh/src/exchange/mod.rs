@@ -378,7 +378,7 @@ fn input(operation: &Operation) -> &[u8] {
         Operation::Card
         | Operation::ExtendedCard
         | Operation::OriginalCard
-        | Operation::CardKeys
+        | Operation::CardKeys | Operation::NotificationKeys
         | Operation::OpenApi
         | Operation::ListFeedback
         | Operation::ListAgents

@@ -34,13 +34,14 @@ pub(super) fn mesh_card(base_url: &Address) -> Payload {
 
 impl Exchange {
     /// What everybody may read, and what is no interaction: the mesh's own card, the keys
-    /// with which it signs cards, and the description of its REST.
+    /// with which it signs, and the description of its REST.
     pub(super) fn public(&self, call: &Call, base_url: &Address) -> Option<Payload> {
         match (&call.target, &call.operation) {
             (Target::Mesh, Operation::Card) => {
                 Some(self.cards.served(mesh_card(base_url), base_url))
             }
             (Target::Mesh, Operation::CardKeys) => Some(self.cards.key_set()),
+            (Target::Mesh, Operation::NotificationKeys) => Some(self.push.key_set()),
             (Target::Mesh, Operation::OpenApi) => Some(openapi::served()),
             _ => None,
         }
@@ -80,7 +81,7 @@ impl Exchange {
             | Operation::PushConfig(_)
             | Operation::Notify(_)
             | Operation::Mcp(_)
-            | Operation::CardKeys
+            | Operation::CardKeys | Operation::NotificationKeys
             | Operation::OpenApi => return Err(bug()),
         };
         Ok(Done::Once(payload))

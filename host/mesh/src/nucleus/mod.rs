@@ -216,8 +216,9 @@ impl Nucleus {
             )
             .map_err(Error::Tls)?,
         );
+        let keys = settings.data_dir.join("identity");
         let cards = Arc::new(Cards::open(
-            &settings.data_dir.join("identity"),
+            &keys,
             &settings.cards,
             Arc::clone(&state.trust),
             Arc::clone(&dialler) as Arc<dyn ports::Dial>,
@@ -259,6 +260,7 @@ impl Nucleus {
                 trust_domain: settings.trust_domain.clone(),
                 reached_at: settings.reached_at,
                 pace: Pace::default(),
+                signer: push::Signer::open(&keys, &settings.trust_domain, Arc::clone(&clock))?,
             },
             pushed,
         )?;

@@ -1,7 +1,8 @@
 //! Telling whom callers named: each event to each of them, again and again for a while
 //! where nobody takes it.
 
-use super::share::Waiting;
+use super::share::{Share, Waiting};
+use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
 use futures_util::future::BoxFuture;
 use kgents_gateway::call::{Failure, Payload, PushTarget};
@@ -211,7 +212,7 @@ impl Push {
             let Some(told) = told else { return };
             // Its caller's room first: who waits for that holds no room of the others.
             let sent = match (share.sending.acquire().await, self.room.acquire().await) {
-                (Ok(_own), Ok(_room)) => self.notify.notify(&target, &told).await,
+                (Ok(_own), Ok(_room)) => self.post(key, target, &told).await,
                 _ => return,
             };
             match sent {
@@ -232,5 +233,34 @@ impl Push {
                 }
             }
         }
+    }
+
+    /// Where somebody is notified, and in whose share.
+    fn target(&self, key: &Key, id: &str) -> Option<(PushTarget, Arc<Share>)> {
+        let kept = self.kept.lock();
+        let row = kept.rows.get(key)?;
+        let target = PushTarget::of(row.watched.config(id)?).ok()?;
+        Some((target, Arc::clone(&row.share)))
+    }
+
+    /// One try; signed now where that was asked for, so that no token ages while it waits.
+    async fn post(&self, key: &Key, mut target: PushTarget, event: &Payload) -> Result<(), Unsent> {
+        if let Some(asked) = &mut target.authentication
+            && asked.wants_signature()
+        {
+            let owner = self.watched(key).and_then(|watched| self.who(&watched));
+            let owner = owner.ok_or(Unsent::Refused)?;
+            let token = self.settings.signer.token(&Notification {
+                key,
+                owner: owner.svid(),
+                url: &target.url,
+                body: event.as_bytes(),
+            });
+            asked.credentials = Some(token.map_err(|error| {
+                tracing::error!(%error, "a notification cannot be signed");
+                Unsent::Unreachable
+            })?);
+        }
+        self.notify.notify(&target, event).await
     }
 }

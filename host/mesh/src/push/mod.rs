@@ -3,27 +3,29 @@
 //! named; no agent learns who that is.
 //!
 //! Reading order: `watched` (a task and who is notified), `share` (what one caller may take
-//! up), this file (all of them), `deliver` (telling them). Agents are watched by the exchange
-//! (`exchange/watch`).
+//! up), this file (all of them), `deliver` (telling them), `signer` (proving who tells). Agents
+//! are watched by the exchange (`exchange/watch`).
 //!
 //! INVARIANT: a row is in the store before it is in memory, and only whoever holds
 //! `changing` changes either.
 
 mod deliver;
 mod share;
+mod signer;
 #[cfg(test)]
 mod tests;
 mod watched;
 
 pub use deliver::{Deliveries, Notify, Pace, Unsent};
 pub use share::Waiting;
+pub use signer::Signer;
 pub use watched::{Key, Watched, identified};
 
 use crate::principal::Principal;
 use crate::store::{self, Store};
 use crate::tasks::Standing;
 use crate::telemetry::PushMetrics;
-use kgents_gateway::call::{Failure, FailureKind, Payload, PushTarget};
+use kgents_gateway::call::{Failure, FailureKind, Payload};
 use kgents_gateway::notice::unmarked;
 use parking_lot::Mutex;
 use share::Share;
@@ -55,6 +57,8 @@ pub struct Settings {
     pub reached_at: Option<String>,
     /// How often is asked and tried.
     pub pace: Pace,
+    /// Signs for receivers that ask for it.
+    pub signer: Signer,
 }
 
 /// Who is notified of which tasks.
@@ -140,6 +144,11 @@ impl Push {
     /// How often is asked and tried.
     pub const fn pace(&self) -> Pace {
         self.settings.pace
+    }
+
+    /// The public keys with which notifications are signed, as a JWKS.
+    pub fn key_set(&self) -> Payload {
+        self.settings.signer.key_set()
     }
 
     /// Whether a URL may be notified, as far as it tells by itself: names are judged
@@ -235,11 +244,13 @@ impl Push {
         Ok(())
     }
 
-    /// Forgets what has ended long ago, and gives up on what does not end. Blocks.
+    /// Forgets what has ended long ago, gives up on what does not end, and changes keys in
+    /// time. Blocks.
     ///
     /// # Errors
     /// `Unavailable` when the store fails; the rest is for the next time.
     pub fn tidy(&self, now_ms: u64) -> Result<(), Failure> {
+        self.settings.signer.renew();
         let is_old = |row: &Row| row.watched.is_old(now_ms);
         let old: Vec<Key> = {
             let kept = self.kept.lock();
@@ -300,14 +311,6 @@ impl Push {
         let watched = self.watched(key);
         let ids = watched.iter().flat_map(|watched| watched.ids());
         ids.map(str::to_owned).collect()
-    }
-
-    /// Where somebody is notified, and in whose share.
-    fn target(&self, key: &Key, id: &str) -> Option<(PushTarget, Arc<Share>)> {
-        let kept = self.kept.lock();
-        let row = kept.rows.get(key)?;
-        let target = PushTarget::of(row.watched.config(id)?).ok()?;
-        Some((target, Arc::clone(&row.share)))
     }
 
     /// What is kept of a task, if somebody is notified of it.

@@ -1,5 +1,7 @@
 use super::*;
+use crate::clock::SystemClock;
 use futures_util::future::BoxFuture;
+use kgents_gateway::call::PushTarget;
 use serde_json::json;
 
 struct Nobody;
@@ -61,6 +63,7 @@ fn notifying(dir: &tempfile::TempDir, notify: Arc<dyn Notify>) -> Push {
         trust_domain: "mesh.local".into(),
         reached_at: None,
         pace: Pace::default(),
+        signer: Signer::open(dir.path(), "mesh.local", Arc::new(SystemClock)).unwrap(),
     };
     let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
     Push::open(store, notify, settings, PushMetrics::default()).unwrap()

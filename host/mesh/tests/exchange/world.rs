@@ -197,7 +197,8 @@ impl World {
             keeping: None,
         }));
         let (mailbox, pushed) = (Arc::new(Mailbox::default()), PushMetrics::default());
-        let push = push(&store, &mailbox, &pushed, setup.ask);
+        let signer = push::Signer::open(dir.path(), "mesh.local", clock.clone()).unwrap();
+        let push = push(&store, &mailbox, &pushed, setup.ask, signer);
         let parts = Parts {
             identity: identity.clone(),
             evidence: evidence.clone(),
@@ -307,6 +308,7 @@ fn push(
     mailbox: &Arc<Mailbox>,
     metrics: &PushMetrics,
     ask: Duration,
+    signer: push::Signer,
 ) -> Arc<Push> {
     let settings = push::Settings {
         trust_domain: "mesh.local".into(),
@@ -317,6 +319,7 @@ fn push(
             retry: SOON,
             retry_max: SOON,
         },
+        signer,
     };
     let push = Push::open(store.clone(), mailbox.clone(), settings, metrics.clone());
     Arc::new(push.unwrap())
