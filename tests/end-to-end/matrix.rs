@@ -6,7 +6,7 @@ use std::fs;
 
 use kgents_gateway::{grpc, protobuf};
 use kgents_tests::{Agent, AgentOptions, Client, Mesh, root};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Where the table stands, between these lines.
 const PAGE: &str = "docs/versions.md";
@@ -266,4 +266,45 @@ fn every_binding_and_version_reaches_every_other() {
     } else {
         assert_eq!(found, table, "{WRITE}=1 writes what is true into {PAGE}");
     }
+}
+
+#[test]
+fn a_caller_of_grpc_may_name_an_agents_own_tenant_and_no_other() {
+    let (agent, mesh) = (Agent::start(), Mesh::start());
+    let mut card = agent.card();
+    for interface in card["supportedInterfaces"].as_array_mut().unwrap() {
+        interface["tenant"] = "acme".into();
+    }
+    let operator = mesh.client();
+    let added = operator.post("/v1/agents", &json!({ "card": card }));
+    assert_eq!(added.status, 200, "{}", added.text());
+    let eve = mesh.client_of("eve");
+    for (client, tenant, status) in [
+        (&operator, "parrot", "0"),
+        (&operator, "parrot~acme", "0"),
+        (&operator, "parrot~globex", "3"),
+        (&operator, "parrot~", "3"),
+        (&operator, "echo~acme", "3"),
+        (&operator, "~acme", "5"),
+        // Who may not see the agent learns nothing of it by trying tenants.
+        (&eve, "parrot~acme", "5"),
+        (&eve, "parrot~globex", "5"),
+    ] {
+        let mut params = kgents_tests::http::message("hello");
+        params["tenant"] = tenant.into();
+        let answer = client
+            .request("POST", &format!("{}SendMessage", grpc::PATH))
+            .header("content-type", grpc::CONTENT)
+            .body(speech("GRPC", "1.0").write(ASKED, &params.to_string()))
+            .send_http2();
+        assert_eq!(answer.header("grpc-status"), Some(status), "{tenant}");
+    }
+    let sent = agent
+        .seen()
+        .into_iter()
+        .filter(|seen| !seen.body.is_empty());
+    let tenant =
+        |body: &[u8]| serde_json::from_slice::<Value>(body).unwrap()["params"]["tenant"].take();
+    let tenants: Vec<Value> = sent.map(|seen| tenant(&seen.body)).collect();
+    assert_eq!(tenants, ["acme", "acme"]);
 }

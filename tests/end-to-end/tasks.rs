@@ -179,7 +179,10 @@ fn a_receiver_that_shares_no_secret_gets_a_token_that_the_mesh_signed() {
     agents[1].finish(&task);
     let seen = until("a notification", || receiver.seen().into_iter().next());
 
-    let token = seen.header("authorization").strip_prefix("Bearer ").unwrap();
+    let token = seen
+        .header("authorization")
+        .strip_prefix("Bearer ")
+        .unwrap();
     let id = jsonwebtoken::decode_header(token).unwrap().kid.unwrap();
     let keys = |path| serde_json::from_value::<JwkSet>(mesh.stranger().get(path).json()).unwrap();
     // The key of cards signs whatever a card says.
@@ -200,7 +203,10 @@ fn a_receiver_that_shares_no_secret_gets_a_token_that_the_mesh_signed() {
     );
 
     let listed = ada.rest("GET", &path, None).json();
-    assert_eq!(listed["configs"][0]["authentication"], config["authentication"]);
+    assert_eq!(
+        listed["configs"][0]["authentication"],
+        config["authentication"]
+    );
     let replayed = mesh.stranger().request("GET", "/v1/agents");
     let replayed = replayed.header("authorization", &format!("Bearer {token}"));
     assert_eq!(replayed.send().status, 401);

@@ -19,6 +19,9 @@ pub use crate::task::{PushCall, PushVerb, TaskCall, TaskList};
 pub struct Call {
     /// Whom it is addressed to.
     pub target: Target,
+    /// The agent's own tenant, where a caller of gRPC named it after the agent: `NAME~TENANT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// What is wanted.
     pub operation: Operation,
     /// The `traceparent` header as received, unverified; the exchange continues

@@ -350,6 +350,7 @@ mod tests {
             let call = Call {
                 target: Target::Mesh,
                 operation: Operation::Card,
+                tenant: None,
                 traceparent: None,
                 extensions: Some("https://e.example/1".into()),
                 headers: vec![("x-team".into(), "blue".into())],

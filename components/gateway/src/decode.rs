@@ -74,6 +74,7 @@ fn arrived(
     Ok(Arrived {
         call: Call {
             target,
+            tenant: None,
             operation,
             traceparent,
             extensions,

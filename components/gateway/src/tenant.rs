@@ -4,7 +4,8 @@
 
 use serde_json::value::RawValue;
 
-use crate::call::{Failure, Message, Operation, Payload, PushCall, TaskCall, TaskList};
+use crate::call::{Dialect, Failure, Message, Operation, Payload, PushCall, TaskCall, TaskList};
+use crate::card::Card;
 use crate::interface::{Binding, Interface};
 use crate::json;
 use crate::message::invalid;
@@ -21,6 +22,23 @@ pub(crate) fn refuse_tenant(tenant: Option<&RawValue>) -> Result<(), Failure> {
             "leave `tenant` out: an agent that is a tenant elsewhere has a name of its own here",
         )),
         _ => Ok(()),
+    }
+}
+
+impl Card {
+    /// Whether calls of gRPC reach this agent at that tenant.
+    ///
+    /// # Errors
+    /// `InvalidParams` where its card has another, or none.
+    pub fn check_tenant(&self, tenant: &str) -> Result<(), Failure> {
+        let interface = self.interface_for(Dialect::Protobuf);
+        if interface.is_some_and(|interface| interface.tenant.as_deref() == Some(tenant)) {
+            return Ok(());
+        }
+        let tenant = json::clip(tenant, 64);
+        let message = format!("`tenant`: the agent's card does not lead to a tenant `{tenant}`");
+        Err(invalid(message)
+            .hint("name the agent alone; another tenant has to be registered by a card of its own"))
     }
 }
 

@@ -101,6 +101,7 @@ async fn say(nucleus: &Nucleus, who: &str, agent: &str, text: &str) -> Result<Pa
     let call = Call {
         target: Target::Agent(agent.into()),
         operation: Operation::SendMessage(message),
+        tenant: None,
         traceparent: None,
         extensions: None,
         headers: Vec::new(),

@@ -145,6 +145,7 @@ fn call(target: Target, operation: Operation) -> Call {
     Call {
         target,
         operation,
+        tenant: None,
         traceparent: None,
         extensions: None,
         headers: Vec::new(),

@@ -71,6 +71,7 @@ async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
     let call = Call {
         target: Target::Mesh,
         operation: Operation::Card,
+        tenant: None,
         traceparent: None,
         extensions: None,
         headers: Vec::new(),

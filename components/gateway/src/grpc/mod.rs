@@ -131,7 +131,7 @@ pub fn decode(head: &RequestHead<'_>, method: &Method, message: &Bytes) -> Resul
         .by_name("tenant")
         .map_or(0, |(_, field)| field.number);
     let (message, named) = with_text(message, tenant, "").map_err(invalid)?;
-    let target = target(&named)?;
+    let (target, tenant) = target(&named)?;
     let params = unpack(request, &message).map_err(invalid)?;
     let text = json::text(params.as_bytes()).map_err(message::failure)?;
     let mut operation = crate::jsonrpc::by_method(method.name, params.as_bytes(), Some(text))?;
@@ -140,6 +140,7 @@ pub fn decode(head: &RequestHead<'_>, method: &Method, message: &Bytes) -> Resul
     }
     Ok(Call {
         target,
+        tenant,
         operation,
         traceparent: head.traceparent(),
         extensions: head.extensions(),
@@ -167,12 +168,17 @@ fn invalid(broken: Broken) -> Failure {
     message::invalid(broken.to_string())
 }
 
-fn target(tenant: &str) -> Result<Target, Failure> {
+/// Whom `tenant` names, and the agent's own tenant if it follows a `~`.
+fn target(tenant: &str) -> Result<(Target, Option<String>), Failure> {
     if tenant.is_empty() {
-        return Ok(Target::Mesh);
+        return Ok((Target::Mesh, None));
     }
-    if is_label(tenant) {
-        return Ok(Target::Agent(tenant.to_owned()));
+    let (name, own) = match tenant.split_once('~') {
+        Some((name, own)) => (name, Some(own.to_owned())),
+        None => (tenant, None),
+    };
+    if is_label(name) {
+        return Ok((Target::Agent(name.to_owned()), own));
     }
     let message = format!("no agent is named `{}`", clip(tenant, 64));
     Err(Failure::new(FailureKind::UnknownAgent, message)

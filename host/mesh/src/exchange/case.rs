@@ -210,7 +210,8 @@ fn kind(operation: &Operation) -> &'static str {
         Operation::ExtendedCard
         | Operation::Card
         | Operation::OriginalCard
-        | Operation::CardKeys | Operation::NotificationKeys
+        | Operation::CardKeys
+        | Operation::NotificationKeys
         | Operation::OpenApi => "CARD",
         Operation::Route(_) => "ROUTE",
         Operation::Mcp(call) if call.acts() => "INVOKE",
@@ -225,5 +226,47 @@ fn kind(operation: &Operation) -> &'static str {
             "TEACH"
         }
         Operation::ListReflexes | Operation::DescribeReflex { .. } => "OBSERVE",
+    }
+}
+
+/// What of an operation is hashed into the trail.
+pub(super) fn input(operation: &Operation) -> &[u8] {
+    match operation {
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+            message.params.as_bytes()
+        }
+        Operation::GetTask(task)
+        | Operation::CancelTask(task)
+        | Operation::SubscribeToTask(task) => task.params.as_bytes(),
+        Operation::ListTasks(list) => list.params.as_bytes(),
+        Operation::PushConfig(push) => push.params.as_bytes(),
+        Operation::Notify(notice) => notice.event.as_bytes(),
+        Operation::Mcp(call) => call.params.as_bytes(),
+        Operation::Route(call) => call.text.as_bytes(),
+        Operation::RegisterAgent(registration) => match &registration.card {
+            Some(card) => card.as_bytes(),
+            None => {
+                let from = registration.url.as_ref().or(registration.mcp.as_ref());
+                from.map_or(&[][..], String::as_bytes)
+            }
+        },
+        Operation::Emit(draft) => draft.payload.as_ref().map_or(&[][..], |p| p.as_bytes()),
+        Operation::GiveFeedback(draft) => draft.text.as_ref().unwrap_or(&draft.decision).as_bytes(),
+        Operation::UndoFeedback { id } => id.as_bytes(),
+        Operation::Card
+        | Operation::ExtendedCard
+        | Operation::OriginalCard
+        | Operation::CardKeys
+        | Operation::NotificationKeys
+        | Operation::OpenApi
+        | Operation::ListFeedback
+        | Operation::ListAgents
+        | Operation::DescribeAgent
+        | Operation::RemoveAgent
+        | Operation::Rights
+        | Operation::ListReflexes
+        | Operation::DescribeReflex { .. }
+        | Operation::ForgetReflex { .. }
+        | Operation::Sense(_) => &[],
     }
 }

@@ -202,6 +202,7 @@ impl Late {
         let call = Call {
             target: Target::Agent(self.agent.name.clone()),
             operation: Operation::Notify(notice),
+            tenant: None,
             traceparent: Some(self.traceparent.clone()),
             extensions: None,
             headers: Vec::new(),

@@ -64,7 +64,7 @@ use crate::ports::Action;
 use crate::principal::Principal;
 use crate::reflexes::Lineage;
 use crate::telemetry::Refused;
-use case::Case;
+use case::{Case, input};
 use futures_util::FutureExt;
 use futures_util::stream::BoxStream;
 use interaction::Interaction;
@@ -289,6 +289,10 @@ impl Exchange {
         let Some(who) = it.who.clone() else {
             return Err(bug());
         };
+        if let Some(tenant) = &call.tenant {
+            let agent = self.visible(it, &who, &call.target)?;
+            agent.card.check_tenant(tenant)?;
+        }
         match &call.operation {
             Operation::SendMessage(message) | Operation::StreamMessage(message) => {
                 match &message.push {
@@ -349,47 +353,6 @@ const fn changes_the_mesh(call: &Call) -> bool {
             | Operation::GiveFeedback(_)
             | Operation::UndoFeedback { .. }
     )
-}
-
-/// What of an operation is hashed into the trail.
-fn input(operation: &Operation) -> &[u8] {
-    match operation {
-        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
-            message.params.as_bytes()
-        }
-        Operation::GetTask(task)
-        | Operation::CancelTask(task)
-        | Operation::SubscribeToTask(task) => task.params.as_bytes(),
-        Operation::ListTasks(list) => list.params.as_bytes(),
-        Operation::PushConfig(push) => push.params.as_bytes(),
-        Operation::Notify(notice) => notice.event.as_bytes(),
-        Operation::Mcp(call) => call.params.as_bytes(),
-        Operation::Route(call) => call.text.as_bytes(),
-        Operation::RegisterAgent(registration) => match &registration.card {
-            Some(card) => card.as_bytes(),
-            None => {
-                let from = registration.url.as_ref().or(registration.mcp.as_ref());
-                from.map_or(&[][..], String::as_bytes)
-            }
-        },
-        Operation::Emit(draft) => draft.payload.as_ref().map_or(&[][..], |p| p.as_bytes()),
-        Operation::GiveFeedback(draft) => draft.text.as_ref().unwrap_or(&draft.decision).as_bytes(),
-        Operation::UndoFeedback { id } => id.as_bytes(),
-        Operation::Card
-        | Operation::ExtendedCard
-        | Operation::OriginalCard
-        | Operation::CardKeys | Operation::NotificationKeys
-        | Operation::OpenApi
-        | Operation::ListFeedback
-        | Operation::ListAgents
-        | Operation::DescribeAgent
-        | Operation::RemoveAgent
-        | Operation::Rights
-        | Operation::ListReflexes
-        | Operation::DescribeReflex { .. }
-        | Operation::ForgetReflex { .. }
-        | Operation::Sense(_) => &[],
-    }
 }
 
 fn bug() -> Failure {

@@ -81,7 +81,8 @@ impl Exchange {
             | Operation::PushConfig(_)
             | Operation::Notify(_)
             | Operation::Mcp(_)
-            | Operation::CardKeys | Operation::NotificationKeys
+            | Operation::CardKeys
+            | Operation::NotificationKeys
             | Operation::OpenApi => return Err(bug()),
         };
         Ok(Done::Once(payload))

@@ -166,6 +166,7 @@ impl Exchange {
                 task_id: key.task.clone(),
                 params: Payload::of(&serde_json::json!({ "id": key.task })),
             }),
+            tenant: None,
             traceparent: None,
             extensions: None,
             headers: Vec::new(),

@@ -86,11 +86,14 @@ fn cards() -> Vec<Operation> {
             .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
             .kept()
             .public(),
-        get("/.well-known/notifications-jwks.json", "GetNotificationKeys")
-            .is("The public keys with which the mesh signs push notifications")
-            .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
-            .kept()
-            .public(),
+        get(
+            "/.well-known/notifications-jwks.json",
+            "GetNotificationKeys",
+        )
+        .is("The public keys with which the mesh signs push notifications")
+        .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
+        .kept()
+        .public(),
         get("/agents/{name}/.well-known/agent-card.json", "GetAgentCard")
             .is("An agent's card, as it is reached through the mesh")
             .by(AGENT)

@@ -16,7 +16,8 @@ const API: &str = include_str!("../../../../docs/api.md");
 fn is_described(what: &What<'_>) -> bool {
     match what {
         What::Card
-        | What::CardKeys | What::NotificationKeys
+        | What::CardKeys
+        | What::NotificationKeys
         | What::OpenApi
         | What::Ask
         | What::ListAgents

@@ -393,6 +393,7 @@ pub fn arrival(who: &str, target: &str, operation: Operation) -> Arrival {
         call: Ok(Call {
             target,
             operation,
+            tenant: None,
             traceparent: None,
             extensions: None,
             headers: Vec::new(),
