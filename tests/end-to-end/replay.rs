@@ -207,3 +207,21 @@ fn a_mesh_starts_without_a_history_that_cannot_be_written_and_says_so() {
     let told = findings.iter().find(|one| one["subject"] == "history");
     assert_eq!(told.unwrap()["level"], "warn", "{checked}");
 }
+
+#[test]
+fn the_model_in_force_has_a_version_and_a_report() {
+    let mesh = mesh("");
+    let told = || mesh.json(&["router", "model"]);
+    let before = told();
+    assert_eq!(before["state"], "learnt");
+    let routes = before["model"]["by_route"].as_array().unwrap();
+    assert!(routes.iter().any(|route| route["agent"] == "cook"));
+    let version = before["model"]["version"].as_str().unwrap();
+    let text = mesh.cli(&["router", "model"]).ended(0).stdout;
+    assert!(text.contains(version) && text.contains("words"), "{text}");
+    let taught = ["router", "teach", "cook", "how do i poach an egg"];
+    mesh.cli(&taught).ended(0);
+    until("another version", || {
+        (told()["model"]["version"] != version).then_some(())
+    });
+}

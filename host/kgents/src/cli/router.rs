@@ -43,6 +43,13 @@ pub enum RouterCommand {
         after_help = "Examples:\n  kgents router lint\n  kgents router lint --cards agents.jsonl --strict"
     )]
     Lint(LintArgs),
+    /// Show the version and the report of the model that the running mesh routes by
+    ///
+    /// The figures are of its own cross-validation at the last training in full, with
+    /// the skills whose examples were led wrong most. Says so where a newer model was
+    /// worse and is not in force.
+    #[command(after_help = "Examples:\n  kgents router model\n  kgents router model --output json")]
+    Model,
     /// Say whether a decision was right, and whose the question was
     ///
     /// ID is the id of what `kgents route` answered, or the `kgents-event` header

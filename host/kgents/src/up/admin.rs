@@ -30,13 +30,14 @@ impl Admin {
     pub fn answer(&self, path: &str) -> Response<Body> {
         match path {
             "/metrics" => self.measured(),
+            "/model" => front::json(&self.model()),
             "/policies" => front::json(&self.policies()),
             "/reflexes" => front::json(&self.reflexes()),
             "/routing" => front::json(&self.routing()),
             "/healthz" => front::text(StatusCode::OK, "ok\n"),
             _ => front::text(
                 StatusCode::NOT_FOUND,
-                "only /metrics, /policies, /reflexes, /routing and /healthz are here\n",
+                "only /metrics, /model, /policies, /reflexes, /routing and /healthz are here\n",
             ),
         }
     }
@@ -51,6 +52,16 @@ impl Admin {
         let kind = HeaderValue::from_static(kind);
         response.headers_mut().insert(header::CONTENT_TYPE, kind);
         response
+    }
+
+    fn model(&self) -> Value {
+        let teacher = &self.exchange.teacher;
+        let standing = teacher.standing();
+        json!({
+            "state": standing.state.name(),
+            "problem": standing.problem,
+            "model": teacher.report(),
+        })
     }
 
     fn policies(&self) -> Value {

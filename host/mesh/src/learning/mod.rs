@@ -26,6 +26,7 @@ mod whose;
 
 pub use conversations::Conversations;
 pub use feedback::{Decided, Feedback, Given, Saying};
+pub use kgents_learn::{Calibrated, Report, RouteReport, TierReport};
 pub use rejections::Rejections;
 pub use taught::Taught;
 pub use teacher::{Learnt, Standing, State, Teacher};

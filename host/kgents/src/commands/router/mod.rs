@@ -5,6 +5,7 @@ mod eval;
 mod feedback;
 mod fit;
 mod lint;
+mod model;
 mod replay;
 mod teach;
 
@@ -41,6 +42,7 @@ pub async fn run(command: RouterCommand, context: &Context) -> Result<Exit, Fail
         RouterCommand::Eval(args) => eval::run(&args, context).await,
         RouterCommand::Fit(args) => fit::run(&args, context).await,
         RouterCommand::Lint(args) => lint::run(&args, context).await,
+        RouterCommand::Model => model::run(context).await,
         RouterCommand::Feedback(args) => feedback::run(&args, context).await,
         RouterCommand::Teach(args) => teach::run(&args, context).await,
         RouterCommand::Replay(args) => replay::run(&args, context).await,

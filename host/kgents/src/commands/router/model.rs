@@ -1,0 +1,127 @@
+//! `kgents router model`.
+
+use kgents_mesh::learning::{Calibrated, Report, RouteReport, TierReport};
+use serde::{Deserialize, Serialize};
+
+use super::{count, share};
+use crate::commands::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Style, safe, table};
+
+/// Skills that people are told of; programs get all.
+const WEAKEST_SHOWN: usize = 10;
+
+/// `/model` of the admin listener.
+#[derive(Deserialize, Serialize)]
+struct Learning {
+    /// As the metric `kgents_router_model_state` has it.
+    state: String,
+    /// Why the newest lesson is not in force.
+    problem: Option<String>,
+    /// The one in force.
+    model: Option<Report>,
+}
+
+pub async fn run(context: &Context) -> Result<Exit, Failure> {
+    let page = context.mesh()?.admin("/model").await?;
+    let learning: Learning = serde_json::from_str(&page).map_err(|error| {
+        let message = format!("the mesh tells of its model in another form: {error}");
+        Failure::new(Exit::Failed, "MODEL", message).hint("restart it with this version of kgents")
+    })?;
+    let columns = context.output.columns;
+    context
+        .output
+        .show(&learning, |style| text(&learning, columns, style));
+    Ok(Exit::Done)
+}
+
+fn text(learning: &Learning, columns: Option<usize>, style: &Style) -> String {
+    let mut parts = vec![match &learning.model {
+        Some(model) => headline(model, style),
+        None => "no model is in force: the search decides".to_owned(),
+    }];
+    if let Some(problem) = &learning.problem {
+        parts.push(style.yellow(&format!("the newest is not in force: {}", safe(problem))));
+    } else if learning.state != "learnt" {
+        parts.push(style.dim("a training is under way"));
+    }
+    if let Some(model) = &learning.model {
+        let plain = |_: usize, _: usize, cell: &str| cell.to_owned();
+        let head = ["TIER", "HELD OUT", "ACCURACY", "MACRO F1", "AUROC", "ECE"];
+        parts.push(table(style, columns, &head, &tiers(model), plain));
+        let weakest = weakest(model);
+        if !weakest.is_empty() {
+            let head = ["AGENT", "SKILL", "LED RIGHT", "MOST OTHERS WENT TO"];
+            parts.push(table(style, columns, &head, &weakest, plain));
+        }
+    }
+    parts.join("\n\n")
+}
+
+fn headline(model: &Report, style: &Style) -> String {
+    let calibrated = match model.calibrated {
+        Calibrated::Shipped => "as shipped, since too few lines can be held out",
+        Calibrated::Folds => "on lines held out from it",
+        Calibrated::Lines => "on labelled lines",
+    };
+    let mut text = format!(
+        "model {}: {} lines of {} skills, {} of them taught by examples\ncalibrated {calibrated}",
+        style.bold(&safe(&model.version)),
+        count(model.lines),
+        count(model.routes),
+        count(model.taught),
+    );
+    if model.changes > 0 {
+        let changes = count(model.changes);
+        text.push_str(&format!("; small changes since it was measured: {changes}"));
+    }
+    text
+}
+
+fn tiers(model: &Report) -> Vec<Vec<String>> {
+    let row = |(name, tier): (&str, &TierReport)| {
+        let figures = [tier.accuracy, tier.macro_f1, tier.oos_auroc, tier.ece];
+        let figures = figures.map(|one| one.map_or("-".to_owned(), |one| format!("{one:.4}")));
+        let row = [name.to_owned(), count(tier.in_scope)].into_iter();
+        row.chain(figures).collect()
+    };
+    let sentences = model.sentences.iter().map(|tier| ("sentences", tier));
+    let all = sentences.chain([("words", &model.words)]);
+    all.map(row).collect()
+}
+
+/// The skills whose own lines were led wrong most, when they were held out.
+fn weakest(model: &Report) -> Vec<Vec<String>> {
+    let right = |route: &RouteReport| route.right as f64 / route.held_out as f64;
+    let routes = model.by_route.iter();
+    let mut weak: Vec<_> = routes.filter(|one| one.right < one.held_out).collect();
+    weak.sort_by(|one, other| right(one).total_cmp(&right(other)));
+    let row = |route: &RouteReport| {
+        let other = route.taken_by.as_ref();
+        vec![
+            safe(&route.agent),
+            safe(&route.skill),
+            format!("{} of {}", share(right(route)), count(route.held_out)),
+            other.map_or_else(String::new, |other| safe(&other.agent)),
+        ]
+    };
+    weak.into_iter().take(WEAKEST_SHOWN).map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mesh_without_a_model_says_why() {
+        let learning = Learning {
+            state: "too-large".to_owned(),
+            problem: Some("5,000 routes".to_owned()),
+            model: None,
+        };
+        assert_eq!(
+            text(&learning, None, &Style::plain()),
+            "no model is in force: the search decides\n\nthe newest is not in force: 5,000 routes"
+        );
+    }
+}
