@@ -17,7 +17,7 @@ use crate::scripted::Scripted;
 use crate::{Ended, Settings};
 
 /// Name of the SDK's agent in the mesh, as its card has it.
-const AGENT: &str = "conformance";
+pub const AGENT: &str = "conformance";
 
 /// The TCK shows no token, so that callers without identity are let in.
 const MESH: &str =
@@ -95,6 +95,36 @@ pub fn run(settings: &Settings) -> Result<Ended> {
     ]))
 }
 
+/// The agent of the official SDK.
+///
+/// # Errors
+/// When it does not start.
+pub fn sdk_agent(python: &Path, log: &Path) -> Result<Server> {
+    let mut command = Command::new(python);
+    command.arg(root().join("tests/conformance/agent.py"));
+    Server::start(&mut command, log).context("the agent does not start")
+}
+
+/// A mesh in which anybody may use the agent at this URL. `yaml` is added to its mesh.yaml.
+///
+/// # Errors
+/// When it does not take the agent.
+pub fn mesh_before(url: &str, yaml: &str) -> Result<Mesh> {
+    let mesh = Mesh::with(Setup {
+        yaml: format!("{MESH}{yaml}"),
+        files: vec![("policies/tck.cedar".into(), POLICY.into())],
+        ..Setup::default()
+    });
+    let card = format!("{url}/.well-known/agent-card.json");
+    let added = mesh.cli(&["agents", "add", &card]);
+    ensure!(
+        added.code == 0,
+        "the mesh does not take the agent: {}",
+        added.stderr
+    );
+    Ok(mesh)
+}
+
 /// Does two things at once, each of which mostly waits.
 fn at_once<T: Send>(
     one: impl FnOnce() -> Result<T> + Send,
@@ -134,18 +164,7 @@ impl Tck<'_> {
     /// How the suite's tests end on an agent behind a mesh of its own: its tasks alone are
     /// in the lists. `yaml` is added to its mesh.yaml.
     fn through_mesh(&self, side: &str, agent: &str, url: &str, yaml: &str) -> Result<Checks> {
-        let mesh = Mesh::with(Setup {
-            yaml: format!("{MESH}{yaml}"),
-            files: vec![("policies/tck.cedar".into(), POLICY.into())],
-            ..Setup::default()
-        });
-        let card = format!("{url}/.well-known/agent-card.json");
-        let added = mesh.cli(&["agents", "add", &card]);
-        ensure!(
-            added.code == 0,
-            "the mesh does not take the agent: {}",
-            added.stderr
-        );
+        let mesh = mesh_before(url, yaml)?;
         let checks = self.checks(side, &format!("{}/agents/{agent}", mesh.url()));
         fs::write(self.work.join(format!("a2a-{side}-mesh.log")), mesh.log())?;
         checks
@@ -153,10 +172,10 @@ impl Tck<'_> {
 
     /// The agent of the SDK.
     fn sdk(&self, side: &str) -> Result<Server> {
-        let mut command = Command::new(self.python);
-        command.arg(root().join("tests/conformance/agent.py"));
-        let log = self.work.join(format!("a2a-{side}-agent.log"));
-        Server::start(&mut command, &log).context("the agent does not start")
+        sdk_agent(
+            self.python,
+            &self.work.join(format!("a2a-{side}-agent.log")),
+        )
     }
 
     /// How the suite's tests end on what is at this URL.

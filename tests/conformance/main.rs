@@ -7,11 +7,14 @@
 //!
 //! Reading order: this file (suites, arguments), [`outcome`] (how checks ended),
 //! [`comparison`] (both sides of them), [`page`] (what is written of them);
-//! the suites: [`a2a`] (with [`scripted`], an agent), [`mcp`]; what they stand on: [`process`].
+//! the suites: [`a2a`] (with [`scripted`], an agent), [`clients`], [`mcp`]; what they stand on:
+//! [`process`], [`node`].
 
 mod a2a;
+mod clients;
 mod comparison;
 mod mcp;
+mod node;
 mod outcome;
 mod page;
 mod process;
@@ -34,10 +37,14 @@ struct Suite {
 }
 
 /// In the order they run.
-const SUITES: [Suite; 2] = [
+const SUITES: [Suite; 3] = [
     Suite {
         name: "a2a",
         run: a2a::run,
+    },
+    Suite {
+        name: "clients",
+        run: clients::run,
     },
     Suite {
         name: "mcp",
@@ -153,17 +160,26 @@ mod tests {
 
     use super::*;
 
-    /// The part that takes no more than the package registries, on each run of all tests.
     #[test]
     fn the_mesh_takes_nothing_away_from_a_server_of_tools() {
+        check("mcp", mcp::run);
+    }
+
+    #[test]
+    fn the_mesh_takes_nothing_away_from_the_official_clients() {
+        check("clients", clients::run);
+    }
+
+    /// A suite that takes no more than the package registries.
+    fn check(name: &str, suite: fn(&Settings) -> Result<Ended>) {
         let settings = Settings {
             tck: None,
             work: work(),
         };
-        let comparisons = match mcp::run(&settings).unwrap() {
+        let comparisons = match suite(&settings).unwrap() {
             Ended::Ran(comparisons) => comparisons,
             Ended::Skipped(why) => {
-                println!("skipped: mcp-conformance: {why}");
+                println!("skipped: {name}-conformance: {why}");
                 return;
             }
         };
@@ -173,7 +189,7 @@ mod tests {
                 // The runner shows nothing that a test prints which passes.
                 let _ = writeln!(
                     std::io::stderr(),
-                    "note: docs/conformance.md is out of date; `cargo xtask conformance mcp` \
+                    "note: docs/conformance.md is out of date; `cargo xtask conformance {name}` \
                      writes it. New in `{}`:\n{news}",
                     comparison.name
                 );

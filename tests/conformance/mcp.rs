@@ -13,7 +13,7 @@ use serde::Deserialize;
 use crate::comparison::Comparison;
 use crate::outcome::{Check, Checks, Outcome};
 use crate::process::{self, Server};
-use crate::{Ended, Settings};
+use crate::{Ended, Settings, node};
 
 /// Revisions of the specification, and the names of their comparisons.
 const REVISIONS: [(&str, &str, &str); 2] = [
@@ -27,8 +27,6 @@ const POLICY: &str = "@id(\"mcp\") permit (principal == User::\"anonymous\", act
 
 /// It takes some fifteen seconds.
 const LIMIT: Duration = Duration::from_secs(180);
-/// Packages come from a registry that has bad moments.
-const INSTALLING: Duration = Duration::from_secs(300);
 /// The server of rmcp is compiled once.
 const COMPILING: Duration = Duration::from_secs(900);
 /// Its name in the mesh.
@@ -83,7 +81,7 @@ struct Details {
 /// When something that it needs does not start.
 pub fn run(settings: &Settings) -> Result<Ended> {
     fs::create_dir_all(&settings.work)?;
-    let node = match installed(&settings.work) {
+    let node = match node::installed(&settings.work) {
         Ok(node) => node,
         Err(why) => return Ok(Ended::Skipped(format!("{why:#}"))),
     };
@@ -161,33 +159,6 @@ fn compiled(work: &Path) -> Result<PathBuf> {
     Ok(target.join("debug/kgents-conformance-mcp-server"))
 }
 
-/// The folder with what `package.json` pins, made once and kept.
-fn installed(work: &Path) -> Result<PathBuf> {
-    let wanted = fs::read_to_string(root().join("tests/conformance/package.json"))?;
-    let folder = work.join("node");
-    let there = folder.join("package.json");
-    let ready = folder.join("ready");
-    if ready.is_file() && fs::read_to_string(&there).is_ok_and(|text| text == wanted) {
-        return Ok(folder);
-    }
-    // What an interrupted run left is of no use.
-    let _ = fs::remove_dir_all(&folder);
-    fs::create_dir_all(&folder)?;
-    fs::write(there, wanted)?;
-    let mut npm = Command::new("npm");
-    npm.args(["install", "--no-audit", "--no-fund", "--silent"])
-        .current_dir(&folder);
-    let log = work.join("npm.log");
-    let status = process::run(&mut npm, &log, INSTALLING)?;
-    ensure!(
-        status.success(),
-        "npm install failed: {}",
-        process::tail(&log)
-    );
-    fs::write(ready, "")?;
-    Ok(folder)
-}
-
 /// The suite for one revision.
 struct Suite<'a> {
     node: &'a Path,
@@ -200,7 +171,7 @@ impl Suite<'_> {
     fn checks(&self, url: &str) -> Result<Checks> {
         let _ = fs::remove_dir_all(&self.results);
         let modules = self.node.join("node_modules");
-        let mut suite = Command::new(modules.join(".bin/node"));
+        let mut suite = Command::new(node::program(self.node));
         suite
             .arg(modules.join("@modelcontextprotocol/conformance/dist/index.js"))
             .args(["server", "--url", url, "--requirements", self.revision])

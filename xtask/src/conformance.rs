@@ -16,7 +16,7 @@ const EXAMPLE: &str = "conformance";
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Only these; without any, all that can run here.
-    #[arg(value_parser = ["a2a", "mcp"])]
+    #[arg(value_parser = ["a2a", "clients", "mcp"])]
     suites: Vec<String>,
     /// A checkout of the A2A TCK (a2aproject/a2a-tck, branch 1.0-dev).
     #[arg(long, value_name = "DIR")]

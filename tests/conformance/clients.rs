@@ -1,0 +1,71 @@
+//! The official clients of A2A, Python's and JavaScript's, on an agent of the official Python
+//! SDK: alone, and through a mesh.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use kgents_tests::python::python;
+use kgents_tests::root;
+
+use crate::comparison::Comparison;
+use crate::outcome::{self, Checks, Outcome};
+use crate::{Ended, Settings, a2a, node, process};
+
+/// Each takes a few seconds.
+const LIMIT: Duration = Duration::from_secs(180);
+
+/// Runs both clients on both sides.
+///
+/// # Errors
+/// When something that they need does not start, or a check fails without the mesh: then
+/// it would tell nothing of the mesh.
+pub fn run(settings: &Settings) -> Result<Ended> {
+    let work = &settings.work;
+    fs::create_dir_all(work)?;
+    let python = python(&root().join("tests/clients/requirements.txt"));
+    let (python, node) = match (python, node::installed(work)) {
+        (Ok(python), Ok(node)) => (python, node),
+        (Err(why), _) => return Ok(Ended::Skipped(why)),
+        (_, Err(why)) => return Ok(Ended::Skipped(format!("{why:#}"))),
+    };
+    // Node looks for packages from where a script lies.
+    let script = node.join("client.mjs");
+    fs::copy(root().join("tests/conformance/client.mjs"), &script)?;
+    let clients = [
+        (node::program(&node), script),
+        (python.clone(), root().join("tests/conformance/client.py")),
+    ];
+    let checks = |side: &str, url: &str| -> Result<Checks> {
+        let results = work.join(format!("clients-{side}.jsonl"));
+        let log = results.with_extension("log");
+        fs::write(&results, "")?;
+        for (program, script) in &clients {
+            let mut client = Command::new(program);
+            client.arg(script).arg(url).arg(&results);
+            // Nothing of this machine between the client and what it calls.
+            let status = process::run(client.env("NO_PROXY", "*"), &log, LIMIT)?;
+            ensure!(status.success(), "{}", process::tail(&log));
+        }
+        outcome::read(&results)
+    };
+    let agent = a2a::sdk_agent(&python, &work.join("clients-agent.log"))?;
+    let direct = checks("direct", &agent.url)?;
+    for (name, check) in &direct {
+        let why = check.words();
+        ensure!(check.outcome == Outcome::Passed, "{name}, directly: {why}");
+    }
+    let mesh = a2a::mesh_before(&agent.url, "")?;
+    let through = format!("{}/agents/{}", mesh.url(), a2a::AGENT);
+    Ok(Ended::Ran(vec![Comparison {
+        name: "a2a-clients",
+        about:
+            "The official clients (`tests/conformance/client.py`, `client.mjs`) on the agent of \
+                the Python SDK: messages, files, streams, follow-ups, lists, subscriptions, \
+                cancelling, push configurations and errors."
+                .into(),
+        direct: Some(direct),
+        mesh: checks("mesh", &through)?,
+    }]))
+}

@@ -1,0 +1,54 @@
+//! Packages from npm, with a Node that is new enough for them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use kgents_tests::root;
+
+use crate::process;
+
+/// Packages come from a registry that has bad moments.
+const INSTALLING: Duration = Duration::from_secs(300);
+
+/// Tests run side by side; who comes second finds them installed.
+static INSTALLER: Mutex<()> = Mutex::new(());
+
+/// The folder with what `package.json` pins, made once and kept.
+///
+/// # Errors
+/// When npm is missing, or fails.
+pub fn installed(work: &Path) -> Result<PathBuf> {
+    let wanted = fs::read_to_string(root().join("tests/conformance/package.json"))?;
+    let folder = work.join("node");
+    let there = folder.join("package.json");
+    let ready = folder.join("ready");
+    let _installing = INSTALLER.lock().unwrap_or_else(PoisonError::into_inner);
+    if ready.is_file() && fs::read_to_string(&there).is_ok_and(|text| text == wanted) {
+        return Ok(folder);
+    }
+    // What an interrupted run left is of no use.
+    let _ = fs::remove_dir_all(&folder);
+    fs::create_dir_all(&folder)?;
+    fs::write(there, wanted)?;
+    let mut npm = Command::new("npm");
+    npm.args(["install", "--no-audit", "--no-fund", "--silent"])
+        .current_dir(&folder);
+    let log = work.join("npm.log");
+    let status = process::run(&mut npm, &log, INSTALLING)?;
+    ensure!(
+        status.success(),
+        "npm install failed: {}",
+        process::tail(&log)
+    );
+    fs::write(ready, "")?;
+    Ok(folder)
+}
+
+/// The Node in that folder.
+pub fn program(installed: &Path) -> PathBuf {
+    installed.join("node_modules/.bin/node")
+}
