@@ -69,10 +69,10 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         suite.through_mesh(name, name, &agent.url, "")
     };
     let (streaming, unary) = at_once(|| scripted("scripted", true), || scripted("unary", false));
-    let revision = revision(&tck)?;
+    let revision = process::revision(&tck)?;
     Ok(Ended::Ran(vec![
         Comparison {
-            name: "a2a-tck",
+            name: "a2a-tck".into(),
             about: format!(
                 "The [A2A TCK](https://github.com/a2aproject/a2a-tck) at `{revision}` on an agent \
                  of the official Python SDK (`tests/conformance/agent.py`). Its card is of A2A 1.0 \
@@ -82,7 +82,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
             mesh: mesh.context("through the mesh")?,
         },
         Comparison {
-            name: "a2a-tck-scripted",
+            name: "a2a-tck-scripted".into(),
             about: "The same suite on the mesh in front of an agent that speaks JSON-RPC alone \
                     (`tests/conformance/scripted`): the bindings are the mesh's, and its cards are \
                     for both versions, as by default. It runs twice, \
@@ -136,21 +136,6 @@ fn at_once<T: Send>(
         let one = one.join();
         (one.unwrap_or_else(|_| Err(anyhow!("it panicked"))), other)
     })
-}
-
-/// The commit of a checkout.
-fn revision(folder: &Path) -> Result<String> {
-    let mut git = Command::new("git");
-    git.arg("-C")
-        .arg(folder)
-        .args(["rev-parse", "--short=7", "HEAD"]);
-    let output = git.output().context("cannot start git")?;
-    ensure!(
-        output.status.success(),
-        "{} is no git checkout",
-        folder.display()
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// The suite, and what it runs with.

@@ -59,7 +59,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
     let mesh = a2a::mesh_before(&agent.url, "")?;
     let through = format!("{}/agents/{}", mesh.url(), a2a::AGENT);
     Ok(Ended::Ran(vec![Comparison {
-        name: "a2a-clients",
+        name: "a2a-clients".into(),
         about:
             "The official clients (`tests/conformance/client.py`, `client.mjs`) on the agent of \
                 the Python SDK: messages, files, streams, follow-ups, lists, subscriptions, \

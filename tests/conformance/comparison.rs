@@ -14,7 +14,7 @@ use crate::outcome::{Check, Checks, Outcome};
 /// A suite that ran directly and through the mesh.
 pub struct Comparison {
     /// Its mark in `docs/conformance.md`, and in the list of suites' errors.
-    pub name: &'static str,
+    pub name: String,
     /// What was tested with what, with versions, as one sentence of Markdown.
     pub about: String,
     /// Without a mesh; none where the mesh itself is what is tested.
@@ -114,7 +114,7 @@ impl Comparison {
             }
         };
         let ours = worse.into_iter();
-        ours.filter(|(name, _)| errors.of(self.name, name).is_none())
+        ours.filter(|(name, _)| errors.of(&self.name, name).is_none())
             .collect()
     }
 
@@ -139,7 +139,7 @@ impl Comparison {
             };
             let (all, right) = musts.entry(binding).or_default();
             let held = usize::from(check.outcome == Outcome::Passed);
-            let is_right = errors.of(self.name, name).is_none();
+            let is_right = errors.of(&self.name, name).is_none();
             for share in [Some(all), is_right.then_some(right)].into_iter().flatten() {
                 share.held += held;
                 share.of += 1;
@@ -223,7 +223,7 @@ mod tests {
     fn only_what_got_worse_and_is_no_error_of_the_suite_is_lost() {
         use Outcome::{Failed, Passed, Remarked, Skipped};
         let comparison = Comparison {
-            name: "suite",
+            name: "suite".into(),
             about: String::new(),
             direct: Some(checks(&[
                 ("better", Failed),
@@ -274,7 +274,7 @@ mod tests {
             check.group = format!("GRPC {level}");
         }
         let comparison = Comparison {
-            name: "suite-elsewhere",
+            name: "suite-elsewhere".into(),
             about: String::new(),
             direct: None,
             mesh,

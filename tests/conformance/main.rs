@@ -1,8 +1,8 @@
 //! Test suites that others wrote, on agents and servers alone and on the same
 //! through a mesh: what does the mesh take away?
 //!
-//! `cargo xtask conformance [--tck DIR] [SUITE…]` builds and runs this. It prints
-//! what differs with the suite's own words, writes `docs/conformance.md`, and fails
+//! `cargo xtask conformance [--tck DIR] [--rmcp DIR] [SUITE…]` builds and runs this. It
+//! prints what differs with the suite's own words, writes `docs/conformance.md`, and fails
 //! when a check that holds directly does not hold through the mesh.
 //!
 //! Reading order: this file (suites, arguments), [`outcome`] (how checks ended),
@@ -28,7 +28,7 @@ use kgents_tests::{root, target};
 
 use comparison::{Comparison, SuiteErrors};
 
-const USAGE: &str = "usage: conformance [--tck DIR] [SUITE…]";
+const USAGE: &str = "usage: conformance [--tck DIR] [--rmcp DIR] [SUITE…]";
 
 /// A suite and what it runs on.
 struct Suite {
@@ -64,13 +64,25 @@ pub enum Ended {
 pub struct Settings {
     /// A checkout of the A2A TCK, if there is one.
     pub tck: Option<PathBuf>,
+    /// A checkout of rmcp with its conformance server built, if there is one.
+    pub rmcp: Option<PathBuf>,
     /// Where logs and results are kept, for people to look into.
     pub work: PathBuf,
 }
 
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            tck: None,
+            rmcp: None,
+            work: target().join("conformance"),
+        }
+    }
+}
+
 struct Arguments {
     suites: Vec<&'static Suite>,
-    tck: Option<PathBuf>,
+    settings: Settings,
 }
 
 fn main() -> ExitCode {
@@ -86,14 +98,16 @@ fn main() -> ExitCode {
 }
 
 fn parse(words: &[String]) -> Result<Arguments> {
-    let (mut suites, mut tck) = (Vec::new(), None);
+    let (mut suites, mut settings) = (Vec::new(), Settings::default());
     let mut words = words.iter().map(String::as_str);
     while let Some(word) = words.next() {
+        let mut folder = || {
+            let folder = words.next().map(PathBuf::from);
+            folder.with_context(|| format!("{word} needs a folder\n{USAGE}"))
+        };
         match word {
-            "--tck" => match words.next() {
-                Some(folder) => tck = Some(PathBuf::from(folder)),
-                None => bail!("--tck needs a folder\n{USAGE}"),
-            },
+            "--tck" => settings.tck = Some(folder()?),
+            "--rmcp" => settings.rmcp = Some(folder()?),
             _ => match SUITES.iter().find(|suite| suite.name == word) {
                 Some(suite) => suites.push(suite),
                 None => {
@@ -109,19 +123,16 @@ fn parse(words: &[String]) -> Result<Arguments> {
     if suites.is_empty() {
         suites = SUITES.iter().collect();
     }
-    Ok(Arguments { suites, tck })
+    Ok(Arguments { suites, settings })
 }
 
 /// Runs the suites and writes the page; whether the mesh kept what holds without it.
 fn run(arguments: &Arguments) -> Result<bool> {
     let errors = SuiteErrors::read(&suite_errors())?;
-    let settings = Settings {
-        tck: arguments.tck.clone(),
-        work: work(),
-    };
+    let settings = &arguments.settings;
     let mut kept = true;
     for suite in &arguments.suites {
-        let ended = (suite.run)(&settings).with_context(|| format!("suite `{}`", suite.name))?;
+        let ended = (suite.run)(settings).with_context(|| format!("suite `{}`", suite.name))?;
         match ended {
             Ended::Skipped(why) => println!("skipped: {}: {why}", suite.name),
             Ended::Ran(comparisons) => {
@@ -150,10 +161,6 @@ fn written() -> PathBuf {
     root().join("docs/conformance.md")
 }
 
-fn work() -> PathBuf {
-    target().join("conformance")
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Write as _;
@@ -172,11 +179,7 @@ mod tests {
 
     /// A suite that takes no more than the package registries.
     fn check(name: &str, suite: fn(&Settings) -> Result<Ended>) {
-        let settings = Settings {
-            tck: None,
-            work: work(),
-        };
-        let comparisons = match suite(&settings).unwrap() {
+        let comparisons = match suite(&Settings::default()).unwrap() {
             Ended::Ran(comparisons) => comparisons,
             Ended::Skipped(why) => {
                 println!("skipped: {name}-conformance: {why}");

@@ -15,11 +15,8 @@ use crate::outcome::{Check, Checks, Outcome};
 use crate::process::{self, Server};
 use crate::{Ended, Settings, node};
 
-/// Revisions of the specification, and the names of their comparisons.
-const REVISIONS: [(&str, &str, &str); 2] = [
-    ("2026-07-28", "mcp-2026-07-28", "mcp-rmcp-2026-07-28"),
-    ("2025-11-25", "mcp-2025-11-25", "mcp-rmcp-2025-11-25"),
-];
+/// Revisions of the specification.
+const REVISIONS: [&str; 2] = ["2026-07-28", "2025-11-25"];
 
 /// The suite shows no token, so that callers without identity are let in.
 const MESH: &str = "anonymous: allow\nreflexes: {shipped: []}\n";
@@ -29,8 +26,8 @@ const POLICY: &str = "@id(\"mcp\") permit (principal == User::\"anonymous\", act
 const LIMIT: Duration = Duration::from_secs(180);
 /// The server of rmcp is compiled once.
 const COMPILING: Duration = Duration::from_secs(900);
-/// Its name in the mesh.
-const SERVER: &str = "rmcp";
+/// What rmcp's own repository calls its server for this suite.
+const UPSTREAM: &str = "conformance-server";
 
 /// Beginnings of scenarios and checks about tools, prompts and resources that the suite
 /// wants a server to have for it alone. Without them some of these pass by chance. Those of
@@ -85,8 +82,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         Ok(node) => node,
         Err(why) => return Ok(Ended::Skipped(format!("{why:#}"))),
     };
-    let mut server = Command::new(compiled(&settings.work)?);
-    let server = Server::start(&mut server, &settings.work.join("mcp-rmcp.log"))?;
+    let servers = servers(settings)?;
     let mesh = Mesh::with(Setup {
         yaml: MESH.into(),
         files: vec![("policies/mcp.cedar".into(), POLICY.into())],
@@ -98,8 +94,9 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         revision,
         results: settings.work.join(results),
     };
-    for (revision, name, _) in REVISIONS {
-        let mut checks = suite(revision, name).checks(&format!("{}/mcp", mesh.url()))?;
+    for revision in REVISIONS {
+        let name = format!("mcp-{revision}");
+        let mut checks = suite(revision, &name).checks(&format!("{}/mcp", mesh.url()))?;
         judged(&mut checks, &Checks::new());
         for (name, check) in &mut checks {
             if FIXTURES.iter().any(|about| name.starts_with(about)) {
@@ -114,30 +111,49 @@ pub fn run(settings: &Settings) -> Result<Ended> {
             mesh: checks,
         });
     }
-    let added = mesh.cli(&["agents", "add", "--mcp", &server.url, "--name", SERVER]);
-    ensure!(
-        added.code == 0,
-        "the mesh does not take the server: {}",
-        added.stderr
-    );
-    let through = format!("{}/agents/{SERVER}/mcp", mesh.url());
-    for (revision, _, name) in REVISIONS {
-        let mut direct = suite(revision, &format!("{name}-direct")).checks(&server.url)?;
-        let mut mesh = suite(revision, name).checks(&through)?;
-        judged(&mut mesh, &direct);
-        judged(&mut direct, &mesh);
-        comparisons.push(Comparison {
-            name,
-            about: format!(
-                "Revision {revision}, a server of rmcp with all that the suite wants to find \
-                 (`tests/conformance/mcp-server`), alone and at `/agents/{{name}}/mcp`."
-            ),
-            direct: Some(direct),
-            mesh,
-        });
+    for (agent, what, server) in &servers {
+        let added = mesh.cli(&["agents", "add", "--mcp", &server.url, "--name", agent]);
+        ensure!(added.code == 0, "`{agent}` is not taken: {}", added.stderr);
+        let through = format!("{}/agents/{agent}/mcp", mesh.url());
+        for revision in REVISIONS {
+            let name = format!("mcp-{agent}-{revision}");
+            let mut direct = suite(revision, &format!("{name}-direct")).checks(&server.url)?;
+            let mut mesh = suite(revision, &name).checks(&through)?;
+            judged(&mut mesh, &direct);
+            judged(&mut direct, &mesh);
+            comparisons.push(Comparison {
+                name,
+                about: format!("Revision {revision}, {what}, alone and at `/agents/{{name}}/mcp`."),
+                direct: Some(direct),
+                mesh,
+            });
+        }
     }
     fs::write(settings.work.join("mcp-mesh.log"), mesh.log())?;
     Ok(Ended::Ran(comparisons))
+}
+
+/// The servers that the suite runs on: their names in the mesh, and what they are.
+fn servers(settings: &Settings) -> Result<Vec<(&'static str, String, Server)>> {
+    let mut ours = Command::new(compiled(&settings.work)?);
+    let ours = Server::start(&mut ours, &settings.work.join("mcp-rmcp.log"))?;
+    let what = "a server of rmcp with all that the suite wants to find \
+                (`tests/conformance/mcp-server`)";
+    let mut servers = vec![("rmcp", what.to_owned(), ours)];
+    if let Some(checkout) = &settings.rmcp {
+        let built = ["target/release", "target/debug"].map(|at| checkout.join(at).join(UPSTREAM));
+        let program = built.iter().find(|program| program.is_file());
+        let program = program
+            .with_context(|| format!("--rmcp {}: `{UPSTREAM}` is not built", checkout.display()))?;
+        let log = settings.work.join("mcp-upstream.log");
+        let theirs = Server::at_port(&mut Command::new(program), "/mcp", &log)?;
+        let what = format!(
+            "rmcp's own `{UPSTREAM}` at `{}`",
+            process::revision(checkout)?
+        );
+        servers.push(("upstream", what, theirs));
+    }
+    Ok(servers)
 }
 
 /// The server of rmcp, compiled.

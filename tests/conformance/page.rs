@@ -36,7 +36,7 @@ pub fn news(page: &Path, comparison: &Comparison, errors: &SuiteErrors) -> Resul
 /// The page as it is, and with this comparison.
 fn both(page: &Path, comparison: &Comparison, errors: &SuiteErrors) -> Result<(String, String)> {
     let before = fs::read_to_string(page).with_context(|| format!("{}", page.display()))?;
-    let after = replaced(&before, comparison.name, &section(comparison, errors))?;
+    let after = replaced(&before, &comparison.name, &section(comparison, errors))?;
     Ok((before, after))
 }
 
@@ -123,7 +123,7 @@ fn wrong(text: &mut String, comparison: &Comparison, errors: &SuiteErrors) {
     }
     text.push_str("What fails or falls short through the mesh:\n\n| Check | Why |\n|---|---|\n");
     for (name, check) in wrong {
-        let why = match (errors.of(comparison.name, name), check.outcome) {
+        let why = match (errors.of(&comparison.name, name), check.outcome) {
             (Some(error), _) => {
                 format!(
                     "the suite's error: {} {}",
@@ -182,7 +182,7 @@ mod tests {
             why: why.into(),
         };
         let comparison = Comparison {
-            name: "a",
+            name: "a".into(),
             about: "About it.".into(),
             direct: None,
             mesh: BTreeMap::from([

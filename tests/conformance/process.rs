@@ -2,21 +2,24 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 /// Between two looks at a process.
 const PAUSE: Duration = Duration::from_millis(50);
+/// How long a server may take until it listens.
+const STARTING: Duration = Duration::from_secs(30);
 
-/// A server that told where it listens. Dropping it ends it.
+/// A server that listens. Dropping it ends it.
 pub struct Server {
     child: Child,
-    /// `url` of the line that it wrote first.
+    /// Where.
     pub url: String,
 }
 
@@ -51,6 +54,25 @@ impl Server {
         Ok(server)
     }
 
+    /// Starts a program that listens on loopback at the port in the variable `PORT`, and
+    /// serves there at `path`.
+    ///
+    /// # Errors
+    /// When it ends, or does not listen in time: its last words are in the error.
+    pub fn at_port(command: &mut Command, path: &str, log: &Path) -> Result<Self> {
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let child = logged(command.env("PORT", address.port().to_string()), log)?;
+        let url = format!("http://{address}{path}");
+        let mut server = Self { child, url };
+        let began = Instant::now();
+        while TcpStream::connect(address).is_err() {
+            let is_starting = server.child.try_wait()?.is_none() && began.elapsed() < STARTING;
+            ensure!(is_starting, "it does not listen:\n{}", tail(log));
+            thread::sleep(PAUSE);
+        }
+        Ok(server)
+    }
+
     fn end(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -68,13 +90,7 @@ impl Drop for Server {
 /// # Errors
 /// When it cannot be started, or takes longer than the limit: it is ended then.
 pub fn run(command: &mut Command, log: &Path, limit: Duration) -> Result<ExitStatus> {
-    let out = File::create(log)?;
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(out.try_clone()?)
-        .stderr(out)
-        .spawn()
-        .with_context(|| format!("cannot start {command:?}"))?;
+    let mut child = logged(command, log)?;
     let began = Instant::now();
     loop {
         if let Some(status) = child.try_wait()? {
@@ -91,6 +107,34 @@ pub fn run(command: &mut Command, log: &Path, limit: Duration) -> Result<ExitSta
         }
         thread::sleep(PAUSE);
     }
+}
+
+fn logged(command: &mut Command, log: &Path) -> Result<Child> {
+    let out = File::create(log)?;
+    command
+        .stdin(Stdio::null())
+        .stdout(out.try_clone()?)
+        .stderr(out)
+        .spawn()
+        .with_context(|| format!("cannot start {command:?}"))
+}
+
+/// The commit of a checkout.
+///
+/// # Errors
+/// Where there is none.
+pub fn revision(folder: &Path) -> Result<String> {
+    let mut git = Command::new("git");
+    git.arg("-C")
+        .arg(folder)
+        .args(["rev-parse", "--short=7", "HEAD"]);
+    let output = git.output().context("cannot start git")?;
+    ensure!(
+        output.status.success(),
+        "{} is no git checkout",
+        folder.display()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// The last lines of a log.

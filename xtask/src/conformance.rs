@@ -21,6 +21,10 @@ pub struct Arguments {
     /// A checkout of the A2A TCK (a2aproject/a2a-tck, branch 1.0-dev).
     #[arg(long, value_name = "DIR")]
     tck: Option<PathBuf>,
+    /// A checkout of rmcp (modelcontextprotocol/rust-sdk) in which its
+    /// `conformance-server` is built: the MCP suite runs on that as well.
+    #[arg(long, value_name = "DIR")]
+    rmcp: Option<PathBuf>,
 }
 
 /// Build and run the suites.
@@ -36,8 +40,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     step("binary and suites", &mut programs)?;
     let mut suites = Command::new(workspace.example(EXAMPLE));
     suites.args(&arguments.suites);
-    if let Some(tck) = &arguments.tck {
-        suites.arg("--tck").arg(std::path::absolute(tck)?);
+    for (option, folder) in [("--tck", &arguments.tck), ("--rmcp", &arguments.rmcp)] {
+        if let Some(folder) = folder {
+            suites.arg(option).arg(std::path::absolute(folder)?);
+        }
     }
     step("conformance", &mut suites)?;
     Ok(ExitCode::SUCCESS)
