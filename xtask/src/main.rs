@@ -3,7 +3,7 @@
 //!
 //! In reading order: [`workspace`] (where things are, running commands),
 //! [`prerequisites`] (what the machine must have), [`build`] (with [`faces`]), then one file
-//! per command; [`tally`] counts test results.
+//! per command; [`harness`] compiles tests, [`tally`] counts their results.
 
 mod bench;
 mod build;
@@ -11,6 +11,7 @@ mod conformance;
 mod demo;
 mod faces;
 mod fuzz;
+mod harness;
 mod install;
 mod model;
 mod prerequisites;
@@ -99,7 +100,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse().command) {
+    match harness::compile().unwrap_or_else(|| run(Arguments::parse().command)) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");

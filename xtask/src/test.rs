@@ -10,6 +10,7 @@ use std::thread;
 use anyhow::{Context, Result};
 
 use crate::build::{self, DOORS, GUESTS, packages};
+use crate::harness;
 use crate::model;
 use crate::prerequisites;
 use crate::tally::{Tally, failed_binary};
@@ -18,6 +19,9 @@ use crate::workspace::{Failed, Workspace, headline, shown, step};
 /// Beginnings of skips that CI allows: what needs rights that not every machine
 /// gives, and what no package manager has.
 const MAY_SKIP: [&str; 2] = ["full-disk:", "spin:"];
+
+/// Every target that has tests; examples without any are not built for it.
+const TESTS: [&str; 3] = ["--release", "--workspace", "--tests"];
 
 /// Environment variable that names Spin's binary to the tests.
 const SPIN: &str = "KGENTS_SPIN";
@@ -94,7 +98,9 @@ fn checks(workspace: &Workspace) -> Result<()> {
     step("lints", strict(&mut native))?;
     build::binary(workspace)?;
     model::fetch(workspace);
-    Ok(())
+    let mut programs = workspace.cargo("test");
+    programs.args(TESTS).arg("--no-run");
+    step("test programs", harness::wrap(&mut programs)?)
 }
 
 fn strict(command: &mut Command) -> &mut Command {
@@ -104,9 +110,7 @@ fn strict(command: &mut Command) -> &mut Command {
 /// The command that runs all tests, or those whose name contains `filter`.
 fn tested(workspace: &Workspace, filter: Option<&str>) -> Command {
     let mut command = workspace.cargo("test");
-    // Every target that has tests; examples without any are not built for it.
-    command.args(["--release", "--workspace", "--tests"]);
-    command.args(["--no-fail-fast", "--"]);
+    command.args(TESTS).args(["--no-fail-fast", "--"]);
     command.arg("--show-output");
     command.args(filter);
     command
