@@ -220,10 +220,8 @@ fn hooked(world: &World) -> Arc<Mutex<String>> {
             let secret = url
                 .strip_prefix("http://mesh.example/v1/notifications/")
                 .unwrap();
-            assert!(
-                !params.to_string().contains("ada") && secret.len() == 64,
-                "{params}"
-            );
+            let rest = params.to_string().replace(secret, "");
+            assert!(!rest.contains("ada") && secret.len() == 64, "{params}");
             secret.clone_into(&mut given.lock().unwrap());
             Act::Answer(push.params.clone())
         }
