@@ -938,6 +938,20 @@ fn what_somebody_else_has_just_decided_costs_no_encoder() {
 }
 
 #[test]
+fn many_who_ask_what_nobody_does_cost_the_encoder_one_call() {
+    let encoder = Arc::new(Counting::default());
+    let world = world_with(Some(encoder.clone()), None);
+    world.settle();
+    let asked = encoder.0.load(Ordering::Relaxed);
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| assert!(world.decide("who won in 1966").decision.fallback));
+        }
+    });
+    assert_eq!(encoder.0.load(Ordering::Relaxed), asked + 1);
+}
+
+#[test]
 fn an_agent_that_fails_is_not_routed_to_and_one_never_probed_is() {
     let world = world(None);
     let agent = Arc::clone(world.registry.directory().agent("boats").unwrap());

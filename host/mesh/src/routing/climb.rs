@@ -1,7 +1,7 @@
 //! One question on its way up the ladder, and how each rung's evidence is gathered.
 
 use super::candidates::{CANDIDATES, FURTHER, RANKED, unite};
-use super::{Asked, Routing, named, nothing};
+use super::{Asked, Routing};
 use crate::decisions::{Lead, Steps};
 use crate::learning::judge::vectors;
 use crate::learning::{Learnt, Rejections};
@@ -307,11 +307,8 @@ impl Routing {
 
     /// The question's vector in the sentence encoder, which is asked once.
     pub(super) fn sentence(&self, climb: &mut Climb) -> Option<Embedding> {
-        let text = &climb.asked.text;
-        let evidence = &self.parts.evidence;
-        let sentence = climb
-            .sentence
-            .get_or_insert_with(|| evidence.question(text));
+        let encode = || self.sentences.of(&climb.asked, &*self.parts.evidence);
+        let sentence = climb.sentence.get_or_insert_with(encode);
         climb.degraded = climb.degraded.or(sentence.degraded);
         sentence.vector.clone()
     }
@@ -372,5 +369,26 @@ impl Routing {
         // It takes what nobody does, also where it was refuted as the answer.
         let eligible = self.eligible_but(asked, &[], &[agent])?;
         Ok(eligible.contains(&true).then(|| agent.name.clone()))
+    }
+}
+
+pub(super) const fn nothing() -> Evidence {
+    Evidence {
+        exact: None,
+        rule: None,
+        conversation: None,
+        cache: None,
+        similar: None,
+        classifier: None,
+        search: None,
+        fallback: None,
+    }
+}
+
+pub(super) fn named(agent: &Agent, via: Via) -> Named {
+    Named {
+        agent: agent.name.clone(),
+        cluster: agent.cluster.to_string(),
+        via: via.name().to_owned(),
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! In reading order: this file, [`climb`] (one question and its evidence), `candidates`
 //! (who is weighed), `usable` over `sight` (whom a caller may be led to), `conversation`
-//! (who has it), `before` (what was decided before),
+//! (who has it), `before` (what was decided before), `sentences` (what was encoded before),
 //! [`routed`] (what came of it), `explain` (how), [`kept`] and `keep` (what history keeps of it).
 
 mod before;
@@ -14,6 +14,7 @@ mod explain;
 mod keep;
 pub mod kept;
 mod routed;
+mod sentences;
 mod sight;
 mod usable;
 
@@ -31,11 +32,12 @@ use crate::ports::{self, Policy};
 use crate::principal::Principal;
 use crate::registry::{Agent, Directory, Via};
 use candidates::RANKED;
-use climb::Gathered;
-use kgents_engine::deciders::router::{Among, Decision, Evidence, Named, Question, Rung, Step};
+use climb::{Gathered, named, nothing};
+use kgents_engine::deciders::router::{Among, Decision, Evidence, Question, Rung, Step};
 use kgents_engine::{Origin, Router};
 use kgents_gateway::call::{Failure, FailureKind};
 use kgents_search::words::{clip, normalise};
+use sentences::Sentences;
 use sight::Sights;
 use std::sync::Arc;
 
@@ -120,6 +122,7 @@ pub struct Routing {
     /// What the router said of a name, at a revision of the registry: the same
     /// inputs give the same decision, and most calls name their agent.
     named: quick_cache::sync::Cache<(u64, String), Decision>,
+    sentences: Sentences,
     sights: Sights,
     keeping: Option<Keeping>,
 }
@@ -130,6 +133,7 @@ impl Routing {
         Self {
             parts,
             named: quick_cache::sync::Cache::new(NAMED),
+            sentences: Sentences::default(),
             sights: Sights::default(),
             keeping: None,
         }
@@ -375,25 +379,4 @@ fn undecided() -> Failure {
         FailureKind::Internal,
         "the router did not come to a decision",
     )
-}
-
-const fn nothing() -> Evidence {
-    Evidence {
-        exact: None,
-        rule: None,
-        conversation: None,
-        cache: None,
-        similar: None,
-        classifier: None,
-        search: None,
-        fallback: None,
-    }
-}
-
-fn named(agent: &Agent, via: Via) -> Named {
-    Named {
-        agent: agent.name.clone(),
-        cluster: agent.cluster.to_string(),
-        via: via.name().to_owned(),
-    }
 }
