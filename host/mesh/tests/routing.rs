@@ -938,6 +938,16 @@ fn what_somebody_else_has_just_decided_costs_no_encoder() {
 }
 
 #[test]
+fn a_remembered_decision_names_the_encoder_that_it_was_made_by() {
+    for encoder in [None, Some(Arc::new(Counting::default()) as _)] {
+        let world = world_with(encoder, None);
+        let [first, again] = ["fold paper boats"; 2].map(|text| world.decide(text));
+        assert_eq!(method_name(&again.decision), "cache");
+        assert_eq!(again.encoder, first.encoder);
+    }
+}
+
+#[test]
 fn many_who_ask_what_nobody_does_cost_the_encoder_one_call() {
     let encoder = Arc::new(Counting::default());
     let world = world_with(Some(encoder.clone()), None);

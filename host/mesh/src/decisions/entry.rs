@@ -45,6 +45,8 @@ pub struct Decided {
     /// Whether nothing but shared words could have led there: no encoder and no
     /// model was asked. Then an agent without a word of the question cannot alter it.
     pub by_words_alone: bool,
+    /// The encoder whose vectors it rests on, by the name that answers tell.
+    pub encoder: Option<Arc<str>>,
 }
 
 /// A remembered decision, found and still good.

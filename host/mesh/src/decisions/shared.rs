@@ -57,6 +57,8 @@ struct Value {
     alternatives: Vec<Next>,
     in_scope: f32,
     by_words_alone: bool,
+    #[serde(default)]
+    encoder: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -87,6 +89,7 @@ pub fn write(decided: &Decided, fleet: &str) -> Vec<u8> {
         alternatives: decided.alternatives.iter().map(next).collect(),
         in_scope: decided.in_scope,
         by_words_alone: decided.by_words_alone,
+        encoder: decided.encoder.as_deref().map(str::to_owned),
     };
     // Texts and numbers can always be written.
     serde_json::to_vec(&value).unwrap_or_default()
@@ -120,6 +123,7 @@ pub fn read(bytes: &[u8], fleet: &str) -> Result<Option<Decided>, Foreign> {
         alternatives: value.alternatives.into_iter().map(next).collect(),
         in_scope: value.in_scope,
         by_words_alone: value.by_words_alone,
+        encoder: value.encoder.map(Into::into),
     };
     let checked = decided.checked();
     checked
@@ -146,6 +150,7 @@ mod tests {
             alternatives: vec![next],
             in_scope: 0.99,
             by_words_alone: false,
+            encoder: Some("an-encoder".into()),
         }
     }
 

@@ -178,6 +178,7 @@ mod tests {
             alternatives: Vec::new(),
             in_scope: 0.9,
             by_words_alone: false,
+            encoder: None,
         };
         let key = Key::new(scope, text).unwrap();
         Arc::new(Entry::new(decided, &key, (0, Size::default())))

@@ -132,6 +132,7 @@ pub(super) fn decided(agent: &str, next: &[&str]) -> Decided {
         alternatives: next.iter().map(alternative).collect(),
         in_scope: 0.95,
         by_words_alone: false,
+        encoder: None,
     }
 }
 

@@ -16,7 +16,7 @@ const SHARES: u32 = 4;
 impl Routing {
     pub(super) fn cache<'a>(
         &'a self,
-        climb: &Climb,
+        climb: &mut Climb,
         lead: &mut Option<Lead<'a>>,
     ) -> Result<Option<Remembered>, Failure> {
         let asked = &climb.asked;
@@ -35,6 +35,7 @@ impl Routing {
         if !self.may_serve(climb, &served)? {
             return Ok(None);
         }
+        climb.remembered_by.clone_from(&served.decided.encoder);
         Ok(Some(Remembered {
             confidence: served.decided.confidence,
             alternatives: served.decided.alternatives.clone(),

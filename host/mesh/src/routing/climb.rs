@@ -33,6 +33,8 @@ pub struct Climb {
     pub(super) rejections: Arc<Rejections>,
     pub(super) words: Option<Words>,
     sentence: Option<registry::Asked>,
+    /// The encoder that the decision in `evidence.cache` rests on.
+    pub(super) remembered_by: Option<Arc<str>>,
     /// Why the answer rests on less than it should.
     pub(super) degraded: Option<&'static str>,
     /// Whether evidence may be gathered that takes milliseconds.
@@ -68,6 +70,7 @@ impl Climb {
             rejections,
             words: None,
             sentence: None,
+            remembered_by: None,
             degraded: None,
             may_block: false,
         }

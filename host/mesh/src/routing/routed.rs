@@ -65,10 +65,10 @@ impl Routing {
             true => Some(self.explain(climb, &decision, passed.as_ref())?),
             false => None,
         };
-        if let Some(lead) = lead {
-            keep(lead, &decision, climb);
-        }
         let encoder = self.encoder_of(&decision, climb);
+        if let Some(lead) = lead {
+            keep(lead, &decision, climb, encoder.clone());
+        }
         let chosen = climb.chosen(&decision);
         let (mut decision, agent) = self.answerer(decision, climb)?;
         let mut denied = None;
@@ -154,10 +154,7 @@ impl Routing {
             Method::Exact | Method::Rule | Method::Conversation => None,
             Method::Similar => Some(STATIC_ENCODER.into()),
             Method::Classifier if is_words() => Some(STATIC_ENCODER.into()),
-            Method::Cache => sentences().or_else(|| {
-                let learnt = climb.learnt.as_ref();
-                learnt.map(|_| STATIC_ENCODER.into())
-            }),
+            Method::Cache => climb.remembered_by.clone(),
             Method::Classifier => sentences(),
             Method::Search | Method::Fallback if climb.has_sentence() => sentences(),
             Method::Search | Method::Fallback => None,
@@ -178,7 +175,7 @@ const STATIC_ENCODER: &str = "kgents-static-64/int8";
 
 /// Remembers what may be remembered: what was weighed, with all that it should have
 /// been weighed by. A rule or a conversation is not the words' own.
-fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb) {
+fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb, encoder: Option<Arc<str>>) {
     let basis = match decision.method {
         Method::Similar => Basis::Similar,
         Method::Classifier => Basis::Classifier,
@@ -198,6 +195,7 @@ fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb) {
         alternatives: decision.alternatives.clone(),
         in_scope: decision.in_scope,
         by_words_alone: climb.is_by_words_alone(),
+        encoder,
     };
     lead.keep(decided, climb.direction());
 }

@@ -32,6 +32,7 @@ fn decide(directory: &Directory, question: &str) -> Option<Decided> {
         confidence: best / (best + second),
         basis: Basis::Search,
         by_words_alone: true,
+        encoder: None,
         alternatives: found.iter().skip(1).take(5).map(alternative).collect(),
         ..decided(&agent, &[])
     })
