@@ -241,6 +241,12 @@ pub struct ReplyHead {
     /// True when nobody fitted and the configured fallback answered.
     #[serde(default)]
     pub fallback: bool,
+    /// The encoder whose vectors the routing rests on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encoder: Option<String>,
+    /// Why the routing rests on less than it should, in a phrase.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub degraded: Option<String>,
     /// The deprecated agent that a message was for: the one that answered, or the one
     /// whose successor did.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -16,6 +16,12 @@ pub struct Head {
     pub confidence: Option<f64>,
     /// Whether nobody fitted and the fallback answered.
     pub fallback: bool,
+    /// The encoder whose vectors the routing rests on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encoder: Option<String>,
+    /// Why the routing rests on less than it should.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub degraded: Option<String>,
     /// The deprecated agent that it was for: the one that answered, or its predecessor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deprecated: Option<String>,
@@ -38,6 +44,8 @@ impl Head {
                 .and_then(|value| value.parse().ok())
                 .filter(|share| (0.0..=1.0).contains(share)),
             fallback: text("kgents-fallback").as_deref() == Some("true"),
+            encoder: text("kgents-encoder"),
+            degraded: text("kgents-degraded"),
             deprecated: text("kgents-deprecated"),
             event: text("kgents-event"),
         }

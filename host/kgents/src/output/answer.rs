@@ -145,6 +145,7 @@ pub fn attribution(head: &Head, said: &Said, style: &Style) -> String {
             None => method.clone(),
         });
     }
+    facts.extend(head.degraded.iter().map(|why| format!("degraded: {why}")));
     facts.extend(
         head.deprecated
             .as_ref()
@@ -225,9 +226,8 @@ mod tests {
             cluster: Some("local".into()),
             method: Some("search".into()),
             confidence: Some(0.934),
-            fallback: false,
-            deprecated: None,
             event: Some("evt-1".into()),
+            ..Head::default()
         };
         let line = |head: &Head| attribution(head, &Said::default(), &Style::plain());
         assert_eq!(line(&head), "— b-gent in local · search, 93 % sure · evt-1");
@@ -244,6 +244,11 @@ mod tests {
                 .contains(says)
             );
         }
+        let degraded = Head {
+            degraded: Some("it is late".into()),
+            ..head.clone()
+        };
+        assert!(line(&degraded).contains("sure · degraded: it is late · evt-1"));
         let fallback = Head {
             fallback: true,
             ..head

@@ -3,12 +3,14 @@
 use crate::ports::{Judgement, Random};
 use crate::principal::Principal;
 use crate::reflexes::Lineage;
+use crate::routing::{Routed, method_name};
 use crate::trace::TraceContext;
 use kgents_audit::{
     Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Intent, Routing, Trace, event_name,
     timestamp,
 };
 use kgents_gateway::call::{Call, Operation, Payload, ReplyHead, Target};
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Name of the caller nobody could identify, in audit events.
@@ -36,6 +38,9 @@ pub(super) struct Case {
     pub reserved: Option<u64>,
     /// The agent that answers, once known.
     pub agent: Option<String>,
+    /// The encoder that the routing rests on, and why it rests on less than it should.
+    pub encoder: Option<Arc<str>>,
+    pub degraded: Option<&'static str>,
     /// The deprecated agent that a message was for.
     pub deprecated: Option<String>,
     /// Whether the caller may not know that the target exists.
@@ -94,6 +99,8 @@ impl Case {
             judgement: None,
             reserved: None,
             agent: None,
+            encoder: None,
+            degraded: None,
             deprecated: None,
             hidden: false,
             missing: Vec::new(),
@@ -170,6 +177,8 @@ impl Case {
             method: routing.map(|routing| routing.method.clone()),
             confidence: routing.map(|routing| routing.confidence as f32),
             fallback: routing.is_some_and(|routing| routing.fallback),
+            encoder: routing.and(self.encoder.as_deref()).map(str::to_owned),
+            degraded: routing.and(self.degraded).map(str::to_owned),
             deprecated: self.deprecated.clone().filter(|_| !self.hidden),
             missing: self.missing.clone(),
             extensions: self.extensions.clone(),
@@ -183,6 +192,18 @@ impl Case {
             confidence: crate::routing::rounded(confidence),
             fallback,
         });
+    }
+
+    /// The same of a question.
+    pub fn decided(&mut self, routed: &Routed) {
+        let decision = &routed.decision;
+        self.routed(
+            method_name(decision),
+            decision.confidence,
+            decision.fallback,
+        );
+        self.encoder.clone_from(&routed.encoder);
+        self.degraded = routed.degraded;
     }
 
     fn reason(&self, reason: &str) -> String {

@@ -88,8 +88,7 @@ impl Exchange {
         };
         let routed = self.route(who, &asking).await?;
         self.at_hand(it, who, &message.text, &routed);
-        let method = method_name(&routed.decision);
-        it.routed(method, routed.decision.confidence, routed.decision.fallback);
+        it.decided(&routed);
         it.deprecated.clone_from(&routed.instead_of);
         if let Some(context) = message.context_id.as_deref()
             && routed.ends_conversation

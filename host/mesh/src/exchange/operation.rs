@@ -208,14 +208,9 @@ impl Exchange {
         };
         let routed = self.route(who, &asking).await?;
         self.at_hand(it, who, &asked.text, &routed);
-        let decision = &routed.decision;
-        it.routed(
-            crate::routing::method_name(decision),
-            decision.confidence,
-            decision.fallback,
-        );
+        it.decided(&routed);
         // Where nobody was found, what let the caller ask is what decided.
-        if let Some(agent) = &decision.agent {
+        if let Some(agent) = &routed.decision.agent {
             it.judgement = Some(routed.judgement.clone());
             it.target.clone_from(agent);
             self.screen_led(it, who, call, agent)?;
