@@ -1,5 +1,5 @@
-//! Deprecation of an agent: an A2A extension by which a card says that another agent
-//! takes over. Source: our decision; A2A 1.0.1 §4.4.3 leaves room for extensions.
+//! Deprecation of an agent: an A2A extension by which a card says so, and which
+//! agent takes over. Source: our decision; A2A 1.0.1 §4.4.3 leaves room for extensions.
 
 use crate::call::Failure;
 use crate::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX};
@@ -13,10 +13,10 @@ pub const DEPRECATED_URI: &str = "https://kgents.dev/ext/deprecated/v1";
 const EXTENSIONS_MAX: usize = 128;
 
 /// What a card says of its own end.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deprecation {
     /// The agent that takes over, by its name in the mesh: an RFC 1123 label.
-    pub successor: String,
+    pub successor: Option<String>,
     /// Why, for people.
     pub reason: Option<String>,
 }
@@ -24,7 +24,7 @@ pub struct Deprecation {
 /// The deprecation among a card's extensions.
 ///
 /// # Errors
-/// `Refused`, naming the field: given twice, without a successor that is a name, or
+/// `Refused`, naming the field: given twice, with a successor that is no name, or
 /// with a member that is not known.
 pub(crate) fn read(capabilities: &Fields<'_>) -> Result<Option<Deprecation>, Failure> {
     let mut found = None;
@@ -50,23 +50,20 @@ pub(crate) fn read(capabilities: &Fields<'_>) -> Result<Option<Deprecation>, Fai
 
 fn params(at: &str, fields: &Fields<'_>) -> Result<Deprecation, Failure> {
     let at = format!("{at}.params");
-    let hint = "give `params` with `successor`, the name of the agent that takes over";
     let Some(raw) = fields.get("params") else {
-        return Err(refused(&format!("`{at}`"), "is missing").hint(hint));
+        return Ok(Deprecation::default());
     };
     let params = Fields::read(&at, raw.get())?;
     params.only(&["successor", "reason"])?;
-    let successor = params
-        .required("successor", NAME_CHARS_MAX, ONE_LINE)
-        .map_err(|failure| failure.hint(hint))?;
-    if !is_label(&successor) {
+    let successor = params.text("successor", NAME_CHARS_MAX, ONE_LINE)?;
+    if !successor.is_empty() && !is_label(&successor) {
         let what = format!("is no name of an agent: `{}`", clip(&successor, 64));
         return Err(refused(&format!("`{at}.successor`"), &what)
             .hint("1 to 63 lower-case letters, digits and `-`, as `kgents agents list` shows it"));
     }
     let reason = params.text("reason", DESCRIPTION_CHARS_MAX, LINES)?;
     Ok(Deprecation {
-        successor,
+        successor: (!successor.is_empty()).then_some(successor),
         reason: (!reason.is_empty()).then_some(reason),
     })
 }

@@ -127,7 +127,7 @@ fn a_card_says_who_takes_over_from_its_agent() {
         let others = json!([{"uri": "https://x/y"}, {"uri": 1}, {"uri": uri, "params": params}]);
         let card = parse(&extended(&others)).unwrap();
         let deprecated = card.deprecated().unwrap();
-        assert_eq!(deprecated.successor, "new-one");
+        assert_eq!(deprecated.successor.as_deref(), Some("new-one"));
         assert_eq!(deprecated.reason.as_deref(), reason);
         let rewritten = value(&card.rewrite("http://mesh:8080/agents/old"));
         assert_eq!(rewritten["capabilities"]["extensions"], others);
@@ -145,14 +145,6 @@ fn a_deprecation_that_is_wrong_is_refused_by_its_field() {
         (
             json!([good, good]),
             "`capabilities.extensions[1]` says again",
-        ),
-        (
-            json!([one(Value::Null)]),
-            "`capabilities.extensions[0].params` is missing",
-        ),
-        (
-            json!([one(json!({}))]),
-            "`capabilities.extensions[0].params.successor` is missing",
         ),
         (
             json!([one(json!({"successor": "Not A Label"}))]),

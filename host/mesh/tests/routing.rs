@@ -652,6 +652,20 @@ fn a_deprecated_agent_answers_while_its_successor_cannot_and_says_so() {
 }
 
 #[test]
+fn an_agent_that_is_deprecated_without_a_successor_says_so_and_is_never_served_from_memory() {
+    let world = world(None);
+    let extensions = serde_json::json!([{ "uri": "https://kgents.dev/ext/deprecated/v1" }]);
+    let kites = entry_with("kites", "Fly silk kites", "Flies kites", &extensions);
+    world.registry.put(vec![kites]).unwrap();
+    for _ in 0..2 {
+        let decision = world.decide("fly silk kites").decision;
+        assert_eq!(method_name(&decision), "search");
+        let why = "; `kites` is deprecated, and names no successor";
+        assert!(decision.reason.ends_with(why), "{decision:?}");
+    }
+}
+
+#[test]
 fn whom_a_successor_answers_for_is_known_from_memory_too() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();

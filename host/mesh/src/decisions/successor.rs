@@ -20,7 +20,7 @@ pub fn successor<'a>(directory: &'a Directory, agent: &Agent) -> Option<&'a Arc<
 /// successors that their cards name.
 pub fn heirless(directory: &Directory) -> impl Iterator<Item = (&str, &str)> {
     directory.agents().filter_map(move |agent| {
-        let successor = agent.card.deprecated()?.successor.as_str();
+        let successor = agent.card.deprecated()?.successor.as_deref()?;
         let is_heirless = last(directory, agent).is_none();
         is_heirless.then_some((agent.name.as_str(), successor))
     })
@@ -37,7 +37,7 @@ pub fn succession<'a>(
 }
 
 fn next<'a>(directory: &'a Directory, agent: &Agent) -> Option<&'a Arc<Agent>> {
-    directory.agent(&agent.card.deprecated()?.successor)
+    directory.agent(agent.card.deprecated()?.successor.as_deref()?)
 }
 
 /// The end of the chain, if it has one.

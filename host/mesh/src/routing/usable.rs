@@ -6,6 +6,7 @@ use crate::decisions::{CHAIN_MAX, succession, successor};
 use crate::ports::{Action, Ask, Judgement, Policy, Resource};
 use crate::principal::Principal;
 use crate::registry::{Agent, Status, Via};
+use kgents_gateway::Deprecation;
 use kgents_gateway::call::Failure;
 use std::sync::Arc;
 
@@ -192,7 +193,11 @@ impl Routing {
         let asks: Vec<Ask<'_>> = asks.map(|one| Ask::new(Action::List, one)).collect();
         let answers = judge(&*self.parts.policy, &asked.who, &asks)?;
         let last = chain.last().filter(|_| answers.iter().all(|a| a.allowed));
+        let names_none = |old: &Deprecation| old.successor.is_none();
         let why = match last {
+            None if agent.card.deprecated().is_some_and(names_none) => {
+                "names no successor".to_owned()
+            }
             Some(last) if last.card.deprecated().is_some() && chain.len() == CHAIN_MAX => {
                 format!("its successors are a circle, or more than {CHAIN_MAX}")
             }
