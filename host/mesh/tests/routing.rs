@@ -273,6 +273,24 @@ fn who_was_refuted_for_some_words_is_not_found_by_them_unless_they_are_its_name(
 }
 
 #[test]
+fn where_nobody_is_left_the_reason_names_who_was_refuted_unless_that_one_is_hidden() {
+    let world = world(None);
+    let text = "fold paper boats";
+    let refuted = |agent: &str| Taught {
+        file: format!("routing/{agent}.yaml"),
+        agent: agent.into(),
+        counter_examples: vec![text.into()],
+        ..Taught::default()
+    };
+    world
+        .teacher
+        .teach(vec![refuted("secret"), refuted("boats")]);
+    let reason = world.decide(text).decision.reason;
+    assert!(reason.contains("; `boats` is left out"), "{reason}");
+    assert!(!reason.contains("secret"), "{reason}");
+}
+
+#[test]
 fn an_operators_example_is_decided_to_the_letter_where_it_is_one_agents() {
     let world = world(None);
     let text = "rent me a bike for the weekend";

@@ -76,6 +76,13 @@ impl Routing {
             decision.reason = instead(&passed, &decision);
             denied = Some(passed.agent).filter(|_| passed.is_denied && agent.is_none());
         }
+        if decision.fallback
+            && let Some(refuted) = self.refuted(climb)?
+        {
+            let why =
+                format!("`{refuted}` is left out: somebody taught that these words are not for it");
+            decision.reason = format!("{}; {why}", decision.reason);
+        }
         let judgement = match &agent {
             Some(agent) => {
                 let ask = Ask::new(Action::Route, Resource::Agent(agent));

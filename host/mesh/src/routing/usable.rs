@@ -74,6 +74,18 @@ impl Routing {
         }))
     }
 
+    /// An agent that the caller might have been led to, had it not been refuted for these words.
+    pub(super) fn refuted(&self, climb: &Climb) -> Result<Option<String>, Failure> {
+        let asked = &climb.asked;
+        let names = climb.rejections.of(&asked.normal).iter();
+        let agents: Vec<_> = names
+            .filter_map(|name| asked.directory.agent(name))
+            .collect();
+        let usable = self.usable(asked, &agents)?;
+        let first = agents.into_iter().zip(usable).find(|(_, is)| *is);
+        Ok(first.map(|(agent, _)| agent.name.clone()))
+    }
+
     /// Which of these the caller may see, be routed to and call, and that do not fail
     /// their probes.
     pub(super) fn usable(
