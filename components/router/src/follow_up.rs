@@ -17,6 +17,23 @@ const POINTING: [&str; 26] = [
     "more", "one", "ones", "other", "same", "she", "that", "their", "them", "these", "they",
     "this", "those", "too",
 ];
+/// Words before a noun: a "that" after the noun begins a clause about it.
+const DETERMINERS: [&str; 6] = ["a", "an", "my", "our", "the", "your"];
+/// Words that make the "it" beside them stand for nothing: "is it possible to".
+const IMPERSONAL: [&str; 3] = ["necessary", "possible", "true"];
+/// Nouns with which "this" is the speaker's here and now.
+const AT_HAND: [&str; 10] = [
+    "afternoon",
+    "city",
+    "country",
+    "evening",
+    "month",
+    "morning",
+    "quarter",
+    "week",
+    "weekend",
+    "year",
+];
 /// Common words that are English and hardly anything else.
 const ENGLISH: [&str; 26] = [
     "could", "does", "from", "get", "give", "have", "how", "into", "my", "need", "please",
@@ -39,12 +56,32 @@ pub fn probability(text: &str) -> f32 {
 #[must_use]
 pub fn is_whole(text: &str) -> bool {
     let is_sign = |c: char| c.is_ascii() && !c.is_ascii_alphanumeric();
-    let words = || text.split(is_sign).filter(|word| !word.is_empty());
-    let is_of = |list: &[&str], word: &str| list.iter().any(|one| one.eq_ignore_ascii_case(word));
-    words().count() >= WORDS_MIN
-        && words().any(|word| is_of(&ENGLISH, word))
-        && !words().any(|word| is_of(&POINTING, word))
-        && !words().take(2).any(|word| is_of(&JOINING, word))
+    let words: Vec<&str> = text
+        .split(is_sign)
+        .filter(|word| !word.is_empty())
+        .collect();
+    words.len() >= WORDS_MIN
+        && words.iter().any(|word| is_of(&ENGLISH, word))
+        && !(0..words.len()).any(|at| points_back(&words, at))
+        && !words.iter().take(2).any(|word| is_of(&JOINING, word))
+}
+
+/// Whether the word at this place stands for something said before.
+fn points_back(words: &[&str], at: usize) -> bool {
+    let is = |offset: isize, list: &[&str]| {
+        let word = at.checked_add_signed(offset).and_then(|at| words.get(at));
+        word.is_some_and(|word| is_of(list, word))
+    };
+    // "is it possible to freeze?" and "give the dough that" leave out what they are about.
+    let goes_on = |more: usize| at + more < words.len();
+    let is_relative = || is(0, &["that"]) && is(-2, &DETERMINERS) && goes_on(3);
+    let is_empty = || is(0, &["it"]) && is(1, &IMPERSONAL) && goes_on(6);
+    let is_at_hand = || is(0, &["this"]) && is(1, &AT_HAND);
+    is(0, &POINTING) && !is_relative() && !is_empty() && !is_at_hand()
+}
+
+fn is_of(list: &[&str], word: &str) -> bool {
+    list.iter().any(|one| one.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]
@@ -58,6 +95,9 @@ mod tests {
             "What is the capital of France?",
             "how many tokens are left?",
             "give me a recipe for lentil soup",
+            "is it possible to get a refund for my car insurance",
+            "I want to sue the company that sold me a broken car",
+            "who is the president of this country",
         ] {
             assert!(is_whole(whole), "{whole}");
         }
@@ -65,6 +105,11 @@ mod tests {
             "",
             "and without garlic?",
             "find me a book",
+            "is it possible to get more of the sauce",
+            "is it possible with the oven",
+            "how long does the recipe that you gave take them",
+            "what goes with this recipe",
+            "please give my sister that",
             "what about the leftovers from yesterday",
             "and how long does the dough rest",
             "can you make it with the other flour",
