@@ -290,6 +290,7 @@ fn invalid(mistakes: &[FileMistake]) -> Failure {
 fn text(replay: &Replay, columns: Option<usize>, style: &Style) -> String {
     let number = |number: u64| count(usize::try_from(number).unwrap_or(usize::MAX));
     let differ = match replay.differ {
+        0 if replay.replayed == 0 => style.yellow("nothing can be told"),
         0 => style.green("none would have gone elsewhere"),
         some => style.bold(&format!("{} would have gone elsewhere", number(some))),
     };
@@ -409,5 +410,7 @@ mod tests {
             text(&replay, None, &Style::plain()),
             "5,000 of 5,003 questions decided again: none would have gone elsewhere"
         );
+        replay.replayed = 0;
+        assert!(text(&replay, None, &Style::plain()).ends_with(": nothing can be told"));
     }
 }
