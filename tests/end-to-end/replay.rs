@@ -225,3 +225,14 @@ fn the_model_in_force_has_a_version_and_a_report() {
         (told()["model"]["version"] != version).then_some(())
     });
 }
+
+#[test]
+fn a_threshold_is_fitted_on_examples_that_are_held_out_where_no_questions_are_given() {
+    let fit = mesh("").json(&["router", "fit", "--target-precision", "0.6"]);
+    let asked = fit["reached"]["in_scope"].as_u64().unwrap();
+    assert!(asked >= AGENTS.len() as u64, "{fit}");
+    assert!(
+        fit["accept"].is_number() && fit["warnings"][0].is_string(),
+        "{fit}"
+    );
+}

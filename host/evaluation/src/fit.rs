@@ -1,5 +1,7 @@
 //! Which threshold reaches a precision, and what does it cost?
 
+use kgents_gateway::Card;
+use kgents_learn::Table;
 use kgents_learn::measures::wilson;
 use kgents_mesh::routing::Climb;
 use serde::Serialize;
@@ -106,6 +108,31 @@ pub fn fit(trial: &Trial, lines: &[Labelled], target: f64, told: &dyn Told) -> R
         mesh_yaml: best.map(|best| format!("thresholds:\n  accept: {}\n", best.accept)),
         warnings: warnings(&reached, lines, target),
     })
+}
+
+/// Takes every fifth example off the cards, of skills that have four or more, and gives them as
+/// labelled lines; with requests of nobody in particular, so that those are a fifth of all.
+pub fn hold_out(agents: &mut [(String, Card)]) -> Vec<Labelled> {
+    let line = |query: String, route: Option<&String>| Labelled {
+        query,
+        route: route.cloned(),
+        line: 0,
+    };
+    let mut lines = Vec::new();
+    for (name, card) in agents {
+        for skill in &mut card.skills {
+            let mut places = 0_usize..;
+            let is_held = |_: &mut String| places.next().is_some_and(|place| place % 5 == 3);
+            let held = skill.examples.extract_if(.., is_held);
+            lines.extend(held.map(|query| line(query, Some(name))));
+        }
+    }
+    // Of a build that passed its tests there always is one.
+    if let Ok(table) = Table::shipped() {
+        let others = table.background().iter().take(lines.len().div_ceil(4));
+        lines.extend(others.map(|query| line(query.clone(), None)));
+    }
+    lines
 }
 
 /// More questions in scope get an agent; of equals, more get the right one; of equals the

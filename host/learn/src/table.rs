@@ -121,7 +121,7 @@ impl Table {
     }
 
     /// Requests of nobody in particular: what is out of scope almost everywhere.
-    pub(crate) fn background(&self) -> &[String] {
+    pub fn background(&self) -> &[String] {
         &self.background
     }
 

@@ -54,7 +54,8 @@ impl Cli {
     /// the environment says.
     pub fn data_dir(&self) -> Option<&Path> {
         match &self.command {
-            Command::Router(RouterCommand::Eval(_) | RouterCommand::Fit(_)) => None,
+            Command::Router(RouterCommand::Eval(_)) => None,
+            Command::Router(RouterCommand::Fit(fit)) if fit.questions().is_some() => None,
             _ => self.global.data.as_deref(),
         }
     }

@@ -1,6 +1,6 @@
 //! The arguments of what an operator does with routing.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -31,7 +31,7 @@ pub enum RouterCommand {
     /// is right, the one that accepts the most; with what to write in mesh.yaml.
     /// Exits with 1 when none reaches it.
     #[command(
-        after_help = "Examples:\n  kgents router fit --data questions.jsonl\n  kgents router fit --target-precision 0.99 --train train.jsonl --data validation.jsonl"
+        after_help = "Examples:\n  kgents router fit --target-precision 0.95\n  kgents router fit --data questions.jsonl\n  kgents router fit --target-precision 0.99 --train train.jsonl --data validation.jsonl"
     )]
     Fit(FitArgs),
     /// Find skills that nobody will reach, and what to add to which card
@@ -125,15 +125,23 @@ pub struct EvalArgs {
 /// `kgents router fit`
 #[derive(Debug, Args)]
 pub struct FitArgs {
-    /// Labelled questions that the mesh has not learnt from
+    /// Labelled questions that the mesh has not learnt from [default: a fifth of the
+    /// examples, held out]
     #[arg(long, value_name = "FILE")]
-    pub data: PathBuf,
+    pub data: Option<PathBuf>,
     /// Share of what is accepted that shall be right, above 0 and below 1
     #[arg(long, default_value_t = 0.95, value_name = "SHARE", value_parser = precision)]
     pub target_precision: f64,
     /// Between whom is chosen.
     #[command(flatten)]
     pub routes: RoutesArgs,
+}
+
+impl FitArgs {
+    /// The file of questions. A folder is the mesh's, as for every other command.
+    pub fn questions(&self) -> Option<&Path> {
+        self.data.as_deref().filter(|path| !path.is_dir())
+    }
 }
 
 /// `kgents router lint`

@@ -14,7 +14,7 @@ const CONFUSIONS_SHOWN: usize = 10;
 
 pub async fn run(args: &EvalArgs, context: &Context) -> Result<Exit, Failure> {
     let progress = Progress::default();
-    let bench = Bench::open(&args.data, &args.routes, context, &progress).await?;
+    let bench = Bench::open(Some(&args.data), &args.routes, context, &progress).await?;
     let evaluation = threshold(&bench.trial, &bench.calibrate, &progress)
         .and_then(|threshold| evaluate(&bench.trial, &bench.data, threshold, &progress));
     progress.finish();

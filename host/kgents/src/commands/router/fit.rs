@@ -11,7 +11,7 @@ use crate::output::Style;
 
 pub async fn run(args: &FitArgs, context: &Context) -> Result<Exit, Failure> {
     let progress = Progress::default();
-    let bench = Bench::open(&args.data, &args.routes, context, &progress).await?;
+    let bench = Bench::open(args.questions(), &args.routes, context, &progress).await?;
     let fitted = fit(&bench.trial, &bench.data, args.target_precision, &progress);
     progress.finish();
     let fitted = fitted.map_err(|error| failed(&error))?;

@@ -59,32 +59,33 @@ struct Bench {
 
 impl Bench {
     /// Reads all files before anything else is done, so that a mistake in one of
-    /// them is told at once; then makes the trial.
+    /// them is told at once; then makes the trial. Without `data` the questions are
+    /// held out from the examples.
     async fn open(
-        data: &Path,
+        data: Option<&Path>,
         routes: &RoutesArgs,
         context: &Context,
         progress: &Progress,
     ) -> Result<Self, Failure> {
         let place = |file: &PathBuf| context.environment.current_dir.join(file);
         let read = |file: &Path| labelled(file).map_err(|error| failed(&error.into()));
-        let data_file = context.environment.current_dir.join(data);
-        let questions = read(&data_file)?;
+        let data_file = data.map(|file| context.environment.current_dir.join(file));
+        let mut questions = data_file.as_deref().map_or(Ok(Vec::new()), read)?;
         let calibrate_file = routes.calibrate.as_ref().map(place);
-        let calibrate = match &calibrate_file {
-            Some(file) => read(file)?,
-            None => Vec::new(),
-        };
-        let (agents, said) = agents(
+        let calibrate = calibrate_file.as_deref().map_or(Ok(Vec::new()), read)?;
+        let (mut agents, said) = agents(
             routes.train.as_ref().map(place).as_deref(),
             routes.cards.as_ref().map(place).as_deref(),
             context,
         )
         .await?;
+        if data.is_none() {
+            questions = held_out(&mut agents, context)?;
+        }
         let tier = tier(routes.tier);
         // Before the long work, too.
         let files = [
-            (Some(&data_file), &questions),
+            (data_file.as_ref(), &questions),
             (calibrate_file.as_ref(), &calibrate),
         ];
         for (file, lines) in files {
@@ -116,6 +117,20 @@ impl Bench {
             calibrate,
         })
     }
+}
+
+fn held_out(agents: &mut [(String, Card)], context: &Context) -> Result<Vec<Labelled>, Failure> {
+    let lines = kgents_evaluation::fit::hold_out(agents);
+    if lines.is_empty() {
+        let message = "no skill has four examples, so none can be held out";
+        let failure = Failure::new(Exit::Failed, "NO_EXAMPLES", message);
+        return Err(failure.hint("give labelled questions with --data"));
+    }
+    context.output.note(
+        "without --data a fifth of the examples is held out and asked; what people really ask \
+         is harder",
+    );
+    Ok(lines)
 }
 
 /// Between whom is chosen: the labels of `train`, the agents of `cards`, or those of
