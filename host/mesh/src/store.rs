@@ -20,6 +20,8 @@ use vectors::Vectors;
 const CARDS: TableDefinition<&str, &[u8]> = TableDefinition::new("cards/1");
 /// Key: caller, NUL, task, NUL, agent.
 const TASKS: TableDefinition<&str, &[u8]> = TableDefinition::new("tasks/1");
+/// Key: task, NUL, agent; the caller that it is of in `TASKS`.
+const CALLERS: TableDefinition<&str, &str> = TableDefinition::new("callers/1");
 /// Key: caller, NUL, task, NUL, agent.
 const PUSH: TableDefinition<&str, &[u8]> = TableDefinition::new("push/1");
 const PHEROMONES: TableDefinition<u64, &[u8]> = TableDefinition::new("pheromones/1");
@@ -125,6 +127,7 @@ impl Store {
             {
                 write.open_table(CARDS)?;
                 write.open_table(TASKS)?;
+                write.open_table(CALLERS)?;
                 write.open_table(PUSH)?;
                 write.open_table(PHEROMONES)?;
                 write.open_table(FEEDBACK)?;
@@ -298,24 +301,43 @@ impl Store {
         }
     }
 
-    /// Brings the ledger and new task owners here, in one commit.
+    /// Brings the ledger and new task owners here, in one commit. Gives those whose tasks
+    /// are another caller's by that.
     ///
     /// # Errors
     /// When the store fails; nothing is changed then.
-    pub fn bring_up(&self, ledger: &LedgerAt, owners: &[TaskOwner]) -> Result<(), Error> {
+    pub fn bring_up(
+        &self,
+        ledger: &LedgerAt,
+        owners: &[TaskOwner],
+    ) -> Result<Vec<TaskOwner>, Error> {
+        let mut displaced = Vec::new();
         let write = self.db.begin_write()?;
         {
             write
                 .open_table(META)?
                 .insert(LEDGER, encode(ledger).as_slice())?;
             let mut tasks = write.open_table(TASKS)?;
+            let mut callers = write.open_table(CALLERS)?;
             for owner in owners {
-                let key = format!("{}\0{}\0{}", owner.caller, owner.task, owner.agent);
-                tasks.insert(key.as_str(), encode(owner).as_slice())?;
+                let task = format!("{}\0{}", owner.task, owner.agent);
+                let key = |caller: &str| format!("{caller}\0{task}");
+                tasks.insert(key(&owner.caller).as_str(), encode(owner).as_slice())?;
+                if owner.is_task()
+                    && let Some(before) = callers.insert(task.as_str(), owner.caller.as_str())?
+                    && before.value() != owner.caller
+                {
+                    let caller = before.value().to_owned();
+                    tasks.remove(key(&caller).as_str())?;
+                    displaced.push(TaskOwner {
+                        caller,
+                        ..owner.clone()
+                    });
+                }
             }
         }
         write.commit()?;
-        Ok(())
+        Ok(displaced)
     }
 
     /// All pheromones, oldest first.

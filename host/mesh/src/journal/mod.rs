@@ -249,10 +249,11 @@ impl Journal {
             return Err(error.into());
         }
         let (store, position) = (Arc::clone(&self.store), at.position);
-        let writing =
-            tokio::task::spawn_blocking(move || store.bring_up(&at, &owners).map(|()| owners));
-        let owners = writing.await.map_err(|_| Error::Stopping)??;
-        self.tasks.stored(&owners);
+        let writing = tokio::task::spawn_blocking(move || {
+            store.bring_up(&at, &owners).map(|gone| (owners, gone))
+        });
+        let (owners, displaced) = writing.await.map_err(|_| Error::Stopping)??;
+        self.tasks.stored(&owners, &displaced);
         self.brought.store(position, Ordering::Relaxed);
         Ok(position.saturating_sub(brought))
     }

@@ -20,6 +20,9 @@ pub type Owned = BTreeMap<String, BTreeSet<String>>;
 /// How many owners that are in the store already are kept at hand.
 const AT_HAND: usize = 16_384;
 
+/// See [`conversations_with`].
+const CONVERSATIONS: &str = "context/";
+
 /// A task and whose it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskOwner {
@@ -34,10 +37,24 @@ pub struct TaskOwner {
 /// Stands where tasks have their caller, since a conversation is looked up by its agent:
 /// what is asked is whether it is somebody else's. No caller is called so.
 pub(crate) fn conversations_with(agent: &str) -> String {
-    format!("context/{agent}")
+    format!("{CONVERSATIONS}{agent}")
 }
 
 impl TaskOwner {
+    /// Whether it is of a task, which has one owner, and not of a conversation.
+    pub fn is_task(&self) -> bool {
+        !self.caller.starts_with(CONVERSATIONS)
+    }
+
+    /// Whether this one has the place of an earlier one: an agent that numbers its tasks begins
+    /// anew when it starts, and the id is then another caller's.
+    fn displaces(&self, earlier: &Self) -> bool {
+        (&self.agent, &self.task) == (&earlier.agent, &earlier.task)
+            && self.caller != earlier.caller
+            && self.is_task()
+            && earlier.is_task()
+    }
+
     /// A conversation with an agent, and whose it is; none if no caller can name it.
     pub fn of_conversation(agent: &str, context: &str, caller: String) -> Option<Self> {
         let is_short = (1..=ID_BYTES_MAX).contains(&context.len());
@@ -81,9 +98,16 @@ pub struct Tasks {
 /// What is not in the store yet.
 #[derive(Default)]
 struct Fresh {
-    owners: HashMap<Key, Vec<TaskOwner>>,
+    /// By the task's id; none displaces another.
+    owners: HashMap<String, Vec<TaskOwner>>,
     /// Grows each time owners reach the store.
     stored: u64,
+}
+
+impl Fresh {
+    fn of(&self, task: &str) -> &[TaskOwner] {
+        self.owners.get(task).map_or(&[], Vec::as_slice)
+    }
 }
 
 /// Caller and task id.
@@ -99,21 +123,22 @@ impl Tasks {
         }
     }
 
-    /// Remembers an owner. True when it was not known before.
+    /// Remembers an owner, in place of whose that task was before. True when it was not
+    /// known before.
     pub fn remember(&self, owner: &TaskOwner) -> bool {
         let key = (owner.caller.clone(), owner.task.clone());
-        if self
-            .at_hand
-            .get(&key)
-            .is_some_and(|owners| owners.contains(owner))
-        {
-            return false;
-        }
         let mut fresh = self.fresh.lock();
-        let owners = fresh.owners.entry(key).or_default();
-        if owners.contains(owner) {
+        let known = fresh.of(&owner.task);
+        let is_stored = || {
+            let stored = self.at_hand.get(&key);
+            stored.is_some_and(|owners| owners.contains(owner))
+                && !known.iter().any(|later| later.displaces(owner))
+        };
+        if known.contains(owner) || is_stored() {
             return false;
         }
+        let owners = fresh.owners.entry(key.1).or_default();
+        owners.retain(|earlier| !owner.displaces(earlier));
         owners.push(owner.clone());
         true
     }
@@ -124,13 +149,9 @@ impl Tasks {
     /// When the store cannot be read.
     pub fn agents(&self, caller: &str, task: &str) -> Result<Vec<String>, crate::store::Error> {
         let key = (caller.to_owned(), task.to_owned());
-        let (mut agents, before): (Vec<String>, u64) = {
+        let (latest, before) = {
             let fresh = self.fresh.lock();
-            let owners = fresh.owners.get(&key).into_iter().flatten();
-            (
-                owners.map(|owner| owner.agent.clone()).collect(),
-                fresh.stored,
-            )
+            (fresh.of(task).to_vec(), fresh.stored)
         };
         let stored = match self.at_hand.get(&key) {
             Some(owners) => owners,
@@ -143,7 +164,11 @@ impl Tasks {
                 owners
             }
         };
-        agents.extend(stored.iter().map(|owner| owner.agent.clone()));
+        let stands = |owner: &&TaskOwner| {
+            owner.caller == caller && !latest.iter().any(|later| later.displaces(owner))
+        };
+        let owners = stored.iter().chain(&latest).filter(stands);
+        let mut agents: Vec<String> = owners.map(|owner| owner.agent.clone()).collect();
         agents.sort_unstable();
         agents.dedup();
         Ok(agents)
@@ -155,14 +180,24 @@ impl Tasks {
     /// When the store cannot be read.
     pub fn owned(&self, caller: &str) -> Result<Owned, crate::store::Error> {
         // Memory first: what goes from there to the store meanwhile is found twice, not never.
-        let fresh: Vec<TaskOwner> = {
-            let fresh = self.fresh.lock();
-            let of_caller = fresh.owners.iter().filter(|((of, _), _)| of == caller);
-            of_caller.flat_map(|(_, owners)| owners).cloned().collect()
+        let latest = self.fresh.lock().owners.clone();
+        let stored = self.store.owned(caller)?;
+        let is_displaced = |owner: &&TaskOwner| {
+            let mut latest = latest.get(&owner.task).into_iter().flatten();
+            latest.any(|later| later.displaces(owner))
         };
+        let fresh = latest
+            .values()
+            .flatten()
+            .filter(|owner| owner.caller == caller);
         let mut owned = Owned::new();
-        for owner in self.store.owned(caller)?.into_iter().chain(fresh) {
-            owned.entry(owner.agent).or_default().insert(owner.task);
+        for owner in stored
+            .iter()
+            .filter(|owner| !is_displaced(owner))
+            .chain(fresh)
+        {
+            let tasks = owned.entry(owner.agent.clone()).or_default();
+            tasks.insert(owner.task.clone());
         }
         Ok(owned)
     }
@@ -178,20 +213,22 @@ impl Tasks {
             .collect()
     }
 
-    /// Forgets owners that have reached the store.
-    pub fn stored(&self, owners: &[TaskOwner]) {
+    /// Forgets owners that have reached the store, and those that they have `displaced` there.
+    pub fn stored(&self, owners: &[TaskOwner], displaced: &[TaskOwner]) {
         let mut fresh = self.fresh.lock();
         fresh.stored = fresh.stored.wrapping_add(1);
         for owner in owners {
-            let key = (owner.caller.clone(), owner.task.clone());
-            if let Some(left) = fresh.owners.get_mut(&key) {
+            if let Some(left) = fresh.owners.get_mut(&owner.task) {
                 left.retain(|other| other != owner);
                 if left.is_empty() {
-                    fresh.owners.remove(&key);
+                    fresh.owners.remove(&owner.task);
                 }
             }
-            // What was looked up before is not whole any more.
-            self.at_hand.remove(&key);
+        }
+        // What was looked up before is not true any more.
+        for owner in owners.iter().chain(displaced) {
+            self.at_hand
+                .remove(&(owner.caller.clone(), owner.task.clone()));
         }
     }
 }
@@ -271,12 +308,43 @@ mod tests {
         tasks.remember(&owner("a", "t1", "ada"));
         let fresh = tasks.fresh();
         store.0.lock().extend(fresh.clone());
-        tasks.stored(&fresh);
+        tasks.stored(&fresh, &[]);
         assert!(tasks.fresh().is_empty());
         assert_eq!(tasks.agents("ada", "t1").unwrap(), ["a"]);
         assert!(
             !tasks.remember(&owner("a", "t1", "ada")),
             "it is at hand by now"
         );
+    }
+
+    #[test]
+    fn an_id_that_an_agent_gives_again_is_the_later_callers_alone() {
+        use crate::store::{LedgerAt, Store};
+        // Whether the store has each owner by the time that the next comes, or is asked.
+        for is_stored in [
+            [false; 3],
+            [true; 3],
+            [true, false, false],
+            [true, true, false],
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
+            let tasks = Tasks::new(store.clone());
+            tasks.remember(&owner("b", "1", "eve"));
+            for (latest, is_stored) in ["eve", "ada", "eve"].into_iter().zip(is_stored) {
+                assert!(tasks.remember(&owner("a", "1", latest)));
+                if is_stored {
+                    let fresh = tasks.fresh();
+                    let displaced = store.bring_up(&LedgerAt::default(), &fresh).unwrap();
+                    tasks.stored(&fresh, &displaced);
+                }
+                for caller in ["ada", "eve"] {
+                    let agents = tasks.agents(caller, "1").unwrap();
+                    assert_eq!(agents.contains(&"a".to_owned()), caller == latest);
+                    assert_eq!(agents.contains(&"b".to_owned()), caller == "eve");
+                    assert!(tasks.owned(caller).unwrap().keys().eq(&agents));
+                }
+            }
+        }
     }
 }
