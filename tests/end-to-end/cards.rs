@@ -72,6 +72,8 @@ fn where_signatures_are_required_only_cards_of_trusted_signers_are_taken() {
     );
     mesh.cli(&["card", "verify", "plain"]).ended(0);
     mesh.cli(&["card", "verify", "plain", "--served"]).ended(0);
+    let served = mesh.cli(&["card", "verify", "loose", "--served"]).ended(0);
+    assert!(served.stdout.contains("x-price"), "{}", served.stdout);
     let original = mesh.client().get("/v1/agents/plain/card").text();
     assert_eq!(original, sdk("plain.json").trim_end());
 }

@@ -52,6 +52,16 @@ const MEMBERS: &[&str] = &[
 /// Those that do not survive rewriting as they are.
 const REPLACED_FROM: usize = 3;
 
+/// Those that the mesh writes by itself, whatever the agent's card says there.
+const OURS_FROM: usize = 5;
+
+/// Whether the member at this path, such as `skills[0].x`, is served as the agent's card has it.
+#[must_use]
+pub fn is_passed_on(path: &str) -> bool {
+    let first = path.split(['.', '[']).next().unwrap_or_default();
+    !MEMBERS.iter().skip(OURS_FROM).any(|name| *name == first)
+}
+
 /// How every agent of the mesh is authenticated to; the scheme once for A2A 1.0 and once
 /// for 0.3, which looks for its `type`. Both say the same to the word: where there is a
 /// `type`, the official Python client reads only the members beside it, and verifies

@@ -18,7 +18,7 @@ use crate::ports::Dial;
 use crate::registry::Registry;
 use bytes::Bytes;
 use kgents_gateway::call::{Failure, FailureKind, Payload};
-use kgents_gateway::card::Card;
+use kgents_gateway::card::{Card, is_passed_on};
 use kgents_signing::{sign, with_signatures};
 use std::path::Path;
 use std::sync::Arc;
@@ -88,8 +88,9 @@ impl Cards {
     }
 
     /// A card as callers get it: with the mesh's signature, where `base_url` is an address
-    /// of the mesh. Signed once, as long as it stays the same.
-    pub fn served(&self, mut card: Payload, base_url: &str) -> Payload {
+    /// of the mesh. Signed once, as long as it stays the same. `standing` is that of the card
+    /// that it was made from.
+    pub fn served(&self, mut card: Payload, standing: &Standing, base_url: &str) -> Payload {
         if self.omit_legacy {
             card = kgents_gateway::without_legacy(&card);
         }
@@ -110,7 +111,14 @@ impl Cards {
         };
         let signed = self.signed.get_or_insert_with(&digest, signing);
         let text = std::str::from_utf8(card.as_bytes()).unwrap_or_default();
-        let signed = signed.and_then(|signatures| with_signatures(text, &signatures));
+        // Anybody may have added what the agent's signature leaves out. The first of ours, in the
+        // SDKs' form, leaves it out too.
+        let is_loose = matches!(standing, Standing::Verified(verified)
+            if verified.not_covered.iter().any(|path| is_passed_on(path)));
+        let signed = signed.and_then(|all| match all.first() {
+            Some(first) if is_loose => with_signatures(text, std::slice::from_ref(first)),
+            _ => with_signatures(text, &all),
+        });
         match signed.map(|signed| Payload::parse(Bytes::from(signed))) {
             Ok(Ok(signed)) => signed,
             Ok(Err(error)) => unsigned(card, &error),

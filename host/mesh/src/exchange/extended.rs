@@ -4,6 +4,7 @@
 use super::Exchange;
 use super::interaction::Interaction;
 use super::operation::mesh_card;
+use crate::cards::Standing;
 use crate::ports::About;
 use crate::principal::Principal;
 use kgents_gateway::call::{Call, Failure, FailureKind, Operation, Payload, Target};
@@ -41,7 +42,7 @@ impl Exchange {
             Failure::new(FailureKind::InvalidAgentResponse, message)
         })?;
         let card = card.rewrite(base_url.of_agent(&agent.name));
-        Ok(self.cards.served(card, base_url))
+        Ok(self.cards.served(card, &agent.standing, base_url))
     }
 
     /// The mesh's own card, with the agents that the caller may see as its skills.
@@ -74,6 +75,6 @@ impl Exchange {
             })
         }));
         let card = card.amended(&[("skills", Some(Payload::of(&skills)))]);
-        Ok(self.cards.served(card, base_url))
+        Ok(self.cards.served(card, &Standing::Own, base_url))
     }
 }

@@ -5,6 +5,7 @@ use super::interaction::Interaction;
 use super::reflex::rule;
 use super::shown::{AgentList, RegisteredAgent, RemovedAgent};
 use super::{Done, Exchange, bug, stopping};
+use crate::cards::Standing;
 use crate::openapi;
 use crate::ports::{Action, Ask, Judgement, Resource};
 use crate::principal::Principal;
@@ -37,9 +38,11 @@ impl Exchange {
     /// with which it signs, and the description of its REST.
     pub(super) fn public(&self, call: &Call, base_url: &Address) -> Option<Payload> {
         match (&call.target, &call.operation) {
-            (Target::Mesh, Operation::Card) => {
-                Some(self.cards.served(mesh_card(base_url), base_url))
-            }
+            (Target::Mesh, Operation::Card) => Some(self.cards.served(
+                mesh_card(base_url),
+                &Standing::Own,
+                base_url,
+            )),
             (Target::Mesh, Operation::CardKeys) => Some(self.cards.key_set()),
             (Target::Mesh, Operation::NotificationKeys) => Some(self.push.key_set()),
             (Target::Mesh, Operation::OpenApi) => Some(openapi::served()),
@@ -169,7 +172,7 @@ impl Exchange {
     ) -> Result<Payload, Failure> {
         let agent = self.visible(it, who, target)?;
         let card = agent.card.rewrite(base_url.of_agent(&agent.name));
-        Ok(self.cards.served(card, base_url))
+        Ok(self.cards.served(card, &agent.standing, base_url))
     }
 
     /// The card as the agent gave it, with the signatures that it has.
