@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::call::{Dialect, Failure, Message, Payload};
+use crate::call::{Dialect, Failure, Message, Payload, PushCall};
 use crate::facts::{self, Shape};
 use crate::head::A2A_VERSION_OLD;
 use crate::json;
@@ -139,6 +139,39 @@ impl PushTarget {
     #[must_use]
     pub fn is_old(&self) -> bool {
         self.version.as_deref() == Some(A2A_VERSION_OLD)
+    }
+}
+
+impl PushCall {
+    /// The page of a task's configurations that a request for their list wants; without a
+    /// `pageSize` all of them. A token is how many came before.
+    ///
+    /// # Errors
+    /// `InvalidParams` for a `pageSize` or `pageToken` that is none.
+    pub fn page(&self, configs: &[Payload]) -> Result<Payload, Failure> {
+        let number = |name: &str, or: &str| {
+            let given = self.params.member(name).or_else(|| self.params.member(or));
+            let text = given
+                .as_ref()
+                .map(|it| String::from_utf8_lossy(it.as_bytes()));
+            match text.as_deref().map_or("", |text| text.trim_matches('"')) {
+                "" | "null" => Ok(0),
+                text => text.parse::<usize>().map_err(|_| {
+                    invalid(format!("`{name}` is not one of this list"))
+                        .hint("give a whole `pageSize`, and the `nextPageToken` of the page before")
+                }),
+            }
+        };
+        let from = number("pageToken", "page_token")?.min(configs.len());
+        let to = match number("pageSize", "page_size")? {
+            0 => configs.len(),
+            size => from.saturating_add(size).min(configs.len()),
+        };
+        let next = Some(to).filter(|to| *to < configs.len());
+        let next = next.map(|to| to.to_string()).unwrap_or_default();
+        let page = Payload::of(&configs.get(from..to).unwrap_or_default());
+        Ok(Payload::of(&serde_json::json!({ "nextPageToken": next }))
+            .amended(&[("configs", Some(page))]))
     }
 }
 
@@ -334,6 +367,30 @@ mod tests {
             r#"{"task":{},"message":{}}"#,
         ] {
             assert!(notice("s", of(body)).is_err(), "{body}");
+        }
+    }
+
+    #[test]
+    fn configurations_are_listed_in_pages() {
+        let configs = ["1", "2", "3"].map(of);
+        for (params, expected) in [
+            ("{}", Some(("[1,2,3]", ""))),
+            (r#"{"pageSize":2,"pageToken":""}"#, Some(("[1,2]", "2"))),
+            (r#"{"page_size":"2","pageToken":"2"}"#, Some(("[3]", ""))),
+            (r#"{"pageToken":"9"}"#, Some(("[]", ""))),
+            (r#"{"pageToken":"junk"}"#, None),
+            (r#"{"pageSize":-1}"#, None),
+        ] {
+            let call = PushCall {
+                verb: crate::call::PushVerb::List,
+                task_id: "t".into(),
+                id: None,
+                params: of(params),
+            };
+            let told =
+                |page: Payload| ["configs", "nextPageToken"].map(|name| page.member(name).unwrap());
+            let expected = expected.map(|(page, next)| [of(page), Payload::of(&next)]);
+            assert_eq!(call.page(&configs).ok().map(told), expected, "{params}");
         }
     }
 }

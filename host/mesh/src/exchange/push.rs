@@ -75,11 +75,7 @@ impl Exchange {
                         .hint("ListTaskPushNotificationConfigs tells who is")
                 })?
             }
-            PushVerb::List => {
-                let configs = self.push.configs(&key);
-                Payload::of(&json!({ "nextPageToken": "" }))
-                    .amended(&[("configs", Some(Payload::of(&configs)))])
-            }
+            PushVerb::List => push.page(&self.push.configs(&key))?,
             PushVerb::Delete => {
                 let (push, id) = (Arc::clone(&self.push), push.id.clone().unwrap_or_default());
                 blocking(move || push.remove(&key, &id)).await?;
