@@ -164,6 +164,9 @@ async fn work(
             if structured.is_some_and(|structured| !structured.get().starts_with('{')) {
                 result.remove("structuredContent");
             }
+            if ask.method == "tools/list" {
+                without_other_outputs(&mut result);
+            }
             return Ok(result);
         }
         complete(session, &mut ask, result, to).await?;
@@ -172,6 +175,22 @@ async fn work(
     }
     let message = format!("it still wanted to know more after {ROUNDS_MAX} times");
     Err(Fault::new(fault::INTERNAL, message))
+}
+
+/// Takes the schemas off tools whose structured content is no object: clients of these revisions
+/// refuse a list with one.
+fn without_other_outputs(listed: &mut Object) {
+    let mut tools: Vec<Object> = listed.read("tools").unwrap_or_default();
+    let is_other =
+        |tool: &&mut Object| tool.object("outputSchema").text("type").as_deref() != Some("object");
+    let others = tools.iter_mut().filter(is_other);
+    if others
+        .filter_map(|tool| tool.remove("outputSchema"))
+        .count()
+        > 0
+    {
+        listed.set("tools", &tools);
+    }
 }
 
 fn is_question(result: &Object) -> bool {
@@ -360,5 +379,20 @@ async fn follow(session: &Session, mut ask: Ask, changes: u64, to: &mpsc::Sender
         if complete(session, &mut ask, question, to).await.is_err() {
             return true;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_tool_whose_output_is_no_object_is_listed_without_its_schema() {
+        let tool = |kind: &str| json!({ "name": kind, "outputSchema": { "type": kind } });
+        let mut listed = Object::of(&json!({ "tools": [tool("object"), tool("array")] }));
+        without_other_outputs(&mut listed);
+        let expected = json!([tool("object"), { "name": "array" }]);
+        assert_eq!(listed.read("tools"), Some(expected));
     }
 }
