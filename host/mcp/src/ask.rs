@@ -89,6 +89,15 @@ pub struct Client {
 }
 
 impl Client {
+    /// The mesh itself where it stands for its callers, most of whom can be asked to fill in a
+    /// form. Few can sample or have roots, and a server may have another way without those.
+    #[must_use]
+    pub fn askable() -> Self {
+        let mut askable = Self::default();
+        askable.capabilities.set("elicitation", &Object::default());
+        askable
+    }
+
     /// Whether it wants a line of the log that has this level. One of an earlier revision that has
     /// named none wants what the server chooses.
     pub(crate) fn wants_log(&self, level: Option<&str>) -> bool {

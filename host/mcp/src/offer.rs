@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::ask::{Ask, Event, META, SERVER_INFO, Service};
+use crate::ask::{Ask, Client, Event, META, SERVER_INFO, Service};
 use crate::fault::{self, Fault};
 use crate::marks;
 use crate::mirror;
@@ -193,6 +193,8 @@ async fn ask(service: &dyn Service, method: &str, params: Object) -> Result<Obje
     let mut events = service.answer(Ask {
         method: method.to_owned(),
         params,
+        // Some servers keep tools that ask from who cannot be asked.
+        client: Client::askable(),
         ..Ask::default()
     });
     while let Some(event) = events.next().await {

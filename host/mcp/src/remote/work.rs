@@ -141,9 +141,12 @@ pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events 
                 return Some((Event::End(ask_back(&server, &client, work)), None));
             }
             match work.messages.next().await {
-                Some(Ok(Message::Response { outcome, .. })) => {
+                Some(Ok(Message::Response { mut outcome, .. })) => {
                     if let What::Answer(asking) = &mut work.what {
                         asking.id = None;
+                        if asking.about.method == "tools/list" {
+                            outcome = outcome.map(callable);
+                        }
                         if !server.keeps_session(&client) {
                             server.sessions.give_back(&client, &work.session);
                         }
@@ -221,10 +224,39 @@ fn ask_back(server: &Arc<Server>, client: &Client, work: Work) -> Result<Object,
     Ok(result)
 }
 
+/// A list without the tools that run only as tasks of 2025-11-25, which are not spoken here.
+fn callable(mut listed: Object) -> Object {
+    let is_task = |tool: &Raw| {
+        let tool: Object = serde_json::from_str(tool.get()).unwrap_or_default();
+        tool.object("execution").text("taskSupport").as_deref() == Some("required")
+    };
+    let mut tools: Vec<Raw> = listed.read("tools").unwrap_or_default();
+    if tools.extract_if(.., |tool| is_task(tool)).count() > 0 {
+        listed.set("tools", &tools);
+    }
+    listed
+}
+
 /// The code that a resource that is not there has now.
 fn newer(mut fault: Fault) -> Fault {
     if fault.code == fault::RESOURCE_NOT_FOUND {
         fault.code = fault::INVALID_PARAMS;
     }
     fault
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_tool_that_runs_only_as_a_task_is_not_listed() {
+        let tool = |support: &str| json!({ "execution": { "taskSupport": support } });
+        let listed = Object::of(&json!({ "tools": [tool("required"), tool("optional")] }));
+        assert_eq!(
+            callable(listed).read("tools"),
+            Some(json!([tool("optional")]))
+        );
+    }
 }
