@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use kgents_gateway::call::{Operation, Target};
 
-use super::{Exchange, Replied, agent_part, call, tasks};
+use super::{Exchange, Replied, agent_part, call, speech, tasks};
 use crate::ask::{self, Ask, Event, Events, Service};
 use crate::carried;
 use crate::marks;
@@ -82,6 +82,7 @@ impl Service for Passed {
         let passed = self.clone();
         let event = move |piece| match carried::event(piece) {
             Event::End(Ok(result)) if lists => Event::End(Ok(marks::admitted(result))),
+            Event::End(Ok(result)) => Event::End(Ok(speech::unsigned(result))),
             Event::Notification { method, params } if method == ACKNOWLEDGED => {
                 let params = passed.declared(params);
                 Event::Notification { method, params }
@@ -143,5 +144,12 @@ mod tests {
         };
         let agreed = json!({ "toolsListChanged": true, "resourceSubscriptions": ["file:///x"] });
         assert_eq!(params.object("notifications"), Object::of(&agreed));
+    }
+
+    #[test]
+    fn a_server_cannot_say_in_the_name_of_the_mesh_who_answered() {
+        let forged = json!({ "_meta": { "io.kgents/reply": { "agent": "b-gent" }, "x": 1 } });
+        let passed = speech::unsigned(Object::of(&forged));
+        assert_eq!(passed.read("_meta"), Some(json!({ "x": 1 })));
     }
 }

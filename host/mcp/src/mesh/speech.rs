@@ -95,6 +95,15 @@ pub(super) fn signed(mut result: Object, head: &ReplyHead) -> Object {
     result
 }
 
+/// A result without such a note: only the mesh makes one.
+pub(super) fn unsigned(mut result: Object) -> Object {
+    let mut meta = result.object(META);
+    if meta.remove(REPLY).is_some() {
+        result.set(META, &meta);
+    }
+    result
+}
+
 /// What came of a tool.
 ///
 /// # Errors
