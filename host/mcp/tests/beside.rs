@@ -241,7 +241,7 @@ impl Http for Talker {
                 let mut lines = self.lines.lock().unwrap();
                 begun.insert("mcp-session-id", HeaderValue::from(lines.len()));
                 lines.push((to, Some(from)));
-                let capabilities = json!({ "logging": {}, "tools": { "listChanged": true } });
+                let capabilities = json!({ "logging": {}, "tools": { "listChanged": false } });
                 answer["result"] = json!({
                     "protocolVersion": "2025-11-25", "capabilities": capabilities,
                 });

@@ -138,14 +138,14 @@ pub(super) async fn tell(
     }
 }
 
-/// Sends a request in a session. Whoever `hears` what the server says beside the answer gets that
-/// too, and the answer only so long after it has come.
+/// Sends a request in a session, for a client or for ourselves. A client that hears in its calls
+/// gets what the server says beside the answer too.
 async fn request(
     server: &Server,
     session: &Arc<Session>,
     method: &str,
     mut params: Object,
-    hears: Option<Duration>,
+    client: Option<&Client>,
 ) -> Result<(Received, Asking), Fault> {
     let id = server.id()?;
     let mut meta = params.object(META);
@@ -168,8 +168,9 @@ async fn request(
         ..Outgoing::default()
     };
     let sending = server.wire.send(out);
-    let sent = match hears {
-        Some(grace) => beside::with(server, session, sending, grace).await,
+    // Whatever the server says that it tells: some tell of changed lists without saying so.
+    let sent = match client.filter(|client| client.hears_in_calls && session.is_named()) {
+        Some(client) => beside::with(server, session, sending, grace(session, client)).await,
         None => sending.await,
     };
     if !sent.as_ref().is_ok_and(|sent| sent.status.is_success()) {
@@ -187,11 +188,16 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
     // A session that the server has forgotten is begun anew, once.
     for is_last in [false, true] {
         let session = session(server, &ask.client).await?;
-        let hears = ask.client.hears_in_calls && is_told(&session, &ask.client);
-        let hears = hears.then(|| grace(&session, &ask.client));
         let sent = async {
             set_level(server, &session, &ask.client).await?;
-            request(server, &session, &ask.method, params.clone(), hears).await
+            request(
+                server,
+                &session,
+                &ask.method,
+                params.clone(),
+                Some(&ask.client),
+            )
+            .await
         };
         match sent.await {
             Ok((received, asking)) if is_last || !session.is_gone(received.status) => {
@@ -207,17 +213,6 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
         }
     }
     Err(broke_off())
-}
-
-/// Whether the server may say something in this session, beside its answers, that this client or
-/// the mesh wants to know.
-fn is_told(session: &Session, client: &Client) -> bool {
-    let has = session.introduced.object("capabilities");
-    let mut lists = ["tools", "prompts", "resources"].into_iter();
-    let has_changes = lists.any(|list| has.object(list).read("listChanged") == Some(true));
-    // Who can do nothing is asked nothing, and may still be told of the log.
-    let is_told = !client.capabilities.is_empty() || hears_log(session, client) || has_changes;
-    is_told && session.is_named()
 }
 
 /// How long an answer to this client waits for what the server said before it.
