@@ -261,6 +261,7 @@ impl Http for Talker {
                 answer["result"] = json!({ "content": [] });
             }
             Some("tools/call") => answer["result"] = json!({ "content": [], "session": session }),
+            Some("resources/subscribe") => answer["result"] = json!({}),
             None if asked["id"] == QUESTION => self.refused.notify_one(),
             _ => answer["error"] = json!({ "code": -32601, "message": "what?" }),
         }
@@ -447,4 +448,37 @@ async fn who_listens_hears_once_of_a_list_in_whichever_sessions_that_is_said() {
         }
         assert_eq!(changed["method"], next().await);
     }
+}
+
+#[tokio::test]
+async fn an_older_client_watches_in_the_session_of_its_calls() {
+    let (server, remote) = talker();
+    let wanted = json!({ "notifications": { "resourceSubscriptions": ["file:///x"] } });
+    let mut heard = remote.answer(Ask {
+        method: "subscriptions/listen".into(),
+        params: Object::of(&wanted),
+        client: Client {
+            is_legacy: true,
+            hears_in_calls: true,
+            ..Client::default()
+        },
+        ..Ask::default()
+    });
+    let mut next = async || match heard.next().await {
+        Some(Event::Notification { method, .. }) => method,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(next().await, "notifications/subscriptions/acknowledged");
+    // The call still hears the log, on the one stream that the session has.
+    let mut call = events(&remote, &json!({}), &json!({ "name": "log" }));
+    assert!(matches!(
+        call.next().await,
+        Some(Event::Notification { .. })
+    ));
+    assert_eq!(server.lines.lock().unwrap().len(), 1);
+    server.say(
+        0,
+        notification("resources/updated", json!({ "uri": "file:///x" })),
+    );
+    assert_eq!(next().await, "notifications/resources/updated");
 }

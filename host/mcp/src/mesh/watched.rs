@@ -35,9 +35,9 @@ pub(super) async fn changes(
     let ask = Ask {
         method: LISTEN.to_owned(),
         params,
-        // In another session than its calls: they hear what that one says.
+        // In the session of its calls, if they have one: a server may tell only who caused it.
         client: Client {
-            is_legacy: false,
+            hears_in_calls: true,
             ..client
         },
         mirrored: Vec::new(),

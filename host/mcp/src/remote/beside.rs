@@ -21,6 +21,7 @@ use super::{Outgoing, Received, Server, Wire, send_off};
 use crate::ask::Client;
 use crate::fault::Fault;
 use crate::message::{self, Message};
+use crate::object::Object;
 
 /// How long a call waits for that stream to open; some servers say nothing of it before they
 /// have something to say.
@@ -31,7 +32,10 @@ pub(super) const LOG_WITHIN: Duration = Duration::from_millis(10);
 /// Messages that wait for a call whose client reads slowly; then the server waits too.
 const AHEAD: usize = 16;
 
-type Messages = BoxStream<'static, Result<Message, Fault>>;
+/// What tells that a resource has changed.
+const UPDATED: &str = "notifications/resources/updated";
+
+pub(super) type Messages = BoxStream<'static, Result<Message, Fault>>;
 type Sending = BoxFuture<'static, Result<Received, Fault>>;
 type Calls = Mutex<Vec<mpsc::Sender<Message>>>;
 
@@ -41,18 +45,58 @@ pub(super) struct Beside {
     /// What reads it; ends with it, and with the session.
     reading: tokio::sync::Mutex<JoinSet<()>>,
     calls: Arc<Calls>,
+    /// Who is told of changed resources, in place of calls.
+    watchers: Arc<Calls>,
 }
 
-impl Beside {
-    /// What is said from now on, for one call.
-    fn heard(&self) -> Messages {
-        let (to, mut from) = mpsc::channel(AHEAD);
-        let mut calls = self.calls.lock();
-        calls.retain(|call| !call.is_closed());
-        calls.push(to);
-        let heard = stream::poll_fn(move |context| from.poll_recv(context));
-        heard.map(Ok).boxed()
-    }
+/// What is said from now on, for one more of these.
+fn heard(calls: &Calls) -> Messages {
+    let (to, mut from) = mpsc::channel(AHEAD);
+    let mut calls = calls.lock();
+    calls.retain(|call| !call.is_closed());
+    calls.push(to);
+    let heard = stream::poll_fn(move |context| from.poll_recv(context));
+    heard.map(Ok).boxed()
+}
+
+/// That resources have changed, until the stream ends, for a client whose calls hear the rest; with
+/// the status that tells whether the server still knows the session.
+pub(super) async fn updates(
+    server: &Server,
+    session: &Session,
+) -> Result<(StatusCode, Messages), Fault> {
+    let id = server.id()?;
+    let ping = server.wire.send(Outgoing {
+        body: Some(message::request(Some(&id), "ping", &Object::default())),
+        id: Some(id),
+        headers: session.headers(),
+        ..Outgoing::default()
+    });
+    let status = ping.await?.status;
+    let updates = heard(&session.beside.watchers);
+    open(server, session).await;
+    Ok((status, updates))
+}
+
+/// The same of the whole stream, for a client that has it to itself.
+pub(super) async fn whole(
+    server: &Server,
+    session: &Session,
+) -> Result<(StatusCode, Messages), Fault> {
+    let received = server.wire.send(Outgoing {
+        headers: session.headers(),
+        ..Outgoing::default()
+    });
+    let Received {
+        status, messages, ..
+    } = received.await?;
+    // A server that tells nothing of its own accord still holds what was asked of it.
+    let told = if status.is_success() {
+        messages
+    } else {
+        stream::pending().boxed()
+    };
+    Ok((status, told))
 }
 
 /// The answer to a call, and among its messages what the server says beside it. That may come
@@ -65,7 +109,7 @@ pub(super) async fn with(
     grace: Duration,
 ) -> Result<Received, Fault> {
     open(server, session).await;
-    let mut beside = session.beside.heard();
+    let mut beside = heard(&session.beside.calls);
     tokio::select! {
         received = &mut sending => {
             let received = received?;
@@ -113,7 +157,14 @@ async fn open(server: &Server, session: &Session) {
         Err(_) => later(opening),
     };
     let (wire, headers) = (Arc::clone(&server.wire), session.headers());
-    let to = (Arc::clone(&session.beside.calls), server.lists.clone());
+    let Beside {
+        calls, watchers, ..
+    } = &session.beside;
+    let to = (
+        Arc::clone(calls),
+        Arc::clone(watchers),
+        server.lists.clone(),
+    );
     reading.spawn(read(messages, to, wire, headers));
 }
 
@@ -129,27 +180,34 @@ fn later(sending: Sending) -> Messages {
 /// Hands on what concerns who calls, and that a list has changed, until the stream ends.
 async fn read(
     mut said: Messages,
-    (calls, lists): (Arc<Calls>, Lists),
+    (calls, watchers, lists): (Arc<Calls>, Arc<Calls>, Lists),
     wire: Arc<dyn Wire>,
     headers: HeaderMap,
 ) {
     while let Some(Ok(message)) = said.next().await {
         lists.note(&message);
-        if is_for_calls(&message)
+        let unwatched = match &message {
+            Message::Notification { method, .. } if method == UPDATED => {
+                tell(&watchers, message).await
+            }
+            _ => Some(message),
+        };
+        if let Some(message) = unwatched.filter(is_for_calls)
             && let Some(unheard) = tell(&calls, message).await
         {
             refuse(&wire, &headers, unheard);
         }
     }
+    // So that they listen again.
+    watchers.lock().clear();
 }
 
 fn is_for_calls(message: &Message) -> bool {
     match message {
         Message::Request { .. } => true,
-        Message::Notification { method, .. } => matches!(
-            method.as_str(),
-            "notifications/message" | "notifications/resources/updated"
-        ),
+        Message::Notification { method, .. } => {
+            matches!(method.as_str(), "notifications/message" | UPDATED)
+        }
         Message::Response { .. } => false,
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use serde_json::json;
 
-use super::beside;
+use super::beside::{self, Messages};
 use super::session::{Session, key};
 use super::work::{ACKNOWLEDGED, ASKED, About, Asking, What, Work, events};
 use super::{Outgoing, Received, Server, broke_off, modern, outcome};
@@ -314,7 +314,7 @@ async fn introduce(server: &Server, client: &Client) -> Result<Object, Fault> {
 
 /// Opens the stream on which a session is told what changes.
 async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
-    let (session, received) = stream_of(server, &ask.client).await?;
+    let (session, told) = stream_of(server, &ask.client).await?;
     let mut wanted = ask.params.object("notifications");
     let uris: Vec<String> = wanted.read("resourceSubscriptions").unwrap_or_default();
     let mut watched = Vec::new();
@@ -336,12 +336,6 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
         method: ACKNOWLEDGED.to_owned(),
         params,
     };
-    // A server that tells nothing of its own accord still holds what was asked of it.
-    let told = if received.status.is_success() {
-        received.messages
-    } else {
-        stream::pending().boxed()
-    };
     let told = match server.keeps_session(&ask.client) {
         true => server.lists.noting(told),
         false => server.lists.joined(told),
@@ -354,20 +348,20 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
     })
 }
 
-async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Received), Fault> {
+async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Messages), Fault> {
     // A session has one such stream, so that of a request is none to listen in.
     for is_last in [false, true] {
         let session = match server.keeps_session(client) {
             true => session(server, client).await?,
             false => begun(server, client).await?,
         };
-        let received = server.wire.send(Outgoing {
-            headers: session.headers(),
-            ..Outgoing::default()
-        });
-        match received.await {
-            Ok(received) if is_last || !session.is_gone(received.status) => {
-                return Ok((session, received));
+        let opened = match client.hears_in_calls && client.is_legacy && session.is_named() {
+            true => beside::updates(server, &session).await,
+            false => beside::whole(server, &session).await,
+        };
+        match opened {
+            Ok((status, told)) if is_last || !session.is_gone(status) => {
+                return Ok((session, told));
             }
             Err(fault) if is_last || !fault.is_unsent() => return Err(fault),
             _ => server.sessions.forget(&key(client), &session),
