@@ -7,10 +7,10 @@ use futures_util::stream::{self, StreamExt};
 use serde_json::json;
 
 use super::beside::{self, Messages};
-use super::session::{Session, key};
+use super::session::{Session, key, owner};
 use super::work::{ACKNOWLEDGED, ASKED, About, Asking, What, Work, events};
 use super::{Outgoing, Received, Server, broke_off, modern, outcome};
-use crate::ask::{Ask, Client, Events, META, SERVER_INFO, once};
+use crate::ask::{Ask, Client, Events, META, SERVER_INFO, name_member, once};
 use crate::fault::Fault;
 use crate::message::{self, Message};
 use crate::modern::LISTEN;
@@ -38,6 +38,7 @@ pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
 
 /// The session for a request of this client, begun if need be.
 async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> {
+    let client = &*server.in_session(client);
     let key = key(client);
     if key.len() > KEY_BYTES_MAX {
         return Err(Fault::params(
@@ -165,7 +166,11 @@ async fn request(
         body: Some(message::request(Some(&id), method, &params)),
         id: Some(id),
         headers: session.headers(),
-        ..Outgoing::default()
+        // Only what has a name is work that a server may ask about.
+        caller: client
+            .filter(|_| name_member(method).is_some())
+            .map(|it| owner(it).to_owned()),
+        ends: false,
     };
     let sending = server.wire.send(out);
     // Whatever the server says that it tells: some tell of changed lists without saying so.
@@ -209,7 +214,9 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
                 });
             }
             Err(fault) if is_last || !fault.is_unsent() => return Err(fault),
-            _ => server.sessions.forget(&key(&ask.client), &session),
+            _ => server
+                .sessions
+                .forget(&key(&server.in_session(&ask.client)), &session),
         }
     }
     Err(broke_off())
@@ -364,7 +371,9 @@ async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Me
                 return Ok((session, told));
             }
             Err(fault) if is_last || !fault.is_unsent() => return Err(fault),
-            _ => server.sessions.forget(&key(client), &session),
+            _ => server
+                .sessions
+                .forget(&key(&server.in_session(client)), &session),
         }
     }
     Err(broke_off())

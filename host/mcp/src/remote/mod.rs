@@ -14,6 +14,7 @@ mod session;
 mod wire;
 mod work;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -40,8 +41,8 @@ pub trait Wire: Send + Sync {
     /// Sends a message and gives what comes for it.
     fn send(&self, out: Outgoing) -> BoxFuture<'static, Result<Received, Fault>>;
 
-    /// Whether all clients share one session where the server keeps any: then it can ask none
-    /// of them.
+    /// Whether all clients share one session where the server keeps any: then the wire has to
+    /// find out whom it asks, by [`Outgoing::caller`].
     fn is_shared(&self) -> bool {
         false
     }
@@ -63,6 +64,8 @@ pub struct Outgoing {
     pub headers: HeaderMap,
     /// Whether it ends the session that the headers name; then it has no message.
     pub ends: bool,
+    /// Whose request it is, where the server may ask something about it.
+    pub caller: Option<String>,
 }
 
 /// What comes back.
@@ -159,7 +162,12 @@ impl Service for Remote {
                 }
                 Ok(Era::Legacy) => {
                     if is_shared {
-                        ask.client = Client::default();
+                        // It tells whose a question may be; all else is the one session's.
+                        ask.client = Client {
+                            capabilities: ask.client.capabilities,
+                            session: ask.client.session,
+                            ..Client::default()
+                        };
                     }
                     legacy::answer(server, ask).await
                 }
@@ -220,6 +228,14 @@ impl Server {
     /// know of none, and have one for each request.
     fn keeps_session(&self, client: &Client) -> bool {
         client.is_legacy || self.wire.is_shared()
+    }
+
+    /// The client that a session is begun and kept for.
+    fn in_session<'a>(&self, client: &'a Client) -> Cow<'a, Client> {
+        match self.wire.is_shared() {
+            true => Cow::Owned(Client::askable()),
+            false => Cow::Borrowed(client),
+        }
     }
 
     /// A server that was replaced may speak otherwise.

@@ -111,7 +111,7 @@ pub(super) fn key(client: &Client) -> String {
 }
 
 /// Whose client it is.
-fn owner(client: &Client) -> &str {
+pub(super) fn owner(client: &Client) -> &str {
     let owner = client.session.rsplit_once('/');
     owner.map_or("", |(owner, _)| owner)
 }

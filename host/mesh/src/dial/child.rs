@@ -135,7 +135,7 @@ impl Keeper {
             }
             (Some(body), None) => (body, None),
             (Some(body), Some(id)) => {
-                let waiting = desk.wait(id, body, to, lines.clone());
+                let waiting = desk.wait((id, out.caller), body, to, lines.clone());
                 let (body, asked) = waiting.ok_or_else(|| self.absent())?;
                 (body, Some(asked))
             }
@@ -266,7 +266,7 @@ async fn read(
                 tracing::warn!(server = name, "it said what is no message");
                 // Other lines are for people, by programs that write to the wrong stream.
                 if unread.id.is_some() || line.len() >= LINE_BYTES_MAX {
-                    desk.spoil(unread.id.as_ref());
+                    desk.spoil(unread.id.as_ref(), &lines);
                 }
             }
         }
@@ -419,7 +419,7 @@ mod tests {
             let (to, mut from) = mpsc::channel(AHEAD);
             let id = Id::number(1).unwrap();
             let body = message::request(Some(&id), "tools/list", &Object::default());
-            let _asked = desk.wait(id, body, to, lines.clone()).unwrap();
+            let _asked = desk.wait((id, None), body, to, lines.clone()).unwrap();
             let line = [said, b"\n"].concat();
             read("files".to_owned(), line.as_slice(), (desk, lines)).await;
             let told = from.recv().await;

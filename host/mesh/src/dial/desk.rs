@@ -1,6 +1,7 @@
 //! Who waits for what, of a server that many callers share: what belongs to one is told from
 //! what belongs to another by ids and tokens of our own.
 
+use super::question::{self, Call, Question, Whose};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
+use tokio::time::Instant;
 
 /// Messages that wait for a caller that reads slowly; more are left out, but the answer.
 pub(super) const AHEAD: usize = 256;
@@ -23,16 +25,31 @@ const FOR_ALL: [&str; 3] = [
     "notifications/resources/",
 ];
 
+/// What the server was told that it may ask.
+const ELICIT: &str = "elicitation/create";
+
 /// The callers of one process.
 #[derive(Default)]
 pub(super) struct Desk {
     waiting: Mutex<HashMap<String, Waiting>>,
+    /// Locked after `waiting`.
+    questions: Mutex<Questions>,
     listening: Mutex<Vec<mpsc::Sender<Message>>>,
     is_closed: AtomicBool,
 }
 
+#[derive(Default)]
+struct Questions {
+    /// Those of which it is not known yet whose they are.
+    held: Vec<Question>,
+    /// When each caller last gave up a call.
+    given_up: HashMap<String, Instant>,
+}
+
 struct Waiting {
     to: mpsc::Sender<Message>,
+    /// Where the server may ask something about it.
+    call: Option<Call>,
     /// The caller's own token for progress; ours is the request's id.
     token: Option<Raw>,
 }
@@ -46,7 +63,11 @@ pub(super) struct Asked {
 
 impl Drop for Asked {
     fn drop(&mut self) {
-        if self.desk.waiting.lock().remove(self.id.as_str()).is_none() {
+        if self
+            .desk
+            .end(self.id.as_str(), false, &self.lines)
+            .is_none()
+        {
             return;
         }
         let mut params = Object::default();
@@ -85,7 +106,7 @@ impl Desk {
     /// as the server is to have it. Nothing where nobody answers any more.
     pub fn wait(
         self: &Arc<Self>,
-        id: Id,
+        (id, caller): (Id, Option<String>),
         body: Bytes,
         to: mpsc::Sender<Message>,
         lines: mpsc::Sender<Bytes>,
@@ -95,26 +116,28 @@ impl Desk {
         if self.is_closed() {
             return None;
         }
-        waiting.insert(id.as_str().to_owned(), Waiting { to, token });
+        let at = Instant::now();
+        let call = caller.map(|caller| Call { caller, at });
+        waiting.insert(id.as_str().to_owned(), Waiting { to, call, token });
         let desk = Arc::clone(self);
         Some((body, Asked { id, lines, desk }))
     }
 
     /// Gives a message to whom it belongs.
-    pub fn take(&self, message: Message, lines: &mpsc::Sender<Bytes>) {
+    pub fn take(self: &Arc<Self>, message: Message, lines: &mpsc::Sender<Bytes>) {
         match message {
             Message::Response {
                 id: Some(id),
                 outcome,
             } => {
-                let waiting = self.waiting.lock().remove(id.as_str());
-                let Some(Waiting { to, .. }) = waiting else {
-                    return;
-                };
-                answer(to, Some(id), outcome);
+                if let Some(Waiting { to, .. }) = self.end(id.as_str(), true, lines) {
+                    answer(to, Some(id), outcome);
+                }
             }
             Message::Response { id: None, .. } => {}
-            // Whom it asks cannot be told where many share it; it was told that nobody can.
+            Message::Request { id, method, params } if method == ELICIT => {
+                self.ask(id, params, lines)
+            }
             Message::Request { id, method, .. } => {
                 let outcome = if method == "ping" {
                     Ok(Object::default())
@@ -127,16 +150,74 @@ impl Desk {
         }
     }
 
+    /// Takes a request off the desk: one that was answered has not asked what is held, and one that
+    /// was given up may have.
+    fn end(&self, id: &str, is_answered: bool, lines: &mpsc::Sender<Bytes>) -> Option<Waiting> {
+        let mut waiting = self.waiting.lock();
+        let ended = waiting.remove(id)?;
+        let mut questions = self.questions.lock();
+        for question in &mut questions.held {
+            let was = question.among.extract_if(.., |(known, _)| known == id);
+            let gone = was.filter(|_| !is_answered).map(|(_, call)| call.caller);
+            question.gone.extend(gone);
+        }
+        if let Some(call) = ended.call.as_ref().filter(|_| !is_answered) {
+            questions
+                .given_up
+                .retain(|_, at| at.elapsed() < question::LINGERS);
+            questions
+                .given_up
+                .insert(call.caller.clone(), Instant::now());
+        }
+        questions.settle(&waiting, lines);
+        Some(ended)
+    }
+
+    /// Holds a question until it is known whose it is, or for too long.
+    fn ask(self: &Arc<Self>, id: Id, params: Object, lines: &mpsc::Sender<Bytes>) {
+        let waiting = self.waiting.lock();
+        let mut questions = self.questions.lock();
+        if questions.held.len() >= AHEAD {
+            return refuse(&id, lines);
+        }
+        let call = |(id, one): (&String, &Waiting)| Some((id.clone(), one.call.clone()?));
+        let gone = questions
+            .given_up
+            .iter()
+            .filter(|(_, at)| at.elapsed() < question::LINGERS);
+        let question = Question {
+            id: id.clone(),
+            params,
+            among: waiting.iter().filter_map(call).collect(),
+            gone: gone.map(|(caller, _)| caller.clone()).collect(),
+        };
+        let is_open = question.whose() == Whose::Open;
+        questions.held.push(question);
+        questions.settle(&waiting, lines);
+        if is_open {
+            let (desk, lines) = (Arc::clone(self), lines.clone());
+            tokio::spawn(async move {
+                tokio::time::sleep(question::PATIENCE).await;
+                let held = &mut desk.questions.lock().held;
+                for late in held.extract_if(.., |one| one.id.as_str() == id.as_str()) {
+                    refuse(&late.id, &lines);
+                }
+            });
+        }
+    }
+
     /// An answer came that cannot be read: to this request, else to the only one that waits.
     /// Where several do, it may be anybody's, and nobody is told.
-    pub fn spoil(&self, id: Option<&Id>) {
-        let mut waiting = self.waiting.lock();
-        let id = match id {
-            Some(id) => Some(id.as_str().to_owned()),
-            None if waiting.len() == 1 => waiting.keys().next().cloned(),
-            None => None,
-        };
-        if let Some(Waiting { to, .. }) = id.and_then(|id| waiting.remove(&id)) {
+    pub fn spoil(&self, id: Option<&Id>, lines: &mpsc::Sender<Bytes>) {
+        let id = id.map(|id| id.as_str().to_owned()).or_else(|| {
+            let waiting = self.waiting.lock();
+            waiting
+                .keys()
+                .next()
+                .filter(|_| waiting.len() == 1)
+                .cloned()
+        });
+        if let Some(Waiting { to, .. }) = id.and_then(|id| self.end(&id, false, lines)) {
             let message = "the server's answer is no message, or too large";
             answer(to, None, Err(Fault::new(fault::INTERNAL, message)));
         }
@@ -171,6 +252,30 @@ impl Desk {
         };
         self.listening.lock().retain(|to| !is_gone(to));
     }
+}
+
+impl Questions {
+    /// Hands out those of which it is known by now whose they are.
+    fn settle(&mut self, waiting: &HashMap<String, Waiting>, lines: &mpsc::Sender<Bytes>) {
+        for question in self.held.extract_if(.., |one| one.whose() != Whose::Open) {
+            let call = match question.whose() {
+                Whose::Of(call) => waiting.get(call),
+                Whose::Open | Whose::Nobodys => None,
+            };
+            let asked = Message::Request {
+                id: question.id.clone(),
+                method: ELICIT.to_owned(),
+                params: question.params,
+            };
+            if call.is_none_or(|call| call.to.try_send(asked).is_err()) {
+                refuse(&question.id, lines);
+            }
+        }
+    }
+}
+
+fn refuse(question: &Id, lines: &mpsc::Sender<Bytes>) {
+    let _ = lines.try_send(message::response(Some(question), &Err(question::unclear())));
 }
 
 /// Ends what somebody waits for.
@@ -236,7 +341,10 @@ mod tests {
             let mut params = Object::default();
             params.set("_meta", &serde_json::json!({ "progressToken": "t" }));
             let body = message::request(Some(&id), "tools/call", &params);
-            callers.push((desk.wait(id, body, to, lines.clone()).unwrap(), from));
+            callers.push((
+                desk.wait((id, None), body, to, lines.clone()).unwrap(),
+                from,
+            ));
         }
         desk.take(progress("2"), &lines);
         desk.take(progress("\"t\""), &lines);
@@ -255,7 +363,7 @@ mod tests {
             let (to, from) = mpsc::channel(AHEAD);
             let id = Id::number(number)?;
             let body = message::request(Some(&id), "ping", &Object::default());
-            Some((desk.wait(id, body, to, lines.clone())?, from))
+            Some((desk.wait((id, None), body, to, lines.clone())?, from))
         };
         let (_asked, mut from) = wait(1).unwrap();
         desk.close();
@@ -264,8 +372,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_can_ask_nobody() {
-        let (desk, (lines, mut written)) = (Desk::default(), mpsc::channel(1));
+    async fn a_question_waits_until_the_calls_of_others_have_ended() {
+        // Ada's call is answered, or she gives it up: then the question may be about it.
+        for is_answered in [true, false] {
+            let (desk, (lines, mut written)) = (Arc::<Desk>::default(), mpsc::channel(4));
+            let [(adas, mut ada), (_eves, mut eve)] = [(1, "ada"), (2, "eve")].map(|(id, who)| {
+                let ((to, from), id) = (mpsc::channel(AHEAD), Id::number(id).unwrap());
+                let body = message::request(Some(&id), "tools/call", &Object::default());
+                let waiting = desk.wait((id, Some(who.to_owned())), body, to, lines.clone());
+                (waiting.unwrap(), from)
+            });
+            let say = |text: &str| desk.take(Message::read(text.as_bytes()).unwrap(), &lines);
+            say(r#"{"jsonrpc":"2.0","id":"q","method":"elicitation/create"}"#);
+            assert!(ada.try_recv().is_err() && eve.try_recv().is_err());
+            if is_answered {
+                say(r#"{"jsonrpc":"2.0","id":1,"result":{}}"#);
+            }
+            drop(adas);
+            assert_eq!(
+                matches!(eve.try_recv(), Ok(Message::Request { .. })),
+                is_answered
+            );
+            assert_eq!(written.try_recv().is_ok(), !is_answered, "it is refused");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_server_can_ask_nobody_for_roots() {
+        let (desk, (lines, mut written)) = (Arc::<Desk>::default(), mpsc::channel(1));
         let asks = r#"{"jsonrpc":"2.0","id":"q","method":"roots/list"}"#;
         desk.take(Message::read(asks.as_bytes()).unwrap(), &lines);
         let told = Message::read(&written.recv().await.unwrap()).unwrap();

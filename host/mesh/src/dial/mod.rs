@@ -21,6 +21,7 @@ mod notify;
 mod oauth;
 mod pool;
 mod post;
+mod question;
 mod servers;
 
 pub use allow::{Allow, Rule};
