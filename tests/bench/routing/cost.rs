@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::time::Duration;
+use std::hint::black_box;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use kgents_engine::deciders::router::Method;
@@ -35,13 +36,15 @@ pub fn table() -> Table {
             "median µs",
             "p99 µs",
             "p99 µs of an empty loop as long",
+            "p99 µs of the questions' medians",
         ],
     );
     table.note(
         "With every candidate put to the policies. Decided before, and classified by words, is \
          what the exchange does without leaving its thread; the others are told as they came, \
          each question once. p99 is wall time, so it also shows what else the machine does: as \
-         much as the p99 of an empty loop, run in turn with the questions, is above their median.",
+         much as the p99 of an empty loop, run in turn with the questions, is above their median. \
+         The last column leaves that out: each question counts with the median of its repetitions.",
     );
     table
 }
@@ -90,10 +93,10 @@ pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table)
             "fallback" => "nobody is sure enough, after every rung",
             other => other,
         };
-        told(trial, name, Times::of(way.wholes), questions, None, table);
+        told(trial, name, way.wholes, questions, None, table);
         if !is_by_words {
             let name = format!("{name}, beside the language model");
-            told(trial, &name, Times::of(way.besides), questions, None, table);
+            told(trial, &name, way.besides, questions, None, table);
         }
     }
     Ok(())
@@ -135,7 +138,7 @@ fn as_in_a_mesh(
     }
     for (_, name, taken, idled) in ways {
         let (questions, idled) = (taken.len() / rounds, Times::of(idled).quantile(0.99));
-        told(trial, name, Times::of(taken), questions, Some(idled), table);
+        told(trial, name, taken, questions, Some(idled), table);
     }
     Ok(())
 }
@@ -170,35 +173,40 @@ fn at_once(
     let idling = Idling::of(Times::try_measure(texts.len(), &mut decide)?.median());
     let (mut taken, mut idled) = (Vec::new(), Vec::new());
     for _ in 0..times.div_ceil(IN_A_ROW) {
-        let in_a_row = Times::try_measure(IN_A_ROW, &mut decide)?;
-        taken.extend(in_a_row.nanoseconds());
+        for _ in 0..IN_A_ROW {
+            let began = Instant::now();
+            let _decided = black_box(decide()?);
+            taken.push(nanoseconds(began.elapsed()));
+        }
         idled.extend(Times::measure(IN_A_ROW, || idling.run()).nanoseconds());
     }
     let idled = Times::of(idled).quantile(0.99);
-    told(
-        trial,
-        name,
-        Times::of(taken),
-        texts.len(),
-        Some(idled),
-        table,
-    );
+    told(trial, name, taken, texts.len(), Some(idled), table);
     Ok(())
 }
 
+/// `taken` are the nanoseconds of so many `questions`, all of them again and again in one order.
 fn told(
     trial: &Trial,
     name: &str,
-    times: Times,
+    taken: Vec<u32>,
     questions: usize,
     idled: Option<Duration>,
     table: &mut Table,
 ) {
+    let median = |question| {
+        let own = taken.iter().skip(question).step_by(questions);
+        nanoseconds(Times::of(own.copied().collect()).median())
+    };
+    let is_repeated = taken.len() > questions;
+    let medians = is_repeated.then(|| Times::of((0..questions).map(median).collect()));
+    let times = Times::of(taken);
     table.row([
         Cell::text(format!("{}: {name}", trial.tier().name())),
         Cell::Number(questions as f64, 0),
         microseconds(times.median(), 1),
         microseconds(times.quantile(0.99), 1),
         idled.map_or(Cell::Missing, |idled| microseconds(idled, 1)),
+        medians.map_or(Cell::Missing, |all| microseconds(all.quantile(0.99), 1)),
     ]);
 }
