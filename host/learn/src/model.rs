@@ -258,7 +258,9 @@ impl Model {
             return Ok(());
         };
         let (mut questions, mut known) = (Vec::new(), Vec::new());
-        for (text, of_text) in asked.iter().take(spoken_max) {
+        let spoken = asked.iter().take(spoken_max);
+        encoder.expect(&spoken.clone().map(|(text, _)| *text).collect::<Vec<_>>());
+        for (text, of_text) in spoken {
             if let Some(sentence) = material::encoded(encoder, text)? {
                 questions.push(self.vectors(text, Some(sentence)));
                 known.push(*of_text);

@@ -11,6 +11,8 @@ pub trait Sentences: Send + Sync {
     /// The text's vector of any length but zero, `dimensions` long; none when it cannot
     /// be had now (an endpoint that does not answer): such a line is learnt by words alone.
     fn encode(&self, text: &str) -> Option<Vec<f32>>;
+    /// These are asked for next: an encoder may make many vectors in one step.
+    fn expect(&self, _texts: &[&str]) {}
 }
 
 /// How the router judged a question.

@@ -929,11 +929,15 @@ fn what_is_decided_while_a_change_is_being_learnt_is_forgotten_with_the_old_mode
 
 /// Each word is a direction; counts how often it is asked.
 #[derive(Default)]
-struct Counting(AtomicUsize);
+struct Counting(AtomicUsize, Option<registry::Remote>);
 
 impl registry::Encode for Counting {
     fn name(&self) -> Option<&str> {
         Some("counting")
+    }
+
+    fn remote(&self) -> Option<registry::Remote> {
+        self.1
     }
 
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
@@ -991,6 +995,34 @@ fn many_who_ask_what_nobody_does_cost_the_encoder_one_call() {
         }
     });
     assert_eq!(encoder.0.load(Ordering::Relaxed), asked + 1);
+}
+
+#[test]
+fn a_training_asks_the_encoder_for_many_texts_at_a_time() {
+    let (timeout, batch) = (Duration::from_secs(60), 64);
+    let encoder = Arc::new(Counting(
+        0.into(),
+        Some(registry::Remote { timeout, batch }),
+    ));
+    let world = world_with(Some(encoder.clone()), None);
+    let taught = ["soup", "trains", "chess"].map(|name| {
+        let mut entry = entry(name, name, name);
+        let ways = [
+            "tell me of",
+            "I like",
+            "what about",
+            "more",
+            "explain",
+            "show",
+        ];
+        entry.card.skills[0].examples = ways.map(|way| format!("{way} {name}")).into();
+        entry
+    });
+    world.registry.put(taught.into()).unwrap();
+    world.settle();
+    // The 500 requests of nobody in particular, which calibrate, are 16 of these.
+    let asked = encoder.0.load(Ordering::Relaxed);
+    assert!((16..100).contains(&asked), "{asked}");
 }
 
 #[test]

@@ -39,12 +39,17 @@ impl<'a> Stored<'a> {
     /// Encodes and keeps what is new in a lesson, many texts in one step. Gives
     /// the number of lines that have no vector by then, because the encoder fails.
     pub fn prepare(&self, lesson: &Lesson) -> usize {
+        let texts: Vec<&str> = lesson.lines.iter().map(|line| &*line.text).collect();
+        self.keep(&texts)
+    }
+
+    fn keep(&self, texts: &[&str]) -> usize {
         let mut missing = 0;
-        for lines in lesson.lines.chunks(AT_ONCE) {
+        for texts in texts.chunks(AT_ONCE) {
             if self.stop.load(Ordering::Relaxed) {
                 return missing;
             }
-            let texts: Vec<String> = lines.iter().map(|line| line.text.clone()).collect();
+            let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
             let known = self.embedder.embed(&texts).len();
             missing += texts.len().saturating_sub(known);
         }
@@ -67,6 +72,10 @@ impl Sentences for Stored<'_> {
         }
         let vectors = self.embedder.embed(&[text.to_owned()]);
         vectors.first().map(numbers)
+    }
+
+    fn expect(&self, texts: &[&str]) {
+        self.keep(texts);
     }
 }
 
