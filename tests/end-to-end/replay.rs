@@ -232,7 +232,7 @@ fn a_threshold_is_fitted_on_examples_that_are_held_out_where_no_questions_are_gi
     let asked = fit["reached"]["in_scope"].as_u64().unwrap();
     assert!(asked >= AGENTS.len() as u64, "{fit}");
     assert!(
-        fit["accept"].is_number() && fit["warnings"][0].is_string(),
+        fit["accept"].as_f64() >= Some(0.8) && fit["warnings"][0].is_string(),
         "{fit}"
     );
 }

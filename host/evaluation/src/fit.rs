@@ -60,11 +60,18 @@ pub struct Figures {
     pub coverage_interval: (f64, f64),
 }
 
-/// Finds the threshold of the most coverage that reaches `target` (above 0, below 1).
+/// Finds the threshold of the most coverage that reaches `target` (above 0, below 1). Lines that
+/// are `held_out` examples are easy ones: a few of them lower no threshold below the usual one.
 ///
 /// # Errors
 /// When the lines cannot be routed.
-pub fn fit(trial: &Trial, lines: &[Labelled], target: f64, told: &dyn Told) -> Result<Fit, Error> {
+pub fn fit(
+    trial: &Trial,
+    lines: &[Labelled],
+    held_out: bool,
+    target: f64,
+    told: &dyn Told,
+) -> Result<Fit, Error> {
     let places = Places::of(trial.fleet());
     let mut tries = Tries::new(trial, &places, lines, told)?;
     let (low, high, step) = TRIED;
@@ -74,7 +81,11 @@ pub fn fit(trial: &Trial, lines: &[Labelled], target: f64, told: &dyn Told) -> R
         told.at(Step::Fitting, done, coarse.len());
         found.push(tries.at(*accept)?);
     }
-    let reaches = |figures: &&Figures| figures.precision.is_some_and(|share| share >= target);
+    let reaches = |figures: &&Figures| {
+        let is_lower = figures.accept < f64::from(ACCEPT) - 1e-6;
+        let is_a_guess = held_out && is_lower && figures.accepted < ACCEPTED_FEW;
+        !is_a_guess && figures.precision.is_some_and(|share| share >= target)
+    };
     let best = found
         .iter()
         .filter(reaches)

@@ -12,7 +12,8 @@ use crate::output::Style;
 pub async fn run(args: &FitArgs, context: &Context) -> Result<Exit, Failure> {
     let progress = Progress::default();
     let bench = Bench::open(args.questions(), &args.routes, context, &progress).await?;
-    let fitted = fit(&bench.trial, &bench.data, args.target_precision, &progress);
+    let (held_out, target) = (args.questions().is_none(), args.target_precision);
+    let fitted = fit(&bench.trial, &bench.data, held_out, target, &progress);
     progress.finish();
     let fitted = fitted.map_err(|error| failed(&error))?;
     context.output.show(&fitted, |style| text(&fitted, style));
