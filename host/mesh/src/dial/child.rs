@@ -266,7 +266,7 @@ async fn read(
                 tracing::warn!(server = name, "it said what is no message");
                 // Other lines are for people, by programs that write to the wrong stream.
                 if unread.id.is_some() || line.len() >= LINE_BYTES_MAX {
-                    desk.spoil(unread.id.as_ref(), &lines);
+                    desk.spoil(unread.id.as_ref());
                 }
             }
         }

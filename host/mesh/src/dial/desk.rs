@@ -1,7 +1,7 @@
 //! Who waits for what, of a server that many callers share: what belongs to one is told from
 //! what belongs to another by ids and tokens of our own.
 
-use super::question::{self, Call, Question, Whose};
+use super::question::{self, Call, GivenUp};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
@@ -33,17 +33,9 @@ const ELICIT: &str = "elicitation/create";
 pub(super) struct Desk {
     waiting: Mutex<HashMap<String, Waiting>>,
     /// Locked after `waiting`.
-    questions: Mutex<Questions>,
+    given_up: Mutex<GivenUp>,
     listening: Mutex<Vec<mpsc::Sender<Message>>>,
     is_closed: AtomicBool,
-}
-
-#[derive(Default)]
-struct Questions {
-    /// Those of which it is not known yet whose they are.
-    held: Vec<Question>,
-    /// When each caller last gave up a call.
-    given_up: HashMap<String, Instant>,
 }
 
 struct Waiting {
@@ -63,11 +55,7 @@ pub(super) struct Asked {
 
 impl Drop for Asked {
     fn drop(&mut self) {
-        if self
-            .desk
-            .end(self.id.as_str(), false, &self.lines)
-            .is_none()
-        {
+        if self.desk.give_up(self.id.as_str()).is_none() {
             return;
         }
         let mut params = Object::default();
@@ -124,13 +112,14 @@ impl Desk {
     }
 
     /// Gives a message to whom it belongs.
-    pub fn take(self: &Arc<Self>, message: Message, lines: &mpsc::Sender<Bytes>) {
+    pub fn take(&self, message: Message, lines: &mpsc::Sender<Bytes>) {
         match message {
             Message::Response {
                 id: Some(id),
                 outcome,
             } => {
-                if let Some(Waiting { to, .. }) = self.end(id.as_str(), true, lines) {
+                let waiting = self.waiting.lock().remove(id.as_str());
+                if let Some(Waiting { to, .. }) = waiting {
                     answer(to, Some(id), outcome);
                 }
             }
@@ -150,65 +139,36 @@ impl Desk {
         }
     }
 
-    /// Takes a request off the desk: one that was answered has not asked what is held, and one that
-    /// was given up may have.
-    fn end(&self, id: &str, is_answered: bool, lines: &mpsc::Sender<Bytes>) -> Option<Waiting> {
+    /// Takes a request off the desk that the server may still work on.
+    fn give_up(&self, id: &str) -> Option<Waiting> {
         let mut waiting = self.waiting.lock();
         let ended = waiting.remove(id)?;
-        let mut questions = self.questions.lock();
-        for question in &mut questions.held {
-            let was = question.among.extract_if(.., |(known, _)| known == id);
-            let gone = was.filter(|_| !is_answered).map(|(_, call)| call.caller);
-            question.gone.extend(gone);
+        if let Some(call) = &ended.call {
+            self.given_up.lock().note(&call.caller, Instant::now());
         }
-        if let Some(call) = ended.call.as_ref().filter(|_| !is_answered) {
-            questions
-                .given_up
-                .retain(|_, at| at.elapsed() < question::LINGERS);
-            questions
-                .given_up
-                .insert(call.caller.clone(), Instant::now());
-        }
-        questions.settle(&waiting, lines);
         Some(ended)
     }
 
-    /// Holds a question until it is known whose it is, or for too long.
-    fn ask(self: &Arc<Self>, id: Id, params: Object, lines: &mpsc::Sender<Bytes>) {
+    /// Gives a question to the one caller whose it can be, or refuses it.
+    fn ask(&self, id: Id, params: Object, lines: &mpsc::Sender<Bytes>) {
         let waiting = self.waiting.lock();
-        let mut questions = self.questions.lock();
-        if questions.held.len() >= AHEAD {
-            return refuse(&id, lines);
-        }
-        let call = |(id, one): (&String, &Waiting)| Some((id.clone(), one.call.clone()?));
-        let gone = questions
-            .given_up
-            .iter()
-            .filter(|(_, at)| at.elapsed() < question::LINGERS);
-        let question = Question {
-            id: id.clone(),
-            params,
-            among: waiting.iter().filter_map(call).collect(),
-            gone: gone.map(|(caller, _)| caller.clone()).collect(),
-        };
-        let is_open = question.whose() == Whose::Open;
-        questions.held.push(question);
-        questions.settle(&waiting, lines);
-        if is_open {
-            let (desk, lines) = (Arc::clone(self), lines.clone());
-            tokio::spawn(async move {
-                tokio::time::sleep(question::PATIENCE).await;
-                let held = &mut desk.questions.lock().held;
-                for late in held.extract_if(.., |one| one.id.as_str() == id.as_str()) {
-                    refuse(&late.id, &lines);
-                }
-            });
+        let calls = waiting
+            .values()
+            .filter_map(|one| Some((one.call.as_ref()?, &one.to)));
+        let asker = self.given_up.lock().asker(calls, Instant::now());
+        let refusal = message::response(Some(&id), &Err(question::unclear()));
+        let method = ELICIT.to_owned();
+        if asker.is_none_or(|to| {
+            to.try_send(Message::Request { id, method, params })
+                .is_err()
+        }) {
+            let _ = lines.try_send(refusal);
         }
     }
 
     /// An answer came that cannot be read: to this request, else to the only one that waits.
     /// Where several do, it may be anybody's, and nobody is told.
-    pub fn spoil(&self, id: Option<&Id>, lines: &mpsc::Sender<Bytes>) {
+    pub fn spoil(&self, id: Option<&Id>) {
         let id = id.map(|id| id.as_str().to_owned()).or_else(|| {
             let waiting = self.waiting.lock();
             waiting
@@ -217,7 +177,7 @@ impl Desk {
                 .filter(|_| waiting.len() == 1)
                 .cloned()
         });
-        if let Some(Waiting { to, .. }) = id.and_then(|id| self.end(&id, false, lines)) {
+        if let Some(Waiting { to, .. }) = id.and_then(|id| self.give_up(&id)) {
             let message = "the server's answer is no message, or too large";
             answer(to, None, Err(Fault::new(fault::INTERNAL, message)));
         }
@@ -252,30 +212,6 @@ impl Desk {
         };
         self.listening.lock().retain(|to| !is_gone(to));
     }
-}
-
-impl Questions {
-    /// Hands out those of which it is known by now whose they are.
-    fn settle(&mut self, waiting: &HashMap<String, Waiting>, lines: &mpsc::Sender<Bytes>) {
-        for question in self.held.extract_if(.., |one| one.whose() != Whose::Open) {
-            let call = match question.whose() {
-                Whose::Of(call) => waiting.get(call),
-                Whose::Open | Whose::Nobodys => None,
-            };
-            let asked = Message::Request {
-                id: question.id.clone(),
-                method: ELICIT.to_owned(),
-                params: question.params,
-            };
-            if call.is_none_or(|call| call.to.try_send(asked).is_err()) {
-                refuse(&question.id, lines);
-            }
-        }
-    }
-}
-
-fn refuse(question: &Id, lines: &mpsc::Sender<Bytes>) {
-    let _ = lines.try_send(message::response(Some(question), &Err(question::unclear())));
 }
 
 /// Ends what somebody waits for.
@@ -372,8 +308,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_question_waits_until_the_calls_of_others_have_ended() {
-        // Ada's call is answered, or she gives it up: then the question may be about it.
+    async fn a_question_reaches_nobody_while_it_may_be_anothers() {
+        // Ada's call is answered, or she gives it up: then the next may still be about it.
         for is_answered in [true, false] {
             let (desk, (lines, mut written)) = (Arc::<Desk>::default(), mpsc::channel(4));
             let [(adas, mut ada), (_eves, mut eve)] = [(1, "ada"), (2, "eve")].map(|(id, who)| {
@@ -383,17 +319,16 @@ mod tests {
                 (waiting.unwrap(), from)
             });
             let say = |text: &str| desk.take(Message::read(text.as_bytes()).unwrap(), &lines);
-            say(r#"{"jsonrpc":"2.0","id":"q","method":"elicitation/create"}"#);
-            assert!(ada.try_recv().is_err() && eve.try_recv().is_err());
+            let question = r#"{"jsonrpc":"2.0","id":"q","method":"elicitation/create"}"#;
+            say(question);
+            assert!(ada.try_recv().is_err() && written.try_recv().is_ok());
             if is_answered {
                 say(r#"{"jsonrpc":"2.0","id":1,"result":{}}"#);
             }
             drop(adas);
-            assert_eq!(
-                matches!(eve.try_recv(), Ok(Message::Request { .. })),
-                is_answered
-            );
-            assert_eq!(written.try_recv().is_ok(), !is_answered, "it is refused");
+            assert!(eve.try_recv().is_err(), "it may have been Ada's");
+            say(question);
+            assert_eq!(eve.try_recv().is_ok(), is_answered);
         }
     }
 

@@ -1,60 +1,44 @@
 //! Whom does a server ask that many callers share? Over standard streams a question does not
-//! say which call it is about. But the call that asks cannot end before it is answered, so it
-//! is one of those that were under way when the question came and still are.
+//! say which call it is about. It is one of those that are under way when it comes, or that
+//! were given up. That a call ends tells nothing: its server may have tired of waiting.
 
-use kgents_mcp::message::Id;
-use kgents_mcp::{Fault, Object, fault};
+use kgents_mcp::{Fault, fault};
+use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a question waits for the calls of other callers to end.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// How long a call that was given up may still be the one that asks: not every server stops.
-pub(super) const LINGERS: Duration = Duration::from_secs(60);
+const LINGERS: Duration = Duration::from_secs(60);
 
 /// A call that may ask.
-#[derive(Clone)]
 pub(super) struct Call {
     /// Whose it is.
     pub caller: String,
-    /// When it began; of one that was given up, when that was.
+    /// When it began.
     pub at: Instant,
 }
 
-/// A question that no caller has yet.
-pub(super) struct Question {
-    pub id: Id,
-    pub params: Object,
-    /// The calls that were under way when it came and have not been answered, by their ids.
-    pub among: Vec<(String, Call)>,
-    /// The callers of those that may have asked it and were given up.
-    pub gone: Vec<String>,
-}
+/// When each caller last gave up a call.
+#[derive(Default)]
+pub(super) struct GivenUp(HashMap<String, Instant>);
 
-/// What becomes of a question.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Whose<'a> {
-    /// It is for the call with this id: one caller is left, and this is its latest.
-    Of(&'a str),
-    /// Calls of several callers are still under way.
-    Open,
-    /// It will never be known.
-    Nobodys,
-}
+impl GivenUp {
+    pub fn note(&mut self, caller: &str, now: Instant) {
+        self.0.retain(|_, at| now < *at + LINGERS);
+        self.0.insert(caller.to_owned(), now);
+    }
 
-impl Question {
-    pub fn whose(&self) -> Whose<'_> {
-        let Some((id, latest)) = self.among.iter().max_by_key(|(_, call)| call.at) else {
-            return Whose::Nobodys;
-        };
-        let is_other = |caller: &String| *caller != latest.caller;
-        if self.among.iter().any(|(_, call)| is_other(&call.caller)) {
-            Whose::Open
-        } else if self.gone.iter().any(is_other) {
-            Whose::Nobodys
-        } else {
-            Whose::Of(id)
-        }
+    /// Of the calls under way the latest, if a question can be for nobody but its caller.
+    pub fn asker<'a, T>(
+        &self,
+        calls: impl Iterator<Item = (&'a Call, T)> + Clone,
+        now: Instant,
+    ) -> Option<T> {
+        let (latest, asker) = calls.clone().max_by_key(|(call, _)| call.at)?;
+        let gone = self.0.iter().filter(|(_, at)| now < **at + LINGERS);
+        let mut callers = calls.map(|(call, _)| &call.caller);
+        let is_same = |caller: &String| *caller == latest.caller;
+        (callers.all(is_same) && gone.map(|(caller, _)| caller).all(is_same)).then_some(asker)
     }
 }
 
@@ -70,27 +54,25 @@ mod tests {
 
     #[test]
     fn a_question_goes_to_a_caller_only_where_it_can_be_no_others() {
-        let cases: [(&[&str], &[&str], Whose<'_>); 6] = [
-            (&["ada"], &[], Whose::Of("0")),
-            (&["ada", "ada"], &["ada"], Whose::Of("1")),
-            (&["ada", "eve"], &[], Whose::Open),
-            (&["eve"], &["ada"], Whose::Nobodys),
-            (&[], &["ada"], Whose::Nobodys),
-            (&[], &[], Whose::Nobodys),
+        let began = Instant::now();
+        let after = |seconds| began + Duration::from_secs(seconds);
+        let mut given_up = GivenUp::default();
+        given_up.note("ada", began);
+        let cases: [(&[&str], u64, Option<u64>); 5] = [
+            (&["ada", "ada"], 5, Some(1)),
+            (&["ada", "eve"], 60, None),
+            (&["eve"], 59, None),
+            (&["eve"], 60, Some(0)),
+            (&[], 5, None),
         ];
-        let now = Instant::now();
-        for (callers, gone, expected) in cases {
-            let call = |(place, caller): (u64, &&str)| {
-                let (caller, at) = ((*caller).to_owned(), now + Duration::from_secs(place));
-                (place.to_string(), Call { caller, at })
+        for (callers, seconds, expected) in cases {
+            let call = |(place, caller): (u64, &&str)| Call {
+                caller: (*caller).to_owned(),
+                at: after(place),
             };
-            let question = Question {
-                id: Id::number(1).unwrap(),
-                params: Object::default(),
-                among: (0..).zip(callers).map(call).collect(),
-                gone: gone.iter().map(|caller| (*caller).to_owned()).collect(),
-            };
-            assert_eq!(question.whose(), expected, "{callers:?}, {gone:?}");
+            let calls: Vec<Call> = (0..).zip(callers).map(call).collect();
+            let asker = given_up.asker(calls.iter().zip(0..), after(seconds));
+            assert_eq!(asker, expected, "{callers:?} after {seconds} s");
         }
     }
 }
