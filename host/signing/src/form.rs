@@ -8,7 +8,7 @@ use crate::json::Json;
 use crate::schema::{CARD, Field, Kind, Message};
 
 /// Members that are named as not signed, at most; more are only counted.
-const NAMED_MAX: usize = 32;
+pub const NAMED_MAX: usize = 32;
 /// Characters of one name in them, at most.
 const NAME_CHARS_MAX: usize = 64;
 
@@ -212,8 +212,12 @@ fn path(steps: &[Step<'_>]) -> String {
                 if !path.is_empty() {
                     path.push('.');
                 }
+                // Or `url.x` would read as a member of `url`.
+                let quote = name.contains(['.', '[']) || name.is_empty();
+                let quote = quote.then_some('"');
                 let shown = name.chars().take(NAME_CHARS_MAX);
-                path.extend(shown.map(|char| if char.is_control() { '\u{fffd}' } else { char }));
+                let shown = shown.map(|char| if char.is_control() { '\u{fffd}' } else { char });
+                path.extend(quote.into_iter().chain(shown).chain(quote));
             }
         }
     }
@@ -228,6 +232,14 @@ mod tests {
         let signed = signed(&Json::read(card.as_bytes()).unwrap(), form).unwrap();
         assert_eq!(signed.payload, payload, "{form}");
         assert_eq!(signed.left_out, left_out, "{form}");
+    }
+
+    #[test]
+    fn a_name_that_reads_like_a_path_is_told_in_quotes() {
+        let card = r#"{"name": "a", "url.x": 1, "skills[0]": 1}"#;
+        let mut told = signed(&Json::read(card.as_bytes()).unwrap(), Form::Sdk).unwrap();
+        told.left_out.sort();
+        assert_eq!(told.left_out, [r#""skills[0]""#, r#""url.x""#]);
     }
 
     #[test]

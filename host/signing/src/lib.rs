@@ -17,7 +17,7 @@ mod schema;
 mod sign;
 mod verify;
 
-pub use form::{Form, Signed, signed};
+pub use form::{Form, NAMED_MAX, Signed, signed};
 pub use header::{Algorithm, Protected};
 pub use json::{Json, Unreadable};
 pub use key::{KeyError, KeySet, PublicKey};

@@ -19,7 +19,7 @@ use crate::registry::Registry;
 use bytes::Bytes;
 use kgents_gateway::call::{Failure, FailureKind, Payload};
 use kgents_gateway::card::{Card, is_passed_on};
-use kgents_signing::{sign, with_signatures};
+use kgents_signing::{NAMED_MAX, sign, with_signatures};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +114,8 @@ impl Cards {
         // Anybody may have added what the agent's signature leaves out. The first of ours, in the
         // SDKs' form, leaves it out too.
         let is_loose = matches!(standing, Standing::Verified(verified)
-            if verified.not_covered.iter().any(|path| is_passed_on(path)));
+            if verified.not_covered.len() >= NAMED_MAX
+                || verified.not_covered.iter().any(|path| is_passed_on(path)));
         let signed = signed.and_then(|all| match all.first() {
             Some(first) if is_loose => with_signatures(text, std::slice::from_ref(first)),
             _ => with_signatures(text, &all),
