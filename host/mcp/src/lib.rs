@@ -18,6 +18,7 @@ pub mod carried;
 pub mod endpoint;
 pub mod fault;
 pub mod guard;
+mod item;
 pub mod legacy;
 pub mod marks;
 pub mod mesh;

@@ -8,11 +8,10 @@ use kgents_gateway::call::Payload;
 use kgents_gateway::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use serde_json::value::RawValue;
 
 use crate::ask::{Ask, Client, Event, META, SERVER_INFO, Service};
 use crate::fault::{self, Fault};
-use crate::marks;
+use crate::item;
 use crate::mirror;
 use crate::object::{Object, Raw};
 use crate::version;
@@ -24,18 +23,6 @@ const PAGES_MAX: usize = 256;
 const LEFT_OUT_MAX: usize = 16;
 /// Of one list all together: it is kept for as long as its server is known.
 const LIST_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// Members that an item may have, and what their JSON begins with.
-const KINDS: [(&str, char); 8] = [
-    ("title", '"'),
-    ("description", '"'),
-    ("mimeType", '"'),
-    ("annotations", '{'),
-    ("outputSchema", '{'),
-    ("_meta", '{'),
-    ("arguments", '['),
-    ("icons", '['),
-];
 
 /// All that a server offers, each item as it came.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -140,9 +127,12 @@ impl Offer {
                 "tags": ["mcp"],
             }))
         };
+        // Names that differ may be the same once they are one short line.
+        let mut ids = HashSet::new();
         self.tools
             .iter()
             .filter_map(skill)
+            .filter(|skill| ids.insert(skill.get("id").cloned()))
             .take(SKILLS_MAX)
             .collect()
     }
@@ -205,7 +195,7 @@ async fn ask(service: &dyn Service, method: &str, params: Object) -> Result<Obje
     Err(Fault::new(fault::INTERNAL, "the answer broke off"))
 }
 
-/// All items of a list. What [`read`] refuses goes to `left_out`.
+/// All items of a list. What [`item::read`] refuses goes to `left_out`.
 async fn all(
     service: &dyn Service,
     (method, name): (&str, &str),
@@ -228,7 +218,7 @@ async fn all(
             return Err(Fault::new(fault::INTERNAL, message));
         }
         for item in page.read::<Vec<Raw>>(name).unwrap_or_default() {
-            match read(&item, name, &mut known) {
+            match item::read(&item, name, &mut known) {
                 Ok(item) => items.push(item),
                 Err(why) if left_out.len() < LEFT_OUT_MAX => {
                     left_out.push(format!("{name}[{at}]: {why}"));
@@ -246,51 +236,6 @@ async fn all(
     }
     items.truncate(ITEMS_MAX);
     Ok(items)
-}
-
-/// An item of a list, or why it is left out: the official clients refuse a whole list for one
-/// item that is not as the protocol has it. `known` are those before it.
-fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<Object, String> {
-    if let Some(flaw) = marks::flaw(item) {
-        return Err(flaw);
-    }
-    let mut item: Object = serde_json::from_str(item.get()).map_err(|_| "it is no object")?;
-    // Some servers write what they leave out so.
-    let nulls = item.iter().filter(|(_, value)| value.get() == "null");
-    for name in nulls.map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
-        item.remove(&name);
-    }
-    let key = match list {
-        "resources" => "uri",
-        "resourceTemplates" => "uriTemplate",
-        _ => "name",
-    };
-    let (Some(own), Some(_)) = (item.text(key), item.text("name")) else {
-        let lacks = item.text(key).map_or(key, |_| "name");
-        return Err(format!("it has no `{lacks}`"));
-    };
-    // Arguments are an object whether or not their schema says so.
-    let schema = item.read::<Object>("inputSchema");
-    if let Some(mut schema) = schema.filter(|schema| !schema.has("type")) {
-        schema.set("type", &"object");
-        item.set("inputSchema", &schema);
-    }
-    let is_odd = |(name, begins): &(&str, char)| {
-        item.get(name)
-            .is_some_and(|value| !value.get().starts_with(*begins))
-    };
-    let kind = item.object("inputSchema").text("type");
-    if let Some((name, _)) = KINDS.into_iter().find(is_odd) {
-        Err(format!("`{own:.64}`: `{name}` is of a wrong type"))
-    } else if list == "tools" && kind.as_deref() != Some("object") {
-        Err(format!(
-            "`{own:.64}`: it has no `inputSchema` of the type object"
-        ))
-    } else if known.replace(own).is_some() {
-        Err(format!("one before it has the same `{key}`"))
-    } else {
-        Ok(item)
-    }
 }
 
 fn clip(text: &str, chars: usize) -> String {
@@ -345,8 +290,8 @@ mod tests {
             "tools[0]: it is no object",
             "tools[2]: `buy`: `x-mcp-header: Price` is on what no header can say",
             "tools[3]: one before it has the same `name`",
-            "tools[4]: `odd`: `description` is of a wrong type",
-            "tools[5]: `bare`: it has no `inputSchema` of the type object",
+            "tools[4]: `odd`: `/description` is not as the protocol has it",
+            "tools[5]: `bare`: it has no `inputSchema`",
             "tools[6]: it has no `name`",
         ];
         assert!(!offer.tools[0].has("title") && offer.tools[0].object("inputSchema").has("type"));
