@@ -42,12 +42,12 @@ impl Exchange {
             .filter(|(_, judged)| allowed(judged.first()))
             .map(|(agent, judged)| self.known(agent, allowed(judged.get(1))))
             .collect();
-        Ok(Payload::of(&json!({
+        let rights = Payload::of(&json!({
             "cluster": self.cluster,
             "revision": directory.revision,
             "may": self.may(who)?,
-            "agents": shown,
-        })))
+        }));
+        Ok(rights.amended(&[("agents", Some(Payload::of(&shown)))]))
     }
 
     /// Actions that policies allow on something at least.
@@ -81,7 +81,7 @@ impl Exchange {
         Ok(may)
     }
 
-    fn known(&self, agent: &Agent, invoke: bool) -> serde_json::Value {
+    fn known(&self, agent: &Agent, invoke: bool) -> Payload {
         let skill = |skill: &Skill| {
             json!({
                 "id": skill.id,
@@ -95,7 +95,7 @@ impl Exchange {
         let offer = (is_server && invoke)
             .then(|| self.dial.offer(agent))
             .flatten();
-        json!({
+        let known = Payload::of(&json!({
             "name": agent.name,
             "description": agent.card.description,
             "revision": agent.revision,
@@ -104,7 +104,8 @@ impl Exchange {
             "invoke": invoke,
             "skills": skills,
             "is_server": is_server,
-            "offer": offer,
-        })
+        }));
+        // As it came: `json!` would read it, and panic on what a server may well write.
+        known.amended(&[("offer", Some(Payload::of(&offer)))])
     }
 }
