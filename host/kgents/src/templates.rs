@@ -182,9 +182,9 @@ mod tests {
     }
 
     #[test]
-    fn a_program_keeps_its_arguments_whatever_is_in_them() {
+    fn a_program_keeps_its_name_and_arguments_whatever_is_in_them() {
         let command = ["npx", "-y", "a: \"b\" # {agent}", "ü\\"];
-        let json = crate::config::resources::card_json(&program("files", &command)).unwrap();
+        let json = crate::config::resources::card_json(&program("off", &command)).unwrap();
         let card: serde_json::Value = serde_json::from_str(&json).unwrap();
         assert_eq!(
             card["spec"]["program"]["command"],

@@ -3,7 +3,7 @@
 apiVersion: a2a.kgents.io/v1
 kind: AgentCard
 metadata:
-  name: {agent}
+  name: "{agent}"
 spec:
   description: Tools of {agent}
   program:
