@@ -56,7 +56,9 @@ fn told(said: &[Value]) -> CallToolResult {
 
 impl Server {
     /// Everybody who listens now.
-    fn listening(&self) -> Vec<SubscriptionSink> {
+    async fn listening(&self) -> Vec<SubscriptionSink> {
+        // rmcp acknowledges a listener before it hands it over, and the suite asks at once.
+        tokio::time::sleep(Duration::from_millis(100)).await;
         let listeners = self
             .listeners
             .lock()
@@ -98,12 +100,12 @@ impl Server {
             }
             // One who has gone away needs no word.
             Tells::ToolsChanged => {
-                for listener in self.listening() {
+                for listener in self.listening().await {
                     let _ = listener.notify_tool_list_changed().await;
                 }
             }
             Tells::PromptsChanged => {
-                for listener in self.listening() {
+                for listener in self.listening().await {
                     let _ = listener.notify_prompt_list_changed().await;
                 }
             }
