@@ -7,10 +7,11 @@
 //! what is missing is replayed from the log at start.
 
 mod file;
+mod owners;
 mod vectors;
 
 use crate::ledger::Ledger;
-use crate::tasks::{TaskOwner, TaskStore};
+use crate::tasks::TaskOwner;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -311,31 +312,11 @@ impl Store {
         ledger: &LedgerAt,
         owners: &[TaskOwner],
     ) -> Result<Vec<TaskOwner>, Error> {
-        let mut displaced = Vec::new();
         let write = self.db.begin_write()?;
-        {
-            write
-                .open_table(META)?
-                .insert(LEDGER, encode(ledger).as_slice())?;
-            let mut tasks = write.open_table(TASKS)?;
-            let mut callers = write.open_table(CALLERS)?;
-            for owner in owners {
-                let task = format!("{}\0{}", owner.task, owner.agent);
-                let key = |caller: &str| format!("{caller}\0{task}");
-                tasks.insert(key(&owner.caller).as_str(), encode(owner).as_slice())?;
-                if owner.is_task()
-                    && let Some(before) = callers.insert(task.as_str(), owner.caller.as_str())?
-                    && before.value() != owner.caller
-                {
-                    let caller = before.value().to_owned();
-                    tasks.remove(key(&caller).as_str())?;
-                    displaced.push(TaskOwner {
-                        caller,
-                        ..owner.clone()
-                    });
-                }
-            }
-        }
+        write
+            .open_table(META)?
+            .insert(LEDGER, encode(ledger).as_slice())?;
+        let displaced = owners::put(&write, owners)?;
         write.commit()?;
         Ok(displaced)
     }
@@ -372,36 +353,6 @@ impl Store {
     }
 }
 
-impl TaskStore for Store {
-    fn owners(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Error> {
-        let read = self.db.begin_read()?;
-        let table = read.open_table(TASKS)?;
-        owners_from(&table, &format!("{caller}\0{task}\0"))
-    }
-
-    fn owned(&self, caller: &str) -> Result<Vec<TaskOwner>, Error> {
-        let read = self.db.begin_read()?;
-        let table = read.open_table(TASKS)?;
-        owners_from(&table, &format!("{caller}\0"))
-    }
-}
-
-/// All whose key begins so.
-fn owners_from(
-    table: &impl ReadableTable<&'static str, &'static [u8]>,
-    prefix: &str,
-) -> Result<Vec<TaskOwner>, Error> {
-    let mut owners = Vec::new();
-    for row in table.range(prefix..)? {
-        let (key, value) = row?;
-        if !key.value().starts_with(prefix) {
-            break;
-        }
-        owners.push(decode(key.value(), value.value())?);
-    }
-    Ok(owners)
-}
-
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Every type stored here has string keys and finite numbers.
     serde_json::to_vec(value).unwrap_or_default()
@@ -417,6 +368,7 @@ fn decode<T: for<'de> Deserialize<'de>>(key: &str, bytes: &[u8]) -> Result<T, Er
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tasks::TaskStore;
     use std::sync::Arc;
 
     fn open(dir: &tempfile::TempDir) -> Store {
