@@ -80,10 +80,11 @@ impl Engine {
 /// The one configuration, for precompiling and for running alike.
 fn compiler() -> wasmtime::Result<wasmtime::Engine> {
     let mut config = Config::new();
-    // The target is named, so that the compiler uses only what every processor
-    // of the architecture has: code precompiled on the build machine then runs
-    // on any other. Measured cost: none to 3 %.
+    // The target is named, so that the compiler does not use all that this processor
+    // has: code precompiled on the build machine then runs on others.
     config.target(&target_lexicon::HOST.to_string())?;
+    #[cfg(target_arch = "x86_64")]
+    second_level(&mut config);
     config
         .wasm_component_model(true)
         .epoch_interruption(true)
@@ -97,6 +98,32 @@ fn compiler() -> wasmtime::Result<wasmtime::Engine> {
         .generate_address_map(false)
         .wasm_backtrace_max_frames(None);
     wasmtime::Engine::new(&config)
+}
+
+/// Lets the compiler use x86-64-v2, which processors have had since 2011: without it a
+/// shuffle of vectors is a call into the engine. One that lacks it has another
+/// [`Engine::compatibility`], and so compiles the deciders at start.
+#[cfg(target_arch = "x86_64")]
+fn second_level(config: &mut Config) {
+    use std::arch::is_x86_feature_detected as has;
+    if has!("sse3") && has!("ssse3") && has!("sse4.1") && has!("sse4.2") && has!("popcnt") {
+        for flag in [
+            "has_sse3",
+            "has_ssse3",
+            "has_sse41",
+            "has_sse42",
+            "has_popcnt",
+        ] {
+            // SAFETY: they name instructions that this processor has, as was just asked.
+            #[expect(
+                unsafe_code,
+                reason = "the only way to name a level of the architecture"
+            )]
+            unsafe {
+                config.cranelift_flag_enable(flag);
+            }
+        }
+    }
 }
 
 fn setup(error: impl std::fmt::Display) -> Error {

@@ -93,7 +93,7 @@ fn component(engine: &Engine, path: &Path) -> Result<Outcome, Error> {
     })
 }
 
-/// Machine code of a component, for any processor of this architecture.
+/// Machine code of a component, for the processors that this engine compiles for.
 ///
 /// # Errors
 /// The compiler's, when the bytes are no valid component.
