@@ -24,6 +24,9 @@ macro_rules! same {
 }
 use same;
 
+#[global_allocator]
+static HEAP: crate::heap::Heap = crate::heap::Heap::new();
+
 struct Router;
 
 export!(Router);

@@ -25,6 +25,8 @@ pub mod decide;
 pub mod exact;
 pub mod features;
 pub mod follow_up;
+#[cfg(any(target_family = "wasm", test))]
+mod heap;
 pub mod model;
 mod neighbours;
 pub mod order;

@@ -1,0 +1,148 @@
+//! The guest's memory allocator: small blocks that were given back are handed out again as
+//! they are. A decision takes some hundred names and short lists, and the standard allocator,
+//! which splits and joins its blocks, took a seventh of the guest's time for them.
+
+#![expect(unsafe_code, reason = "an allocator hands out raw memory")]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::ptr::null_mut;
+
+/// Size of the smallest block, and the alignment of all, in bytes.
+const BYTES_MIN: usize = 16;
+/// Sizes of blocks, each twice the one before: up to 4 KiB. Larger ones are the system's, so
+/// that a model's tables take what they are.
+const SIZES: usize = 9;
+
+/// For each size the blocks that are free, each beginning with the address of the next.
+pub(crate) struct Heap([Cell<*mut u8>; SIZES]);
+
+// SAFETY: a guest without atomics has one thread.
+#[cfg(all(target_family = "wasm", not(target_feature = "atomics")))]
+unsafe impl Sync for Heap {}
+
+impl Heap {
+    pub(crate) const fn new() -> Self {
+        Self([const { Cell::new(null_mut()) }; SIZES])
+    }
+
+    /// The list that blocks for this are on, and their size; none where the system has them.
+    #[inline(always)]
+    fn list(&self, bytes: usize, align: usize) -> Option<(&Cell<*mut u8>, usize)> {
+        let size = (usize::BITS - (bytes.saturating_sub(1) / BYTES_MIN).leading_zeros()) as usize;
+        let list = self.0.get(size).filter(|_| align <= BYTES_MIN)?;
+        Some((list, BYTES_MIN << size))
+    }
+}
+
+// SAFETY: a block is the system's, at least as large and as aligned as was asked for, and is
+// either with one owner or on one list: that of its size, which the same layout finds again.
+unsafe impl GlobalAlloc for Heap {
+    #[inline(always)]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let Some((list, bytes)) = self.list(layout.size(), layout.align()) else {
+            // SAFETY: the caller's promise is the same.
+            return unsafe { System.alloc(layout) };
+        };
+        let block = list.get();
+        if block.is_null() {
+            // SAFETY: both are powers of two, and small.
+            return unsafe { System.alloc(Layout::from_size_align_unchecked(bytes, BYTES_MIN)) };
+        }
+        // SAFETY: `dealloc` has written an address there, and nobody has had the block since.
+        list.set(unsafe { block.cast::<*mut u8>().read() });
+        block
+    }
+
+    #[inline(always)]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        match self.list(layout.size(), layout.align()) {
+            // SAFETY: the block is nobody's any more, and large and aligned enough for an address.
+            Some((list, _)) => unsafe { block.cast::<*mut u8>().write(list.replace(block)) },
+            // SAFETY: it came from the system with this layout.
+            None => unsafe { System.dealloc(block, layout) },
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
+        let size = |bytes| self.list(bytes, layout.align()).map(|(_, bytes)| bytes);
+        match (size(layout.size()), size(bytes)) {
+            // SAFETY: it came from the system with this layout, and stays the system's.
+            (None, None) => unsafe { System.realloc(block, layout, bytes) },
+            (old, new) if old == new => block,
+            // SAFETY: the caller promises that the new size makes a layout; both blocks hold
+            // what is copied, and are two.
+            _ => unsafe {
+                let moved = self.alloc(Layout::from_size_align_unchecked(bytes, layout.align()));
+                if !moved.is_null() {
+                    moved.copy_from_nonoverlapping(block, layout.size().min(bytes));
+                    self.dealloc(block, layout);
+                }
+                moved
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    /// Sizes at the edges of blocks, and any.
+    fn bytes() -> impl Strategy<Value = usize> {
+        let edge = (0..14_u32, 0..2_usize).prop_map(|(power, more)| (1 << power) + more);
+        prop_oneof![edge, 1..10_000_usize]
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_written_stays_until_it_is_given_back(
+            steps in prop::collection::vec((0..8_usize, bytes(), 0..7_u32, any::<bool>()), 0..200),
+        ) {
+            let heap = Heap::new();
+            let mut held: [Option<(*mut u8, Layout)>; 8] = [None; 8];
+            for (at, bytes, align, is_kept) in steps {
+                let mark = at as u8;
+                // SAFETY: each block is used within its layout, and given back with it.
+                unsafe {
+                    let is_marked = |block: *mut u8, bytes| {
+                        std::slice::from_raw_parts(block, bytes).iter().all(|byte| *byte == mark)
+                    };
+                    let (block, align) = match held[at].take() {
+                        Some((block, layout)) => {
+                            prop_assert!(is_marked(block, layout.size()));
+                            if !is_kept {
+                                heap.dealloc(block, layout);
+                                continue;
+                            }
+                            let moved = heap.realloc(block, layout, bytes);
+                            prop_assert!(is_marked(moved, layout.size().min(bytes)));
+                            (moved, layout.align())
+                        }
+                        None => {
+                            let layout = Layout::from_size_align(bytes, 1 << align).unwrap();
+                            (heap.alloc(layout), layout.align())
+                        }
+                    };
+                    prop_assert!(block.addr().is_multiple_of(align));
+                    block.write_bytes(mark, bytes);
+                    held[at] = Some((block, Layout::from_size_align(bytes, align).unwrap()));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_small_block_that_was_given_back_is_the_next_of_its_size() {
+        let heap = Heap::new();
+        let layout = |bytes| Layout::from_size_align(bytes, 1).unwrap();
+        // SAFETY: nothing is written, and the block is given back with its layout.
+        unsafe {
+            let block = heap.alloc(layout(17));
+            heap.dealloc(block, layout(17));
+            assert_ne!(heap.alloc(layout(33)), block);
+            assert_eq!(heap.alloc(layout(32)), block);
+        }
+    }
+}
