@@ -109,6 +109,10 @@ struct Arguments {
     clinc150: Option<PathBuf>,
 }
 
+// As the binary has it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let ended = if words.first().is_some_and(|word| word == agent::COMMAND) {

@@ -5,8 +5,8 @@
 //! split at white space and punctuation, then take the longest known piece again and again.
 //! Special tokens written in a text (`[SEP]`) are punctuation and a word here, never control.
 
-use std::collections::HashMap;
-
+use foldhash::HashMap;
+use smol_str::SmolStr;
 use unicode_normalization::UnicodeNormalization;
 use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory};
 
@@ -20,14 +20,20 @@ const WORD_CHARS_MAX: usize = 100;
 /// work that a text of white space or combining marks can ask for.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 
+/// Tokens that most questions fit into.
+const TOKENS_USUAL: usize = 32;
+
 /// What marks a vocabulary entry as the continuation of a word.
 const CONTINUATION: &str = "##";
+
+/// Pieces with their ids. They lie in the table itself, so that finding one waits for memory once.
+type Pieces = HashMap<SmolStr, u32>;
 
 /// A vocabulary that splits texts into token ids. Immutable, so shared by all threads.
 #[derive(Debug)]
 pub struct WordPiece {
-    starts: HashMap<Box<str>, u32>,
-    continuations: HashMap<Box<str>, u32>,
+    starts: Pieces,
+    continuations: Pieces,
     piece_bytes_max: usize,
     unknown: u32,
     begin: u32,
@@ -40,8 +46,7 @@ impl WordPiece {
     /// # Errors
     /// [`Error::Vocabulary`] when a token is given twice or `[UNK]`, `[CLS]` or `[SEP]` is absent.
     pub fn parse(vocabulary: &str) -> Result<WordPiece, Error> {
-        let mut starts: HashMap<Box<str>, u32> = HashMap::new();
-        let mut continuations: HashMap<Box<str>, u32> = HashMap::new();
+        let (mut starts, mut continuations) = (Pieces::default(), Pieces::default());
         let mut piece_bytes_max = 0;
         for (id, token) in (0u32..).zip(vocabulary.lines()) {
             let (table, piece) = match token.strip_prefix(CONTINUATION) {
@@ -97,8 +102,12 @@ impl WordPiece {
     /// Splits a normalised text.
     fn split(&self, text: impl Iterator<Item = char>, tokens_max: usize) -> Vec<u32> {
         let pieces_end = tokens_max.max(2) - 1;
-        let mut ids = vec![self.begin];
-        let mut word = Word::default();
+        let mut ids = Vec::with_capacity(TOKENS_USUAL);
+        ids.push(self.begin);
+        let mut word = Word {
+            text: String::with_capacity(self.piece_bytes_max),
+            chars: 0,
+        };
         for c in text {
             if ids.len() >= pieces_end {
                 break;
@@ -143,7 +152,7 @@ impl WordPiece {
     }
 
     /// The longest beginning of `rest` that `table` knows, and what is behind it.
-    fn longest<'a>(&self, table: &HashMap<Box<str>, u32>, rest: &'a str) -> Option<(u32, &'a str)> {
+    fn longest<'a>(&self, table: &Pieces, rest: &'a str) -> Option<(u32, &'a str)> {
         let mut end = rest.floor_char_boundary(self.piece_bytes_max);
         while end > 0 {
             let (piece, behind) = rest.split_at_checked(end)?;
@@ -157,13 +166,13 @@ impl WordPiece {
 }
 
 /// The word being collected. Beyond the longest word only its length matters.
-#[derive(Default)]
 struct Word {
     text: String,
     chars: usize,
 }
 
 impl Word {
+    #[inline]
     fn push(&mut self, c: char) {
         self.chars += 1;
         if self.chars <= WORD_CHARS_MAX {

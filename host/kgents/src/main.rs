@@ -32,6 +32,9 @@ use crate::output::{Colour, Format, Output, Style, cut};
 /// Columns of a wrong argument that are repeated before what is wrong with it.
 const REPEATED_MAX: usize = 80;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let environment = Environment::read();
     let cli = match Cli::try_parse() {

@@ -62,8 +62,8 @@ impl Bag {
 }
 
 fn pair_row(a: u32, b: u32) -> u32 {
-    let bytes = [a.to_le_bytes(), b.to_le_bytes()];
-    (digested(bytes.into_iter().flatten()) % PAIR_ROWS as u64) as u32
+    let both = u64::from(a) | u64::from(b) << 32;
+    (digested(both.to_le_bytes()) % PAIR_ROWS as u64) as u32
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ impl Random {
 
 /// A number that looks like chance and depends on the bytes alone: FNV-1a, folded so that
 /// its lower bits are as good as the upper ones.
+#[inline]
 pub(crate) fn digested(bytes: impl IntoIterator<Item = u8>) -> u64 {
     let hash = bytes
         .into_iter()
