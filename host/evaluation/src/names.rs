@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use kgents_mesh::registry::{Agent, Directory};
+use kgents_search::words::normalise;
 
 use crate::lint::{Finding, Kind, some_of};
 
@@ -14,7 +15,8 @@ pub(crate) fn no_names(directory: &Directory, agents: &[&Arc<Agent>]) -> Vec<Fin
         let ids = card.skills.iter().map(|skill| &skill.id);
         let names = std::iter::once(&card.name).chain(ids);
         let is_called = |name: &str| {
-            let mut named = directory.exact(name);
+            let normal = normalise(name);
+            let mut named = directory.exact(&normal);
             named.any(|(named, _)| named.name == agent.name)
         };
         let none: Vec<&str> = names

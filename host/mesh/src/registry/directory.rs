@@ -4,10 +4,9 @@
 use super::embed::Embedder;
 use super::namings::{Naming, namings, short_examples};
 use super::renewal::Renewal;
-use super::sorted::Sorted;
+use super::sorted::{Sorted, Text};
 use crate::cards::Standing;
 use kgents_gateway::card::{Card, Skill};
-use kgents_search::words::normalise;
 use kgents_search::{AgentDoc, AgentKey, Availability, Hit, Index, SkillDoc};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -225,7 +224,7 @@ pub(super) struct Changed {
 pub struct Directory {
     /// Grows with every change of a card.
     pub revision: u64,
-    agents: Sorted<AgentKey, Arc<Agent>>,
+    agents: Sorted<Text, Arc<Agent>>,
     exact: Sorted<Naming, Named>,
     /// Examples on cards that are as short as names.
     examples: Sorted<Naming, ()>,
@@ -283,20 +282,24 @@ impl Directory {
             documents.push(document);
             waiting.extend(is_waiting.then(|| Arc::clone(key)));
         }
+        let agents = agents
+            .into_iter()
+            .map(|(key, agent)| (Text::new(key), agent));
         let directory = Self {
             revision,
             index: self.index.change(&remove, documents)?,
             exact: self.exact.changed(exact),
             examples: self.examples.changed(examples),
-            agents: self.agents.changed(agents),
+            agents: self.agents.changed(agents.collect()),
         };
         Ok(Changed { directory, waiting })
     }
 
     /// One agent by name.
     pub fn agent(&self, name: &str) -> Option<&Arc<Agent>> {
-        let (known, agent) = self.agents.from(&|known| **known < *name).next()?;
-        (**known == *name).then_some(agent)
+        let name = Text::new(name);
+        let (known, agent) = self.agents.from(|known| known.borrowed() < name).next()?;
+        (known.borrowed() == name).then_some(agent)
     }
 
     /// All agents by name.
@@ -314,23 +317,17 @@ impl Directory {
         self.agents.len() == 0
     }
 
-    /// Agents that the text names exactly, by name. What is an example on another agent's
-    /// card names nobody but whom the mesh calls so.
-    pub fn exact(&self, text: &str) -> impl Iterator<Item = (&Arc<Agent>, Via)> {
-        let text = normalise(text);
-        let from = self.exact.from(&|(known, _)| **known < *text);
-        from.take_while(move |((known, _), _)| **known == *text)
-            .filter(move |((known, _), (agent, via))| {
-                *via == Via::Name || !self.is_claimed(known, agent)
-            })
-            .map(|(_, (agent, via))| (agent, *via))
-    }
-
-    /// Whether the text is an example on the card of another agent.
-    fn is_claimed(&self, text: &str, by: &Agent) -> bool {
-        let from = self.examples.from(&|(known, _)| **known < *text);
-        let mut same = from.take_while(|((known, _), _)| **known == *text);
-        same.any(|((_, agent), ())| **agent != *by.name)
+    /// Agents that the text, as [`normalise`](kgents_search::words::normalise) has it, names
+    /// exactly, by name. What is an example on another agent's card names nobody but whom the
+    /// mesh calls so.
+    pub fn exact<'a>(&'a self, normal: &str) -> impl Iterator<Item = (&'a Arc<Agent>, Via)> {
+        let text = Text::new(normal);
+        let is_claimed = move |by: &Agent| {
+            let mut examples = of_text(&self.examples, text);
+            examples.any(|(agent, ())| **agent != *by.name)
+        };
+        let named = of_text(&self.exact, text).map(|(_, (agent, via))| (agent, *via));
+        named.filter(move |(agent, via)| *via == Via::Name || !is_claimed(agent))
     }
 
     /// Agents whose skills resemble the text, without those that fail their probes and are
@@ -347,6 +344,16 @@ impl Directory {
             .filter_map(|hit| Some((self.agent(&hit.agent)?, hit)))
             .collect()
     }
+}
+
+/// The entries of one text, by their agents.
+fn of_text<'a, V: Clone>(
+    all: &'a Sorted<Naming, V>,
+    text: Text<&str>,
+) -> impl Iterator<Item = (&'a AgentKey, &'a V)> {
+    let from = all.from(move |(known, _)| known.borrowed() < text);
+    let same = from.take_while(move |((known, _), _)| known.borrowed() == text);
+    same.map(|((_, agent), value)| (agent, value))
 }
 
 /// The agent as the index takes it in, and whether it waits for vectors: it has all

@@ -393,6 +393,7 @@ fn read(bytes: &[u8]) -> Result<(Card, String, u64), String> {
 mod tests {
     use super::*;
     use kgents_encoder::Embedding;
+    use kgents_search::words::normalise;
     use std::sync::mpsc;
 
     /// An encoder of this process that does as it is told.
@@ -544,7 +545,8 @@ mod tests {
     fn answers(directory: &Directory) -> Vec<Vec<(String, Option<Via>)>> {
         let name = |agent: &Arc<Agent>| agent.name.clone();
         let exact = |text| {
-            let exact = directory.exact(text);
+            let normal = normalise(text);
+            let exact = directory.exact(&normal);
             exact.map(|(agent, via)| (name(agent), Some(via))).collect()
         };
         let found = directory.search("book a flight", None, 3);
@@ -591,9 +593,9 @@ mod tests {
         registry.put(vec![bot]).unwrap();
         let directory = registry.directory();
         for text in ["🚀", "👍", "???", ""] {
-            assert_eq!(directory.exact(text).count(), 0, "{text}");
+            assert_eq!(directory.exact(&normalise(text)).count(), 0, "{text}");
         }
-        assert_eq!(directory.exact("Bot!").count(), 1);
+        assert_eq!(directory.exact("bot").count(), 1);
     }
 
     #[test]
@@ -623,7 +625,7 @@ mod tests {
         ];
         registry.put(vec![cook, payroll]).unwrap();
         registry.put(greedy.into()).unwrap();
-        let named = |text: &str| registry.directory().exact(text).count();
+        let named = |text: &str| registry.directory().exact(&normalise(text)).count();
         for name in ["recipe agent", "find-recipes", "Photos", "pictures"] {
             assert_eq!(named(name), 1, "{name}");
         }

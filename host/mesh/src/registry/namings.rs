@@ -3,6 +3,7 @@
 //! for the asking.
 
 use super::directory::{Agent, Via};
+use super::sorted::Text;
 use kgents_search::AgentKey;
 use kgents_search::words::normalise;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 const NAME_WORDS_MAX: usize = 3;
 
 /// A text, as [`normalise`] has it, and the agent that it names or is an example of.
-pub(super) type Naming = (Arc<str>, AgentKey);
+pub(super) type Naming = (Text, AgentKey);
 
 /// The texts that name an agent, and how: the strongest way first.
 pub(super) fn namings(key: &AgentKey, agent: &Agent) -> impl Iterator<Item = (Naming, Via)> {
@@ -19,11 +20,10 @@ pub(super) fn namings(key: &AgentKey, agent: &Agent) -> impl Iterator<Item = (Na
     let first = [(&agent.name, Via::Name), (&card.name, Via::Alias)];
     let skills = card.skills.iter().map(|skill| (&skill.id, Via::Skill));
     let naming = |(text, via): (&String, Via)| {
-        let text: Arc<str> = normalise(text).into();
-        ((text, Arc::clone(key)), via)
+        let text = normalise(text);
+        is_name(&text, via).then(|| ((Text::new(text.into()), Arc::clone(key)), via))
     };
-    let namings = first.into_iter().chain(skills).map(naming);
-    namings.filter(|((text, _), via)| is_name(text, *via))
+    first.into_iter().chain(skills).filter_map(naming)
 }
 
 /// The examples on an agent's card that are as short as a name: another's name that is one
@@ -33,7 +33,7 @@ pub(super) fn short_examples(key: &AgentKey, agent: &Agent) -> impl Iterator<Ite
     let short = examples
         .map(|text| normalise(text))
         .filter(|text| is_name(text, Via::Alias));
-    short.map(|text| (text.into(), Arc::clone(key)))
+    short.map(|text| (Text::new(text.into()), Arc::clone(key)))
 }
 
 /// Whether a text can name an agent in this way; as [`normalise`] has it.

@@ -2,6 +2,7 @@
 //! pieces it falls into, so that it costs as much with many entries as with few.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// Most entries of a piece. Measured with 100,000 entries: with more of them in a piece
@@ -17,6 +18,27 @@ const PIECE_MIN: usize = PIECE_MAX / 4;
 
 /// Never empty, in the order of the keys.
 type Piece<K, V> = Arc<[(K, V)]>;
+
+/// A text as a key, in the order of texts. Its first bytes lie beside it, which tell most
+/// comparisons without a look into memory elsewhere.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Text<T = Arc<str>>(u64, T);
+
+impl<T: Deref<Target = str>> Text<T> {
+    /// Of any text.
+    pub fn new(text: T) -> Self {
+        let mut first = [0; 8];
+        for (to, byte) in first.iter_mut().zip(text.bytes()) {
+            *to = byte;
+        }
+        Self(u64::from_be_bytes(first), text)
+    }
+
+    /// The same, to be compared with one that is asked for.
+    pub fn borrowed(&self) -> Text<&str> {
+        Text(self.0, &self.1)
+    }
+}
 
 /// Entries in the order of their keys, each key once.
 pub struct Sorted<K, V> {
@@ -41,10 +63,10 @@ impl<K: Ord + Clone, V: Clone> Sorted<K, V> {
 
     /// The entries from the first on that is not before; `is_before` has to hold for
     /// the first so many keys and for no later one.
-    pub fn from<'a>(
+    pub fn from<'a, F: Fn(&K) -> bool>(
         &'a self,
-        is_before: &dyn Fn(&K) -> bool,
-    ) -> impl Iterator<Item = &'a (K, V)> + use<'a, K, V> {
+        is_before: F,
+    ) -> impl Iterator<Item = &'a (K, V)> + use<'a, K, V, F> {
         let begins_before =
             |piece: &Piece<K, V>| piece.first().is_some_and(|(key, _)| is_before(key));
         let after = self.pieces.partition_point(begins_before);
@@ -117,6 +139,11 @@ mod tests {
 
     proptest! {
         #[test]
+        fn keys_are_in_the_order_of_their_texts(a in "a{0,9}[\\x00aü]{0,3}", b in "a{0,9}[\\x00aü]{0,3}") {
+            prop_assert_eq!(Text::new(&*a).cmp(&Text::new(&*b)), a.cmp(&b));
+        }
+
+        #[test]
         fn it_holds_what_a_map_would_after_any_changes(
             steps in prop::collection::vec(any::<Changes>(), 0..12),
             from in any::<u8>(),
@@ -136,7 +163,7 @@ mod tests {
                 let wanted: Vec<(u8, u16)> = map.iter().map(|(key, value)| (*key, *value)).collect();
                 prop_assert_eq!(all(&sorted), wanted);
                 prop_assert_eq!(sorted.len(), map.len());
-                let found: Vec<u8> = sorted.from(&|key| *key < from).map(|(key, _)| *key).collect();
+                let found: Vec<u8> = sorted.from(|key| *key < from).map(|(key, _)| *key).collect();
                 let wanted: Vec<u8> = map.range(from..).map(|(key, _)| *key).collect();
                 prop_assert_eq!(found, wanted);
                 for piece in &sorted.pieces {
@@ -151,7 +178,7 @@ mod tests {
         let all = (0..200).map(|key| (key, Some(0)));
         let mut map: Sorted<u16, u8> = Sorted::default().changed(all.collect());
         for key in (0..200).map(|n| n * 7 % 200).chain(0..200) {
-            let is_in = map.from(&|known| *known < key).next().map(|e| e.0) == Some(key);
+            let is_in = map.from(|known| *known < key).next().map(|e| e.0) == Some(key);
             let next = map.changed(BTreeMap::from([(key, (!is_in).then_some(1))]));
             let shared =
                 |piece: &&Piece<u16, u8>| map.pieces.iter().any(|old| Arc::ptr_eq(old, piece));

@@ -37,7 +37,7 @@ impl Routing {
         climb: &mut Climb,
         directory: &'a Directory,
     ) -> Result<Option<Vec<Named<'a>>>, Failure> {
-        let mut found: Vec<_> = directory.exact(&climb.asked.text).collect();
+        let mut found: Vec<_> = directory.exact(&climb.asked.normal).collect();
         let is_display_name = |(_, via): &Named<'_>| *via == Via::Alias;
         if !climb.asked.normal.contains(' ') || !found.iter().any(is_display_name) {
             return Ok(Some(found));

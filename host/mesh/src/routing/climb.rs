@@ -343,7 +343,7 @@ impl Routing {
         let fallback = self.parts.evidence.fallback();
         let named = holder.as_deref().into_iter().chain(fallback);
         let named = named.filter_map(|name| directory.agent(name));
-        let exact = directory.exact(&climb.asked.text).map(|(agent, _)| agent);
+        let exact = directory.exact(&climb.asked.normal).map(|(agent, _)| agent);
         near.extend(
             named
                 .chain(exact)

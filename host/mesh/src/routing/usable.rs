@@ -45,7 +45,7 @@ impl Routing {
     /// The agent that the very words name, if the caller is not led to it; none where they
     /// may not see it either.
     pub(super) fn passed_over(&self, asked: &Asked) -> Result<Option<PassedOver>, Failure> {
-        let mut named = asked.directory.exact(&asked.text);
+        let mut named = asked.directory.exact(&asked.normal);
         let Some((agent, _)) = named.find(|(_, via)| *via == Via::Name) else {
             return Ok(None);
         };
