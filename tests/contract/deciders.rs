@@ -196,6 +196,92 @@ fn a_model_ranks_judges_and_is_the_evidence_of_a_decision() {
 }
 
 #[test]
+fn a_similar_text_is_weighed_by_the_share_of_its_agent() {
+    let model = DECIDERS.router.model(&learnt(3)).unwrap();
+    let question = router::Question {
+        text: "play me something".into(),
+        target: None,
+        accept: 0.8,
+    };
+    let ranked = model.rank(&at(1), 2).unwrap();
+    for (agent, cluster, share, method) in [
+        (
+            "music",
+            "local",
+            ranked[0].probability,
+            router::Method::Similar,
+        ),
+        (
+            "books",
+            "local",
+            ranked[1].probability,
+            router::Method::Classifier,
+        ),
+        ("music", "eu", 0.0, router::Method::Classifier),
+    ] {
+        assert_eq!(model.share(&at(1), (agent, cluster)), Ok(share));
+        let similar = router::Similar {
+            agent: agent.into(),
+            cluster: cluster.into(),
+            confidence: 0.9,
+            cosine: 0.9,
+            // Whatever stands here.
+            probability: 1.0 - share,
+            probability_min: 0.5,
+            cosine_min: 0.7,
+            alternatives: None,
+        };
+        let evidence = router::Evidence {
+            exact: Some(Vec::new()),
+            rule: Some(None),
+            conversation: Some(None),
+            cache: Some(None),
+            similar: Some(Some(similar)),
+            classifier: None,
+            search: None,
+            fallback: None,
+        };
+        for among in [router::Among::These(ranked.clone()), router::Among::Best(1)] {
+            let settled = model.settle(&question, &evidence, &at(1), &among).unwrap();
+            assert_eq!(settled.share, Some(share));
+            assert_eq!(settled.routes.is_empty(), method == router::Method::Similar);
+            let is_so = matches!(&settled.step, router::Step::Decided(it) if it.method == method);
+            assert!(is_so, "{agent} in {cluster}: {settled:?}");
+        }
+    }
+}
+
+/// The guest compares four scores at a time, by other code than the router's own tests run.
+#[test]
+fn of_many_routes_the_best_are_the_first_of_all() {
+    for routes in [1, 31, 32, 33, 64, 150, 1_000] {
+        let mut tables = learnt(0);
+        tables.routes = vec![tables.routes[0].clone(); routes];
+        tables.words.weights = vec![0.0; 64 * routes];
+        // Some are equal, and some below zero.
+        let bias = |route: usize| (route * 7_919 % 101) as f32 / 4.0 - 9.0;
+        tables.words.biases = (0..routes).map(bias).collect();
+        let model = DECIDERS.router.model(&tables).unwrap();
+        let mut all: Vec<usize> = (0..routes).collect();
+        all.sort_by(|a, b| bias(*b).total_cmp(&bias(*a)));
+        let total: f32 = (0..routes).map(|route| bias(route).exp()).sum();
+        for limit in [1, 4, 10, 32, 256] {
+            let ranked = model.rank(&at(0), limit).unwrap();
+            let found: Vec<usize> = ranked.iter().map(|one| one.route as usize).collect();
+            assert_eq!(
+                found,
+                all[..routes.min(limit as usize)],
+                "{limit} of {routes}"
+            );
+            let is_its = |one: &router::Ranked| {
+                (one.probability * total / one.logit.exp() - 1.0).abs() < 1e-3
+            };
+            assert!(ranked.iter().all(is_its), "{ranked:?}");
+        }
+    }
+}
+
+#[test]
 fn a_question_that_resembles_nothing_is_in_nobodys_scope() {
     let model = DECIDERS.router.model(&learnt(3)).unwrap();
     let ranked = model.rank(&at(9), 32).unwrap();

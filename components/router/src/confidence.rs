@@ -16,15 +16,15 @@ const SHARPER: i32 = 4;
 const LOG_ODDS_MAX: f32 = 13.815_51;
 
 /// log Σ exp(logit), and each one's share of that sum; the first is the largest.
-pub(crate) fn shares(ranked: &[(usize, f32)]) -> (f32, Vec<f32>) {
-    let logits: Vec<f32> = ranked.iter().map(|(_, logit)| *logit).collect();
-    let most = logits.first().copied().unwrap_or(0.0);
-    let mut parts = softmax::weights(&logits, most);
-    let total: f32 = parts.iter().sum();
-    for part in &mut parts {
-        *part /= total;
+#[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
+pub(crate) fn shares(ranked: &[(u32, f32)]) -> (f32, Vec<f32>) {
+    let mut shares: Vec<f32> = ranked.iter().map(|(_, logit)| *logit).collect();
+    let most = shares.first().copied().unwrap_or(0.0);
+    let total = softmax::weigh(&mut shares, most);
+    for share in &mut shares {
+        *share /= total;
     }
-    (most + libm::logf(total), parts)
+    (most + libm::logf(total), shares)
 }
 
 /// What shares make of agents of whom one is right, if any.
@@ -42,6 +42,8 @@ impl Sure {
         let right = calibration.right.log_odds(&[scope, log_odds(first)]);
         let rivals: f32 = shares
             .iter()
+            // What is less adds nothing to the first's 1.0.
+            .take_while(|share| **share >= first / 128.0)
             .map(|share| (share / first).powi(SHARPER))
             .sum();
         // Whoever is right for a question does it, so nobody is surer than that anybody does:
@@ -72,10 +74,8 @@ pub(crate) fn log_odds(probability: f32) -> f32 {
 }
 
 /// Within the limit; what is not a number is as bad as can be.
+#[inline(always)]
 pub(crate) fn bounded(value: f32, limit: f32) -> f32 {
-    if value.is_nan() {
-        -limit
-    } else {
-        value.clamp(-limit, limit)
-    }
+    let value = if -limit < value { value } else { -limit };
+    if limit < value { limit } else { value }
 }

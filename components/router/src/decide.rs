@@ -16,10 +16,13 @@ use crate::rungs::{Climbed, Near, Rungs};
 /// never sent to another one.
 #[must_use]
 pub fn decide(question: &Question, evidence: &Evidence) -> Step {
-    let question = &Question {
-        accept: threshold(question.accept),
-        ..question.clone()
-    };
+    if !(0.0..=1.0).contains(&question.accept) {
+        let safe = Question {
+            accept: threshold(question.accept),
+            ..question.clone()
+        };
+        return decide(&safe, evidence);
+    }
     // Without words or a name there is nothing to look for: only a rule, who has
     // the conversation, or the fallback can take it.
     let is_empty = question.text.trim().is_empty() && question.target.is_none();

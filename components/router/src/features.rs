@@ -1,6 +1,7 @@
 //! What the probability is made of. One implementation, used by the decision and
 //! by the fit of the calibration.
 
+use crate::best::larger;
 use crate::calibration::{Ranking, Weights};
 use crate::order::ordered;
 use crate::question::{Candidate, Found};
@@ -108,7 +109,7 @@ pub fn rank<'a>(found: &'a Found, ranking: &Ranking) -> Vec<Scored<'a>> {
     let all = || found.candidates.iter().filter(|c| !c.agent.is_empty());
     let lexical_best = all()
         .map(|c| bounded(c.lexical, f32::MAX))
-        .fold(0.0, f32::max);
+        .fold(0.0, larger);
     let scored = all().map(|c| score(c, vectors, lexical_best, ranking));
     let with_evidence = scored.filter(|s| s.cosine > 0.0 || s.coverage > 0.0 || s.lexical > 0.0);
     let by_score = |a: &Scored<'_>, b: &Scored<'_>| b.score.total_cmp(&a.score);
@@ -162,10 +163,10 @@ pub fn features(one: &Scored<'_>, ranked: &[Scored<'_>]) -> Features {
             .iter()
             .filter(|r| r.candidate.agent != one.candidate.agent)
     };
-    let cosine_rival = rivals().map(|r| r.cosine).fold(0.0, f32::max);
-    let coverage_rival = rivals().map(|r| r.coverage).fold(0.0, f32::max);
-    let lexical_rival = rivals().map(|r| r.lexical).fold(0.0, f32::max);
-    let lexical_larger = one.lexical.max(lexical_rival);
+    let cosine_rival = rivals().map(|r| r.cosine).fold(0.0, larger);
+    let coverage_rival = rivals().map(|r| r.coverage).fold(0.0, larger);
+    let lexical_rival = rivals().map(|r| r.lexical).fold(0.0, larger);
+    let lexical_larger = larger(one.lexical, lexical_rival);
     Features {
         cosine: one.cosine,
         cosine_margin: (one.cosine - cosine_rival).clamp(-COSINE_MARGIN_MAX, COSINE_MARGIN_MAX),

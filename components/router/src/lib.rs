@@ -5,16 +5,16 @@
 //! the same answer on every machine. It never fails: nonsense ends in a visible
 //! fallback.
 //!
-//! In reading order: [`question`] (the values that go in and come out),
-//! [`decide`] (the ladder), [`exact`] (names), [`rungs`] (what the question says),
-//! [`conversation`] (who keeps it) over [`follow_up`] (what its form tells), [`search`] (scores become one ranked list of
-//! probabilities), [`features`] (what such a probability is made of), [`model`]
-//! (what was learnt from the cards, checked), [`classify`] (what it says of a
-//! question), [`settle`] (that and the ladder at once),
-//! `confidence` (how sure that makes of each agent), `neighbours` (the examples nearest to it), `steps` (their arithmetic), `softmax`, `best` (the best of
-//! many scores), [`order`] (short lists),
-//! [`calibration`] (the search's weights, which are data), [`reason`] (the sentence
-//! for a person).
+//! In reading order: [`question`] (the values that go in and come out), [`decide`] (the
+//! ladder), [`exact`] (names), [`rungs`] (what the question says), [`conversation`] (who keeps
+//! it) over [`follow_up`] (what its form tells), [`search`] (scores become one ranked list of
+//! probabilities), [`features`] (what such a probability is made of), [`model`] (what was
+//! learnt from the cards, checked), [`rank`] (which routes fit a question), [`classify`] (what
+//! follows from that), [`settle`] (both and the ladder at once), `confidence` (how sure that
+//! makes of each agent), `neighbours` (the examples nearest to it), `steps` (their arithmetic),
+//! `softmax`, `best` (the best of many scores), [`order`] (short lists), [`calibration`] (the
+//! search's weights, which are data), [`reason`] (the sentence for a person), `heap` (the
+//! guest's allocator).
 
 mod best;
 pub mod calibration;
@@ -31,6 +31,7 @@ pub mod model;
 mod neighbours;
 pub mod order;
 pub mod question;
+pub mod rank;
 pub mod reason;
 pub mod rungs;
 pub mod search;

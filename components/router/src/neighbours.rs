@@ -1,58 +1,72 @@
 //! The examples nearest to a question.
 
-use crate::best::Best;
+use crate::best::{best, sorted};
+use crate::confidence::bounded;
 use crate::model::Examples;
 use crate::steps::{self, Steps};
 use std::ops::Range;
 
-/// The best of the cosines that were offered.
+/// Most neighbours that a mean is over.
+pub(crate) const NEIGHBOURS_MAX: usize = 10;
+
+/// The places of at most [`NEIGHBOURS_MAX`] examples with their cosines, best first.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Nearest {
-    /// Best first.
-    cosines: Vec<f32>,
-}
+pub(crate) struct Nearest(Vec<(u32, f32)>);
 
 impl Nearest {
-    /// The best `count` (at least one) among these ranges of the examples.
-    pub(crate) fn among(
-        examples: &Examples,
-        ranges: &[Range<usize>],
-        question: &Steps,
-        count: usize,
-    ) -> Self {
-        let dimensions = question.steps().len().max(1);
-        let mut best = Best::of(count);
+    /// The nearest among these ranges of the examples.
+    pub(crate) fn among(examples: &Examples, ranges: &[Range<usize>], question: &Steps) -> Self {
+        let ranges = || {
+            ranges
+                .iter()
+                .filter(|range| range.end <= examples.scales.len())
+        };
         let (mut sums, mut cosines) = (Vec::new(), Vec::new());
-        for range in ranges {
-            let steps =
-                range.start.saturating_mul(dimensions)..range.end.saturating_mul(dimensions);
-            let steps = examples.steps.get(steps).unwrap_or_default();
-            let scales = examples.scales.get(range.clone()).unwrap_or_default();
+        for range in ranges() {
+            let (steps, scales) = examples.within(range.clone(), question);
             sums.clear();
             sums.resize(scales.len(), 0);
             steps::bytes(steps, question.steps(), &mut sums);
-            // The question's scale is the same for all, so it can wait.
-            cosines.clear();
-            steps::scaled(&sums, scales, 1.0, &mut cosines);
-            best = best.among(cosines.iter().map(|cosine| (0, *cosine)));
+            steps::scaled(&sums, scales, question.scale(), &mut cosines);
         }
-        let cosines = best.sorted().map(|(_, cosine)| cosine * question.scale());
-        Self {
-            cosines: cosines.map(|cosine| cosine.clamp(-1.0, 1.0)).collect(),
+        let mut nearest = best(&cosines, NEIGHBOURS_MAX);
+        for (at, _) in &mut nearest {
+            let place = ranges().cloned().flatten().nth(*at as usize);
+            *at = place.unwrap_or_default() as u32;
         }
+        Self(nearest)
     }
 
-    /// The best cosine; 0.0 when there was no example: nothing resembles it.
-    pub(crate) fn best(&self) -> f32 {
-        self.cosines.first().copied().unwrap_or(0.0)
+    /// The same examples in another encoder.
+    pub(crate) fn again(&self, examples: &Examples, question: &Steps) -> Self {
+        let cosine = |&(place, _): &(u32, f32)| {
+            let (steps, scales) = examples.within(place as usize..place as usize + 1, question);
+            let mut sum = 0;
+            steps::bytes(steps, question.steps(), std::slice::from_mut(&mut sum));
+            let scale = scales.first().copied().unwrap_or(0.0);
+            (place, sum as f32 * scale * question.scale())
+        };
+        Self(sorted(self.0.iter().map(cosine)))
     }
 
-    /// Mean of the best, of fewer where there are fewer; 0.0 of none.
-    pub(crate) fn mean(&self) -> f32 {
-        match self.cosines.len() {
-            0 => 0.0,
-            count => self.cosines.iter().sum::<f32>() / count as f32,
-        }
+    /// Mean of the best `count` cosines, of fewer where there are fewer; 0.0 when there was no
+    /// example: nothing resembles it.
+    pub(crate) fn mean(&self, count: usize) -> f32 {
+        let best = self.0.get(..count).unwrap_or(&self.0);
+        let cosines = best.iter().map(|(_, cosine)| bounded(*cosine, 1.0));
+        cosines.fold(0.0, |sum, cosine| sum + cosine) / best.len().max(1) as f32
+    }
+}
+
+impl Examples {
+    /// The steps and the scales of some, which have as many numbers as the question.
+    fn within(&self, range: Range<usize>, question: &Steps) -> (&[i8], &[f32]) {
+        let dimensions = question.steps().len();
+        let steps = range.start.saturating_mul(dimensions)..range.end.saturating_mul(dimensions);
+        (
+            self.steps.get(steps).unwrap_or_default(),
+            self.scales.get(range).unwrap_or_default(),
+        )
     }
 }
 
@@ -75,30 +89,49 @@ mod tests {
     #[test]
     fn the_cosines_are_those_of_the_vectors() {
         let table = examples(&[[127, 0, 0], [0, 127, 0], [-127, 0, 0], [76, 101, 0]]);
-        let question = Steps::of(&[0.6, 0.8, 0.0]);
-        let nearest = Nearest::among(&table, &[0..4], &question, 4);
-        for (found, expected) in nearest.cosines.iter().zip([1.0_f32, 0.8, 0.6, -0.6]) {
-            assert!((found - expected).abs() < 0.01, "{nearest:?}");
+        let question = Steps::of(&[0.6, 0.8, 0.0]).unwrap();
+        let nearest = Nearest::among(&table, &[0..4], &question);
+        let expected = [(3, 1.0), (1, 0.8), (0, 0.6), (2, -0.6)];
+        for (found, (place, cosine)) in nearest.0.iter().zip(expected) {
+            assert!(
+                found.0 == place && (found.1 - cosine).abs() < 0.01,
+                "{nearest:?}"
+            );
         }
-        assert_eq!(nearest.best(), nearest.cosines[0]);
+    }
+
+    #[test]
+    fn in_another_encoder_the_same_examples_are_compared_and_no_others() {
+        let (near, far) = ([127, 0, 0], [0, 127, 0]);
+        let mut one = vec![far; 20];
+        one[2..7].fill(near);
+        one[12..].fill(near);
+        let mut other = vec![near; 20];
+        other[2..7].fill(far);
+        other[12..16].fill(far);
+        let question = Steps::of(&[1.0, 0.0, 0.0]).unwrap();
+        let nearest = Nearest::among(&examples(&one), &[1..8, 10..17], &question);
+        let again = nearest.again(&examples(&other), &question);
+        assert_eq!((again.0.len(), again.0[0].0), (NEIGHBOURS_MAX, 16));
+        assert!((again.mean(2) - 0.5).abs() < 1e-3, "{again:?}");
     }
 
     #[test]
     fn only_the_given_ranges_are_looked_at() {
         let table = examples(&[[127, 0, 0], [0, 127, 0], [0, 0, 127]]);
-        let question = Steps::of(&[1.0, 0.0, 0.0]);
-        assert_eq!(Nearest::among(&table, &[1..3], &question, 2).best(), 0.0);
-        let none = Nearest::among(&table, &[], &question, 2);
-        assert_eq!((none.best(), none.mean()), (0.0, 0.0));
-        let beyond = Nearest::among(&table, &[2..9, 5..1], &question, 2);
-        assert!(beyond.cosines.is_empty(), "a range that is none is empty");
+        let question = Steps::of(&[1.0, 0.0, 0.0]).unwrap();
+        assert_eq!(Nearest::among(&table, &[1..3], &question).mean(1), 0.0);
+        let none = Nearest::among(&table, &[], &question);
+        assert_eq!((none.mean(1), none.mean(2)), (0.0, 0.0));
+        let beyond = Nearest::among(&table, &[2..9, 5..1], &question);
+        assert!(beyond.0.is_empty(), "a range that is none is empty");
     }
 
     #[test]
     fn the_mean_is_of_the_best_alone() {
         let table = examples(&[[0, 0, 127], [127, 0, 0], [0, 127, 0], [127, 0, 0]]);
-        let question = Steps::of(&[1.0, 0.0, 0.0]);
-        let mean = |count| Nearest::among(&table, &[0..4], &question, count).mean();
+        let question = Steps::of(&[1.0, 0.0, 0.0]).unwrap();
+        let mean = |count| Nearest::among(&table, &[0..4], &question).mean(count);
         assert!((mean(2) - 1.0).abs() < 1e-3 && (mean(4) - 0.5).abs() < 1e-3);
         assert!(
             (mean(9) - 0.5).abs() < 1e-3,
@@ -113,15 +146,15 @@ mod tests {
             steps: vec![-127; dimensions],
             scales: vec![f32::MAX],
         };
-        let question = Steps::of(&vec![f32::MAX; dimensions]);
-        let nearest = Nearest::among(&table, &[0..1], &question, 1);
-        assert_eq!(nearest.best(), -1.0);
+        let question = Steps::of(&vec![f32::MAX; dimensions]).unwrap();
+        let nearest = Nearest::among(&table, &[0..1], &question);
+        assert_eq!(nearest.mean(1), -1.0);
     }
 
     #[test]
     fn a_question_of_zeros_resembles_nothing() {
-        let question = Steps::of(&[0.0, -0.0, 0.0]);
-        let nearest = Nearest::among(&examples(&[[127, 0, 0]]), &[0..1], &question, 1);
-        assert_eq!(nearest.best(), 0.0);
+        let question = Steps::of(&[0.0, -0.0, 0.0]).unwrap();
+        let nearest = Nearest::among(&examples(&[[127, 0, 0]]), &[0..1], &question);
+        assert_eq!(nearest.mean(1), 0.0);
     }
 }

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 /// would be half of the guest's code, once for every type.
 #[must_use]
 pub fn ordered<T>(items: impl Iterator<Item = T>, compare: impl Fn(&T, &T) -> Ordering) -> Vec<T> {
-    let mut list = Vec::new();
+    let mut list = Vec::with_capacity(items.size_hint().1.unwrap_or(0));
     for item in items {
         let place = list.partition_point(|placed| compare(placed, &item) != Ordering::Greater);
         list.insert(place, item);

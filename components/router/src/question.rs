@@ -234,20 +234,19 @@ pub fn probability(value: f32) -> f32 {
 /// Puts alternatives in order: best first, ties by name, then cluster; each agent
 /// once per cluster, never the chosen one, at most [`ALTERNATIVES_MAX`].
 #[must_use]
-pub fn alternatives(all: Vec<Alternative>, chosen: Option<(&str, &str)>) -> Vec<Alternative> {
-    let others = all
-        .into_iter()
-        .filter(|one| chosen != Some((one.agent.as_str(), one.cluster.as_str())))
-        .map(|one| Alternative {
-            confidence: probability(one.confidence),
-            ..one
-        });
+pub fn alternatives(mut all: Vec<Alternative>, chosen: Option<(&str, &str)>) -> Vec<Alternative> {
+    all.retain(|one| chosen != Some((one.agent.as_str(), one.cluster.as_str())));
+    for one in &mut all {
+        one.confidence = probability(one.confidence);
+    }
+    // Mostly they come in order.
+    if !all.is_sorted_by(|a, b| by_confidence(a, b).is_le()) {
+        all = ordered(all.into_iter(), by_confidence);
+    }
     let mut kept: Vec<Alternative> = Vec::with_capacity(ALTERNATIVES_MAX);
-    for one in ordered(others, by_confidence) {
-        let is_new = kept
-            .iter()
-            .all(|k| k.agent != one.agent || k.cluster != one.cluster);
-        if is_new && kept.len() < ALTERNATIVES_MAX {
+    for one in all {
+        let is_new = |k: &Alternative| k.agent != one.agent || k.cluster != one.cluster;
+        if kept.len() < ALTERNATIVES_MAX && kept.iter().all(is_new) {
             kept.push(one);
         }
     }

@@ -247,6 +247,12 @@ fn quote(words: &str) -> String {
 fn hundredths(value: f32) -> String {
     // The small addend keeps 0.29 (stored as 0.28999999) from reading 0.28.
     let hundredths = (value.clamp(0.0, 1.0) * 100.0 + 1e-3) as u32;
-    let (tenths, digit) = (hundredths / 10 % 10, hundredths % 10);
-    format!("{}.{tenths}{digit}", hundredths / 100)
+    let digit = |of: u32| char::from(b'0' + (of % 10) as u8);
+    let digits = [
+        digit(hundredths / 100),
+        '.',
+        digit(hundredths / 10),
+        digit(hundredths),
+    ];
+    digits.into_iter().collect()
 }

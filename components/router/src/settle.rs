@@ -1,10 +1,12 @@
 //! A question judged and decided at once: entering the router costs more than most of what
 //! it does.
 
-use crate::classify::{Classified, Ranked, Vectors};
+use crate::classify::Classified;
 use crate::decide;
 use crate::model::Model;
 use crate::question::{Evidence, Question, Step};
+use crate::rank::{Ranked, Vectors};
+use std::cell::LazyCell;
 
 /// Which routes are judged.
 #[derive(Debug, Clone, PartialEq)]
@@ -20,6 +22,8 @@ pub enum Among {
 pub struct Settled {
     /// The decision, or the rung that is needed.
     pub step: Step,
+    /// What stood for the probability of a similar text; none without such evidence.
+    pub share: Option<f32>,
     /// Places of the routes that were judged, best first.
     pub routes: Vec<u32>,
     /// What was judged, where more evidence is needed.
@@ -27,8 +31,8 @@ pub struct Settled {
 }
 
 impl Model {
-    /// Decides with this model's judgement as the classifier's evidence. Nothing is judged
-    /// where a rung before the classifier decides.
+    /// Decides with this model's share for a similar text's agent, and its judgement as the
+    /// classifier's evidence. Nothing is judged where a rung before the classifier decides.
     #[must_use]
     pub fn settle(
         &self,
@@ -37,12 +41,25 @@ impl Model {
         vectors: &Vectors,
         among: &Among,
     ) -> Settled {
+        let ranking = LazyCell::new(|| match among {
+            Among::Best(limit) => self.ranking(vectors, *limit),
+            Among::These(_) => self.ranking(vectors, 0),
+        });
+        let share = evidence.similar.iter_mut().flatten().next().map(|similar| {
+            let agent = (&*similar.agent, &*similar.cluster);
+            similar.probability = self.share_in(ranking.as_ref(), agent);
+            similar.probability
+        });
         evidence.classifier = None;
         let (mut step, mut routes) = (decide(question, &evidence), Vec::new());
         if matches!(step, Step::Need(_)) {
             let classified;
             (classified, routes) = match among {
-                Among::Best(limit) => self.judge_best(vectors, *limit),
+                Among::Best(limit) => ranking.as_ref().map_or_else(Default::default, |ranking| {
+                    let best = ranking.best(*limit);
+                    let routes = best.iter().map(|(route, _)| *route).collect();
+                    (self.judged(&ranking.question, best), routes)
+                }),
                 Among::These(these) => {
                     let routes = these.iter().map(|one| one.route);
                     (self.judge(vectors, these), routes.collect())
@@ -54,6 +71,7 @@ impl Model {
         let is_open = matches!(step, Step::Need(_));
         Settled {
             step,
+            share,
             routes,
             classified: evidence.classifier.flatten().filter(|_| is_open),
         }

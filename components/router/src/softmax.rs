@@ -1,41 +1,49 @@
 //! Softmax: logits become shares of one.
 
-/// What each logit weighs, e to the power of what it is below `most`, which is the
-/// largest of them: 1.0 for that one, 0.0 for what is 87 or more below.
+use crate::steps::ROUNDING;
+
+/// Makes logits their weights: e to the power of what it is below `most`, which is
+/// the largest of them: 1.0 for that one, 0.0 for what is 87 or more below. Gives what all weigh
+/// together.
 ///
 /// By arithmetic alone, so that it goes four at a time and is the same everywhere:
 /// the library's function takes as long for one as this for ten, which was more
 /// than half of ranking 150 routes.
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
-pub(crate) fn weights(logits: &[f32], most: f32) -> Vec<f32> {
-    logits
-        .iter()
-        .map(|logit| exponential(logit - most))
-        .collect()
+pub(crate) fn weigh(logits: &mut [f32], most: f32) -> f32 {
+    for logit in logits.iter_mut() {
+        *logit = exponential(*logit - most);
+    }
+    let (fours, rest) = logits.as_chunks::<4>();
+    let mut sums = [0.0; 4];
+    for four in fours {
+        for (sum, weight) in sums.iter_mut().zip(four) {
+            *sum += weight;
+        }
+    }
+    sums.iter().chain(rest).sum()
 }
 
-/// e to the power of `x`, which is 0.0 or less, to within two units in the last
-/// place. Source: the Cephes library's `expf`.
-#[inline]
+/// e to the power of `x`, which is 0.0 or less, to within a ten-thousandth of it: a tenth of what
+/// whole steps cost a logit. Mostly in whole numbers, as the engine looks at each float that is
+/// computed for the bits of what is not a number.
+#[inline(always)]
 fn exponential(x: f32) -> f32 {
-    /// Adding it, and taking it away, rounds to a whole number.
-    const ROUNDING: f32 = 12_582_912.0;
-    /// ln 2 in two parts, of which the first times a small whole number is exact.
-    const LN_2: [f32; 2] = [0.693_359_4, -2.121_944_4e-4];
+    /// Bits of a power of two that are behind its point.
+    const POINT: u32 = 15;
+    /// (2^f − 1) / f for f from 0 to 1, highest power first, in 65,536ths: a minimax fit.
+    const SERIES: [i32; 4] = [886, 3_411, 15_821, 45_418];
     // Of the two comparisons this one is a single instruction.
     let bounded = if x < -87.0 { -87.0 } else { x };
-    let whole = bounded * core::f32::consts::LOG2_E + ROUNDING - ROUNDING;
-    let rest = bounded - whole * LN_2[0] - whole * LN_2[1];
-    let series = 1.987_569_1e-4_f32;
-    let series = series * rest + 1.398_2e-3;
-    let series = series * rest + 8.333_452e-3;
-    let series = series * rest + 4.166_579_6e-2;
-    let series = series * rest + 1.666_666_6e-1;
-    let series = series * rest + 0.5;
-    let value = series * rest * rest + rest + 1.0;
-    // -126 to 0, so the exponent is from 1 to 127: no infinity, no subnormal.
-    let power = f32::from_bits(((whole as i32 + 127) as u32) << 23);
-    if x < -87.0 { 0.0 } else { value * power }
+    let rounded = bounded * (core::f32::consts::LOG2_E * (1 << POINT) as f32) + ROUNDING;
+    let power = (rounded.to_bits().wrapping_sub(ROUNDING.to_bits())).cast_signed();
+    let (whole, rest) = (power >> POINT, power & ((1 << POINT) - 1));
+    let [a, b, c, d] = SERIES;
+    let next = |series: i32, term: i32| ((series * rest) >> POINT) + term;
+    let fraction = (next(next(next(a, b), c), d) * rest) >> 8;
+    // The whole power is -126 to 0, so the exponent is from 1 to 127: no infinity, no subnormal.
+    let value = f32::from_bits((((whole + 127) << 23) + fraction).cast_unsigned());
+    if x < -87.0 { 0.0 } else { value }
 }
 
 #[cfg(test)]
@@ -48,13 +56,15 @@ mod tests {
             let x = -(step as f32) / 1_000.0;
             let (found, exact) = (exponential(x), f64::from(x).exp());
             let error = (f64::from(found) - exact).abs() / exact;
-            assert!(error < 2.5e-7, "{x}: {found} for {exact}");
+            assert!(error < 1e-4, "{x}: {found} for {exact}");
         }
     }
 
     #[test]
     fn the_largest_weighs_one_and_what_is_far_below_nothing() {
-        assert_eq!(weights(&[2.0, 2.0, -1e6], 2.0), [1.0, 1.0, 0.0]);
+        let mut logits = [2.0, 2.0, -1e6, 2.0, 2.0];
+        assert_eq!(weigh(&mut logits, 2.0), 4.0);
+        assert_eq!(logits, [1.0, 1.0, 0.0, 1.0, 1.0]);
         assert_eq!(exponential(-87.5), 0.0);
         assert!(exponential(-87.0) > 0.0);
         assert!(exponential(f32::NEG_INFINITY) == 0.0);
@@ -62,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_larger_logit_never_weighs_less() {
-        let grid: Vec<f32> = (0..200_000).map(|step| step as f32 / -2_000.0).collect();
-        assert!(weights(&grid, 0.0).is_sorted_by(|a, b| a >= b));
+        let grid = (0..200_000).map(|step| exponential(step as f32 / -2_000.0));
+        assert!(grid.is_sorted_by(|a, b| a >= b));
     }
 }

@@ -12,6 +12,9 @@ pub(crate) const BYTE_MAX: i16 = 127;
 /// [`DIMENSIONS_MAX`]: crate::model::DIMENSIONS_MAX
 const QUESTION_MAX: i16 = 2_047;
 
+/// A sum with this is rounded to a whole number, which its lowest bits then are.
+pub(crate) const ROUNDING: f32 = 12_582_912.0;
+
 /// A question's vector.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Steps {
@@ -28,11 +31,11 @@ pub(crate) struct Rows {
 }
 
 impl Steps {
-    /// Of finite numbers.
-    pub(crate) fn of(vector: &[f32]) -> Self {
-        let mut steps = Vec::with_capacity(vector.len());
-        let scale = round(vector, QUESTION_MAX, &mut steps);
-        Self { steps, scale }
+    /// None where a number is not finite.
+    pub(crate) fn of(vector: &[f32]) -> Option<Self> {
+        let mut steps = vec![0; vector.len()];
+        let scale = round(vector, QUESTION_MAX, &mut steps)?;
+        Some(Self { steps, scale })
     }
 
     pub(crate) fn steps(&self) -> &[i16] {
@@ -54,9 +57,11 @@ impl Rows {
         let most = i16::try_from(fitting)
             .unwrap_or(QUESTION_MAX)
             .min(QUESTION_MAX);
-        let mut steps = Vec::with_capacity(rows.len());
+        let mut steps = vec![0; rows.len()];
         let rows = rows.chunks_exact(dimensions.max(1));
-        let scales = rows.map(|row| round(row, most, &mut steps)).collect();
+        let rows = rows.zip(steps.chunks_exact_mut(dimensions.max(1)));
+        let scales = rows.map(|(row, steps)| round(row, most, steps).unwrap_or(0.0));
+        let scales = scales.collect();
         Self { steps, scales }
     }
 
@@ -73,40 +78,48 @@ impl Rows {
 /// Sums of steps with what each is worth.
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
 pub(crate) fn scaled(sums: &[i32], scales: &[f32], scale: f32, products: &mut Vec<f32>) {
-    let each = sums.iter().zip(scales);
-    products.extend(each.map(|(sum, each)| *sum as f32 * each * scale));
-}
-
-/// Puts the steps to those there are; gives what a step is worth.
-fn round(vector: &[f32], most: i16, steps: &mut Vec<i16>) -> f32 {
-    // Without their sign, floats are ordered as their bits are.
-    let bits = vector.iter().map(|x| x.abs().to_bits());
-    let largest = f32::from_bits(bits.fold(0, |largest, x| if x > largest { x } else { largest }));
-    let in_one = f32::from(most) / largest;
-    if in_one.is_finite() {
-        in_steps(vector, in_one, steps);
-        return largest / f32::from(most);
+    let first = products.len();
+    products.extend_from_slice(scales);
+    let new = products.get_mut(first..).unwrap_or_default();
+    for (product, sum) in new.iter_mut().zip(sums) {
+        *product = *sum as f32 * *product * scale;
     }
-    // Zeros, or next to nothing.
-    steps.extend(vector.iter().map(|_| 0));
-    0.0
 }
 
-#[cfg(not(target_family = "wasm"))]
-fn in_steps(vector: &[f32], in_one: f32, steps: &mut Vec<i16>) {
-    steps.extend(vector.iter().map(|x| step(*x, in_one)));
+/// Writes the steps over as many zeros; gives what a step is worth, and none where a number is
+/// not finite.
+#[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
+fn round(vector: &[f32], most: i16, steps: &mut [i16]) -> Option<f32> {
+    // Without their sign, floats are ordered as their bits are, and what is not finite is last.
+    let mut largest = 0;
+    for x in vector {
+        largest = largest.max(x.abs().to_bits().cast_signed());
+    }
+    let largest = f32::from_bits(largest.cast_unsigned());
+    let in_one = f32::from(most) / largest;
+    if !largest.is_finite() {
+        return None;
+    }
+    if !in_one.is_finite() {
+        // Zeros, or next to nothing.
+        return Some(0.0);
+    }
+    for (step, x) in steps.iter_mut().zip(vector) {
+        *step = self::step(*x, in_one);
+    }
+    Some(largest / f32::from(most))
 }
 
-/// A number in steps, of which there are so many in 1.0: half away from zero, as a cast
-/// cuts off.
+/// A number in steps, of which there are so many in 1.0: the nearest, half to the even one.
+#[inline(always)]
 fn step(x: f32, in_one: f32) -> i16 {
-    (x * in_one + 0.5_f32.copysign(x)) as i16
+    (x * in_one + ROUNDING).to_bits() as i16
 }
 
 #[cfg(target_family = "wasm")]
 pub(crate) use blocks::bytes;
 #[cfg(target_family = "wasm")]
-use blocks::{in_steps, shorts};
+use blocks::shorts;
 
 #[cfg(not(target_family = "wasm"))]
 pub(crate) use plain as bytes;
@@ -134,11 +147,10 @@ fn dot<T: Copy + Into<i32>>(vector: &[T], question: &[i16]) -> i32 {
 /// where a function has little else.
 #[cfg(target_family = "wasm")]
 mod blocks {
-    use super::{dot, step};
+    use super::dot;
     use core::arch::wasm32::{
-        f32x4, f32x4_add, f32x4_mul, f32x4_splat, i16x8, i16x8_extend_low_i8x16,
-        i16x8_extract_lane, i16x8_narrow_i32x4, i32x4_add, i32x4_dot_i16x8, i32x4_extract_lane,
-        i32x4_splat, i32x4_trunc_sat_f32x4, i64x2_splat, v128, v128_and, v128_or,
+        i16x8, i16x8_extend_low_i8x16, i32x4_add, i32x4_dot_i16x8, i32x4_extract_lane,
+        i32x4_shuffle, i32x4_splat, i64x2_splat, v128,
     };
     use core::hint::black_box;
 
@@ -194,42 +206,12 @@ mod blocks {
     sums!(bytes, i8, bytes_of);
     sums!(shorts, i16, shorts_of);
 
-    /// Numbers in steps, as [`step`] has them, eight at a time.
-    #[target_feature(enable = "simd128")]
-    pub(super) fn in_steps(vector: &[f32], in_one: f32, steps: &mut Vec<i16>) {
-        let four = |x: &[f32; 4]| {
-            let [a, b, c, d] = *x;
-            let x = f32x4(a, b, c, d);
-            let half = v128_or(v128_and(x, f32x4_splat(-0.0)), f32x4_splat(0.5));
-            i32x4_trunc_sat_f32x4(f32x4_add(f32x4_mul(x, f32x4_splat(in_one)), half))
-        };
-        let (eights, rest) = vector.as_chunks::<8>();
-        for eight in eights {
-            let [a, b] = eight.as_chunks::<4>().0 else {
-                continue;
-            };
-            let all = i16x8_narrow_i32x4(four(a), four(b));
-            steps.extend_from_slice(&[
-                i16x8_extract_lane::<0>(all),
-                i16x8_extract_lane::<1>(all),
-                i16x8_extract_lane::<2>(all),
-                i16x8_extract_lane::<3>(all),
-                i16x8_extract_lane::<4>(all),
-                i16x8_extract_lane::<5>(all),
-                i16x8_extract_lane::<6>(all),
-                i16x8_extract_lane::<7>(all),
-            ]);
-        }
-        steps.extend(rest.iter().map(|x| step(*x, in_one)));
-    }
-
     #[target_feature(enable = "simd128")]
     #[inline]
     fn across(lanes: v128) -> i32 {
-        i32x4_extract_lane::<0>(lanes)
-            + i32x4_extract_lane::<1>(lanes)
-            + i32x4_extract_lane::<2>(lanes)
-            + i32x4_extract_lane::<3>(lanes)
+        let halves = i32x4_add(lanes, i32x4_shuffle::<2, 3, 0, 1>(lanes, lanes));
+        let all = i32x4_add(halves, i32x4_shuffle::<1, 0, 3, 2>(halves, halves));
+        i32x4_extract_lane::<0>(all)
     }
 
     #[target_feature(enable = "simd128")]
@@ -260,7 +242,7 @@ mod tests {
     #[test]
     fn rounding_costs_at_most_half_a_step() {
         let vector = vector(64);
-        let steps = Steps::of(&vector);
+        let steps = Steps::of(&vector).unwrap();
         for (x, step) in vector.iter().zip(&steps.steps) {
             assert!((f32::from(*step) * steps.scale - x).abs() <= steps.scale * 0.51);
         }
@@ -273,7 +255,7 @@ mod tests {
             let (row, question) = (vector(dimensions + 7), vector(dimensions));
             let row = &row[7..];
             let exact: f32 = row.iter().zip(&question).map(|(a, b)| a * b).sum();
-            let products = Rows::of(row, dimensions).products(&Steps::of(&question));
+            let products = Rows::of(row, dimensions).products(&Steps::of(&question).unwrap());
             // Both sides are rounded by a two-thousandth of their largest number,
             // a fifth, at most.
             let bound = 1e-4 * dimensions as f32 * 0.21;
@@ -285,17 +267,17 @@ mod tests {
     fn the_largest_rows_do_not_overflow() {
         for dimensions in [1, 512, 513, crate::model::DIMENSIONS_MAX as usize] {
             let ones = vec![1.0; dimensions];
-            let products = Rows::of(&ones, dimensions).products(&Steps::of(&ones));
+            let products = Rows::of(&ones, dimensions).products(&Steps::of(&ones).unwrap());
             assert!((products[0] - dimensions as f32).abs() < 0.01 * dimensions as f32);
         }
     }
 
     #[test]
     fn zeros_are_zeros() {
-        let steps = Steps::of(&[0.0, -0.0, 0.0]);
+        let steps = Steps::of(&[0.0, -0.0, 0.0]).unwrap();
         assert_eq!((steps.steps(), steps.scale()), (&[0_i16; 3][..], 0.0));
         assert_eq!(Rows::of(&[0.0; 6], 3).products(&steps), [0.0, 0.0]);
-        let next_to_nothing = Steps::of(&[1e-40, 0.0, -1e-40]);
+        let next_to_nothing = Steps::of(&[1e-40, 0.0, -1e-40]).unwrap();
         assert_eq!(next_to_nothing.steps(), [0, 0, 0]);
     }
 }

@@ -6,10 +6,11 @@
     reason = "a test's own functions may fail it"
 )]
 
-use kgents_router::classify::{AGENTS_MAX, Classified, Ranked, Tier, Vectors};
+use kgents_router::classify::{AGENTS_MAX, Classified, Tier};
 use kgents_router::model::{
     Calibration, Examples, Head, Logistic, Model, Route, Sentences, Tables,
 };
+use kgents_router::rank::{Ranked, Vectors};
 use proptest::prelude::*;
 use std::cell::RefCell;
 

@@ -68,7 +68,7 @@ impl CallLimits {
         ..Self::POLICY
     };
 
-    /// For a question to a model: tens of microseconds, and a millisecond for the
+    /// For a question to a model: some ten microseconds, and a millisecond for the
     /// largest. The deadline is that of the small deciders, for the same reason.
     pub const ROUTER_MODEL: Self = Self {
         deadline: Self::SMALL.deadline,
@@ -104,7 +104,7 @@ pub struct EngineConfig {
     /// Bounds of loading a set of policies into one instance.
     pub policy_load: CallLimits,
     /// Instances kept warm per model of the router, at most `instances`: each holds
-    /// the model's tables, which may be megabytes, and one answers some 20,000
+    /// the model's tables, which may be megabytes, and one answers some 100,000
     /// questions a second.
     pub router_model_instances: NonZeroUsize,
     /// Bounds of one question to a model of the router.

@@ -180,7 +180,7 @@ fn until(so: impl Fn() -> bool) {
 
 /// The agent that a model finds best, and how sure it is.
 fn judged(learnt: &Learnt, text: &str) -> (String, f32) {
-    let vectors = judge::vectors(&learnt.model.vectors(text, None));
+    let vectors = judge::vectors(learnt.model.vectors(text, None));
     let ranked = learnt.router.rank(&vectors, RANKED_MAX as u32).unwrap();
     let judged = learnt.router.judge(&vectors, &ranked).unwrap().unwrap();
     (judged.agents[0].agent.clone(), judged.agents[0].confidence)

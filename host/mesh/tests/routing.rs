@@ -10,6 +10,7 @@
 
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::deciders::policy::Source;
+use kgents_engine::deciders::router::Decision;
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_gateway::Card;
 use kgents_gateway::call::{FailureKind, FeedbackDraft, Payload, Verdict};
@@ -768,6 +769,56 @@ fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
     let surest = (f64::from(anew.confidence) * 1e4).round() / 1e4;
     assert!(told.contains(&format!("above {surest}:")), "{told}");
     assert!(told.contains("for the deprecated `meteo`"), "{told}");
+}
+
+#[test]
+fn the_short_way_ends_where_every_rung_by_itself_does() {
+    let world = world_of_cities(&serde_json::json!([]));
+    let no_hotels = r#"@id("no-hotels") forbid (principal == User::"bob", action, resource == Agent::"hotels");"#;
+    world
+        .policies
+        .reload(&sources(&format!(
+            "@id(\"all\") permit (principal, action, resource);{no_hotels}"
+        )))
+        .unwrap();
+    world.settle();
+    let asks = [
+        "how is the weather in",
+        "book a flight to",
+        "a room in",
+        "rain on a plane to",
+        "who lives in",
+    ];
+    for who in ["ada", "bob"] {
+        let mut methods = std::collections::BTreeSet::new();
+        for city in ["Berlin", "Rome", "Lima tonight"] {
+            for text in asks.map(|ask| format!("{ask} {city}")) {
+                // An explanation is not remembered, so both find the same in memory.
+                let [long, short] = [true, false].map(|explain| {
+                    let asking = Asking {
+                        text: &text,
+                        explain,
+                        ..Asking::default()
+                    };
+                    let mut climb = world.routing.ask(&user(who), &asking);
+                    let routed = world.routing.at_once(&mut climb).unwrap();
+                    let routed =
+                        routed.unwrap_or_else(|| world.routing.decide(&mut climb).unwrap());
+                    // It alone knows the classifier's word where a rung before that decides.
+                    Decision {
+                        in_scope: 0.0,
+                        ..routed.decision
+                    }
+                });
+                assert_eq!(short, long, "{who}: {text}");
+                methods.insert(method_name(&short));
+            }
+        }
+        assert!(
+            methods.contains("similar") && methods.contains("classifier"),
+            "{methods:?}"
+        );
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use super::exports::kgents::router::routing as wit;
 use super::{all, same};
-use crate::{classify, model, settle};
+use crate::{classify, model, rank, settle};
 
 impl wit::GuestModel for model::Model {
     fn load(tables: wit::Tables) -> Result<wit::Model, String> {
@@ -14,8 +14,12 @@ impl wit::GuestModel for model::Model {
         all(self.rank(&vectors.into(), limit))
     }
 
+    fn share(&self, vectors: wit::Vectors, agent: String, cluster: String) -> f32 {
+        self.share(&vectors.into(), (&agent, &cluster))
+    }
+
     fn judge(&self, vectors: wit::Vectors, among: Vec<wit::Ranked>) -> Option<wit::Classified> {
-        let among: Vec<classify::Ranked> = all(among);
+        let among: Vec<rank::Ranked> = all(among);
         self.judge(&vectors.into(), &among).map(Into::into)
     }
 
@@ -33,6 +37,7 @@ impl wit::GuestModel for model::Model {
         let settled = self.settle(&question.into(), evidence.into(), &vectors.into(), &among);
         wit::Settled {
             step: settled.step.into(),
+            share: settled.share,
             routes: settled.routes,
             classified: settled.classified.map(Into::into),
         }
@@ -45,9 +50,9 @@ same!(wit::Head => model::Head { dimensions, weights, biases });
 same!(wit::Logistic => model::Logistic { intercept, weights });
 same!(wit::Calibration => model::Calibration { in_scope, right });
 same!(wit::Sentences => model::Sentences { head, examples, calibration, mix });
-same!(wit::Vectors => classify::Vectors { words, plain, sentence });
-same!(wit::Ranked => classify::Ranked { route, logit, probability });
-same!(classify::Ranked => wit::Ranked { route, logit, probability });
+same!(wit::Vectors => rank::Vectors { words, plain, sentence });
+same!(wit::Ranked => rank::Ranked { route, logit, probability });
+same!(rank::Ranked => wit::Ranked { route, logit, probability });
 same!(wit::Features => classify::Features {
     energy, words_mean, words_best, plain_mean, plain_best, sentence_mean, share,
 });

@@ -163,6 +163,18 @@ impl RouterModel {
         })
     }
 
+    /// The probability, 0.0 to 1.0, that a question goes to this agent in this cluster.
+    ///
+    /// # Errors
+    /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or
+    /// [`Error::Busy`].
+    pub fn share(&self, vectors: &Vectors, (agent, cluster): (&str, &str)) -> Result<f32, Error> {
+        self.0.call(|store, loaded| {
+            let models = loaded.guest.kgents_router_routing().model();
+            models.call_share(store, loaded.model, vectors, agent, cluster)
+        })
+    }
+
     /// Judges among these routes alone, as if there were no others: pass those of
     /// [`rank`](Self::rank) that the caller may be led to. None when there is none.
     ///
@@ -177,8 +189,9 @@ impl RouterModel {
     }
 
     /// Decides as [`Router::decide`](super::Router::decide) does, with what
-    /// [`judge`](Self::judge) says as the classifier's evidence: all in one call. Of the
-    /// best routes it counts only if the caller may be led to each of them.
+    /// [`share`](Self::share) says of a similar text's agent and [`judge`](Self::judge) as
+    /// the classifier's evidence: all in one call. Of the best routes it counts only if the
+    /// caller may be led to each of them.
     ///
     /// # Errors
     /// [`Error::Trapped`], [`Error::Deadline`], [`Error::Memory`] or

@@ -55,6 +55,11 @@
     (i32.store (i32.const 36) (i32.const 0))
     (i32.const 32))
 
+  ;; self, vectors, agent, cluster. None.
+  (func (export "kgents:router/routing@0.1.0#[method]model.share")
+    (param i32 i32 i32 i32 i32 i32 i32 i32 i32 i32 i32 i32) (result f32)
+    (f32.const 0))
+
   ;; self, vectors, among. Nothing.
   (func (export "kgents:router/routing@0.1.0#[method]model.judge")
     (param i32 i32 i32 i32 i32 i32 i32 i32 i32 i32) (result i32)

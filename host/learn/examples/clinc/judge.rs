@@ -44,17 +44,29 @@ fn one(tables: &Tables, places: &[(usize, usize)], question: &Vectors) -> Option
     }
     let ranked = ranked(&logits);
     let (first, best, _) = *ranked.first()?;
-    let near: Vec<usize> = ranked.iter().take(4).map(|(route, ..)| *route).collect();
     let (from, to) = *places.get(first)?;
     let count = ((to - from) / 2).clamp(1, 10);
-    let alike = |examples: &Examples, vector: &[f32]| {
-        let spans = near.iter().filter_map(|route| places.get(*route));
-        let places: Vec<usize> = spans.flat_map(|(from, to)| *from..*to).collect();
-        nearest(examples, &places, vector, count)
+    let mut near = Vec::new();
+    for (from, to) in ranked
+        .iter()
+        .take(4)
+        .filter_map(|(route, ..)| places.get(*route))
+    {
+        if near.len() < 64 || sentences.is_some() {
+            near.extend(*from..*to);
+        }
+    }
+    let figures = |nearest: &[(usize, f32)]| {
+        let cosines = || nearest.iter().take(count).map(|(_, cosine)| *cosine);
+        let mean = cosines().sum::<f32>() / cosines().len().max(1) as f32;
+        (mean, cosines().next().unwrap_or(0.0))
     };
-    let (words_mean, words_best) = alike(&tables.words_examples, &question.words);
-    let (plain_mean, plain_best) = alike(&tables.plain_examples, &question.plain);
-    let sentence = sentences.map(|(sentences, vector)| alike(&sentences.examples, vector));
+    let words = nearest(&tables.words_examples, &near, &question.words);
+    let same: Vec<usize> = words.iter().map(|(place, _)| *place).collect();
+    let (words_mean, words_best) = figures(&words);
+    let (plain_mean, plain_best) =
+        figures(&nearest(&tables.plain_examples, &same, &question.plain));
+    let sentence = sentences.map(|(of, vector)| figures(&nearest(&of.examples, &near, vector)));
     let total: f32 = ranked.iter().map(|(.., share)| share).sum();
     let features = Features {
         energy: best
@@ -125,19 +137,18 @@ fn ranked(logits: &[f32]) -> Vec<Ranked> {
     ranked
 }
 
-/// Mean of the `count` best cosines, and the best.
-fn nearest(examples: &Examples, places: &[usize], vector: &[f32], count: usize) -> (f32, f32) {
+/// The ten nearest of these examples with their cosines, best first.
+fn nearest(examples: &Examples, places: &[usize], vector: &[f32]) -> Vec<(usize, f32)> {
     let width = vector.len();
     let cosine = |at: &usize| {
         let steps = examples.steps.get(at * width..(at + 1) * width)?;
         let products = dot(vector, steps.iter().map(|step| f32::from(*step)));
-        Some(products * examples.scales.get(*at)?)
+        Some((*at, products * examples.scales.get(*at)?))
     };
-    let mut cosines: Vec<f32> = places.iter().filter_map(cosine).collect();
-    cosines.sort_by(|one, other| other.total_cmp(one));
-    cosines.truncate(count);
-    let mean = cosines.iter().sum::<f32>() / cosines.len().max(1) as f32;
-    (mean, cosines.first().copied().unwrap_or(0.0))
+    let mut cosines: Vec<(usize, f32)> = places.iter().filter_map(cosine).collect();
+    cosines.sort_by(|one, other| other.1.total_cmp(&one.1));
+    cosines.truncate(10);
+    cosines
 }
 
 /// The agent with the largest sum of shares: its best route, and the sum.

@@ -4,8 +4,10 @@ use super::changes::Size;
 use super::key::Key;
 use super::steps::Steps;
 use super::texts::Words;
+use crate::registry::Agent;
 use kgents_engine::deciders::router::Alternative;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -31,15 +33,15 @@ pub enum Basis {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decided {
     /// The chosen agent, as it was chosen: before a successor took over from it.
-    pub agent: String,
+    pub agent: SmolStr,
     /// Its cluster.
-    pub cluster: String,
+    pub cluster: SmolStr,
     /// Calibrated probability, 0.0 to 1.0.
     pub confidence: f32,
     /// What it rests on.
     pub basis: Basis,
     /// Best first; the first five count.
-    pub alternatives: Vec<Alternative>,
+    pub alternatives: Vec<Next>,
     /// Probability that anybody here does this, 0.0 to 1.0.
     pub in_scope: f32,
     /// Whether nothing but shared words could have led there: no encoder and no
@@ -49,13 +51,43 @@ pub struct Decided {
     pub encoder: Option<Arc<str>>,
 }
 
+/// An alternative as it is remembered.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Next {
+    /// The agent's name.
+    pub agent: SmolStr,
+    /// Its cluster.
+    pub cluster: SmolStr,
+    /// Calibrated probability, 0.0 to 1.0.
+    pub confidence: f32,
+}
+
+impl From<&Alternative> for Next {
+    fn from(one: &Alternative) -> Self {
+        Self {
+            agent: SmolStr::new(&one.agent),
+            cluster: SmolStr::new(&one.cluster),
+            confidence: one.confidence,
+        }
+    }
+}
+
+impl From<&Next> for Alternative {
+    fn from(one: &Next) -> Self {
+        Self {
+            agent: one.agent.as_str().to_owned(),
+            cluster: one.cluster.as_str().to_owned(),
+            confidence: one.confidence,
+        }
+    }
+}
+
 /// A remembered decision, found and still good.
 #[derive(Clone, Debug)]
 pub struct Served {
     /// The agent to take: the decided one, or its successor.
-    pub agent: String,
-    /// That agent's cluster.
-    pub cluster: String,
+    pub agent: Arc<Agent>,
     /// The decided agent's name where it is deprecated and `agent` takes over from
     /// it. Whether the caller may be led to the successor was never asked.
     pub instead_of: Option<String>,

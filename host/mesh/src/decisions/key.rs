@@ -41,11 +41,6 @@ impl Scope {
     /// The scope of these circumstances.
     pub fn of(given: &Circumstances<'_>) -> Self {
         let mut digest = Sha256::new();
-        let optional = |text: Option<&str>| match text {
-            // No text begins with a zero byte and means nothing.
-            None => "\0".to_owned(),
-            Some(text) => format!("\u{1}{text}"),
-        };
         text(&mut digest, given.trust_domain);
         text(&mut digest, given.cluster);
         text(&mut digest, given.who);
@@ -55,8 +50,13 @@ impl Scope {
             digest.update(threshold.to_bits().to_le_bytes());
         }
         digest.update(given.says);
-        text(&mut digest, &optional(given.encoder));
-        text(&mut digest, &optional(given.model));
+        for name in [given.encoder, given.model] {
+            // One text, whose first byte tells whether there is a name behind it.
+            let behind = name.unwrap_or_default();
+            digest.update(length(1 + behind.len()));
+            digest.update([u8::from(name.is_some())]);
+            digest.update(behind);
+        }
         Self(digest.finalize().into())
     }
 }

@@ -34,7 +34,7 @@ mod tests;
 mod texts;
 
 pub use counts::Counts;
-pub use entry::{Basis, Decided, Served};
+pub use entry::{Basis, Decided, Next, Served};
 pub(crate) use key::hex;
 pub use key::{Circumstances, Key, Scope, TEXT_BYTES_MAX};
 pub use lead::Lead;
@@ -143,12 +143,13 @@ impl Decisions {
             self.counters.misses.add();
             return Lookup::Pass;
         }
-        let begun = Instant::now();
+        let begun = patience.map(|patience| (Instant::now(), patience));
         for _ in 0..TRIES {
             let (found, waited) = match self.slots.get(key) {
                 Some(slot) => (GuardResult::Value(slot), false),
                 None => {
-                    let left = patience.unwrap_or_default().saturating_sub(begun.elapsed());
+                    let left = begun.map(|(at, patience)| patience.saturating_sub(at.elapsed()));
+                    let left = left.unwrap_or_default();
                     (self.slots.get_value_or_guard(key, Some(left)), true)
                 }
             };
@@ -177,22 +178,21 @@ impl Decisions {
         Lookup::Pass
     }
 
-    /// The nearest decided text of a scope, with its cosine: above 0.0, at most 1.0.
-    /// The direction has to be of the encoder that [`Lead::keep`] was given.
+    /// The nearest decided text of a scope, with its cosine: above 0.0, `cosine_min` at least,
+    /// at most 1.0. The direction has to be of the encoder that [`Lead::keep`] was given.
     pub fn nearest(
         &self,
         scope: &Scope,
-        to: &Steps,
+        (to, cosine_min): (&Steps, f32),
         directory: &Arc<Directory>,
     ) -> Option<(f32, Served)> {
         if !self.is_newest(directory) {
             return None;
         }
-        let holds = |entry: &Entry| self.serve(entry, directory).is_some();
-        let (cosine, entry) = self.similar.nearest(scope, to, holds)?;
-        let served = self.serve(&entry, directory)?;
+        let serve = |entry: &Entry| self.serve(entry, directory);
+        let nearest = self.similar.nearest(scope, (to, cosine_min), serve)?;
         self.counters.similar.add();
-        Some((cosine, served))
+        Some(nearest)
     }
 
     /// Takes in what changed since it was last told: cards, and which agents fail
@@ -254,8 +254,7 @@ impl Decisions {
             Some(_) => (successor(directory, agent)?, Some(agent.name.clone())),
         };
         (taken.status() != Status::Failed).then(|| Served {
-            agent: taken.name.clone(),
-            cluster: taken.cluster.to_string(),
+            agent: Arc::clone(taken),
             instead_of,
             decided: Arc::clone(decided),
             text: Arc::clone(&entry.text),

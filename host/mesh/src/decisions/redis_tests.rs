@@ -76,7 +76,7 @@ fn decisions(world: &World, redis: &Arc<Redis>) -> Decisions {
 fn ask(decisions: &Decisions, world: &World, question: &str) -> String {
     let patience = Some(Duration::from_secs(60));
     match decisions.lookup(&key(question), &world.directory(), patience) {
-        Lookup::Hit(served) => served.agent,
+        Lookup::Hit(served) => served.agent.name.clone(),
         Lookup::Lead(lead) => {
             lead.keep(decided("translator", &[]), None);
             "translator".to_owned()

@@ -41,10 +41,24 @@ impl Rows {
     /// same.
     pub(super) fn nearest(&self, to: &Steps) -> Option<(usize, f32)> {
         #[cfg(target_arch = "x86_64")]
-        if std::arch::is_x86_feature_detected!("avx2") {
-            // SAFETY: AVX2 was detected on the line before.
-            return unsafe { self.scan_avx2(to) };
+        {
+            use std::arch::is_x86_feature_detected as has;
+            if has!("avx512vpopcntdq") && has!("avx512bw") && has!("avx512vl") {
+                // SAFETY: all three were detected on the line before.
+                return unsafe { self.scan_avx512(to) };
+            }
+            if has!("avx2") {
+                // SAFETY: AVX2 was detected on the line before.
+                return unsafe { self.scan_avx2(to) };
+            }
         }
+        self.scan(to)
+    }
+
+    /// Counts the bits of eight rows in one instruction.
+    #[cfg(target_arch = "x86_64")]
+    #[target_feature(enable = "avx512vpopcntdq,avx512bw,avx512vl")]
+    fn scan_avx512(&self, to: &Steps) -> Option<(usize, f32)> {
         self.scan(to)
     }
 
@@ -57,11 +71,11 @@ impl Rows {
     #[inline(always)]
     fn scan(&self, to: &Steps) -> Option<(usize, f32)> {
         let signs = to.signs();
-        let mut distances = Vec::with_capacity(self.empty.len() + STRIDE);
-        distances.extend_from_slice(&self.empty);
-        distances.resize(self.empty.len().next_multiple_of(STRIDE), u8::MAX);
-        for (distance, other) in distances.iter_mut().zip(&self.signs) {
-            *distance |= (signs ^ other).count_ones() as u8;
+        let mut distances = vec![u8::MAX; self.empty.len().next_multiple_of(STRIDE)];
+        for (distance, (other, empty)) in
+            distances.iter_mut().zip(self.signs.iter().zip(&self.empty))
+        {
+            *distance = empty | (signs ^ other).count_ones() as u8;
         }
         // Where all are empty, that is beyond a byte.
         let near = least(&distances).checked_add(SLACK)?;

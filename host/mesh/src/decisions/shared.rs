@@ -1,10 +1,10 @@
 //! Decisions shared with other processes, or outliving this one: what is asked of
 //! such a store, and how a decision is written.
 
-use super::entry::{Basis, Decided};
+use super::entry::{Basis, Decided, Next};
 use super::key::Key;
-use kgents_engine::deciders::router::Alternative;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 /// Of this form of values; another form has other names.
 pub(super) const PREFIX: &str = "kgents:decisions:v1:";
@@ -50,8 +50,8 @@ struct Value {
     version: u8,
     /// Digest of the fleet that it was made for.
     fleet: String,
-    agent: String,
-    cluster: String,
+    agent: SmolStr,
+    cluster: SmolStr,
     confidence: f32,
     basis: Basis,
     alternatives: Vec<Next>,
@@ -61,24 +61,11 @@ struct Value {
     encoder: Option<String>,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Next {
-    agent: String,
-    cluster: String,
-    confidence: f32,
-}
-
 /// Version of the value within its names.
 const VERSION: u8 = 1;
 
 /// A decision as bytes.
 pub fn write(decided: &Decided, fleet: &str) -> Vec<u8> {
-    let next = |a: &Alternative| Next {
-        agent: a.agent.clone(),
-        cluster: a.cluster.clone(),
-        confidence: a.confidence,
-    };
     let value = Value {
         version: VERSION,
         fleet: fleet.to_owned(),
@@ -86,7 +73,7 @@ pub fn write(decided: &Decided, fleet: &str) -> Vec<u8> {
         cluster: decided.cluster.clone(),
         confidence: decided.confidence,
         basis: decided.basis,
-        alternatives: decided.alternatives.iter().map(next).collect(),
+        alternatives: decided.alternatives.clone(),
         in_scope: decided.in_scope,
         by_words_alone: decided.by_words_alone,
         encoder: decided.encoder.as_deref().map(str::to_owned),
@@ -110,17 +97,12 @@ pub fn read(bytes: &[u8], fleet: &str) -> Result<Option<Decided>, Foreign> {
     if value.fleet != fleet {
         return Ok(None);
     }
-    let next = |next: Next| Alternative {
-        agent: next.agent,
-        cluster: next.cluster,
-        confidence: next.confidence,
-    };
     let decided = Decided {
         agent: value.agent,
         cluster: value.cluster,
         confidence: value.confidence,
         basis: value.basis,
-        alternatives: value.alternatives.into_iter().map(next).collect(),
+        alternatives: value.alternatives,
         in_scope: value.in_scope,
         by_words_alone: value.by_words_alone,
         encoder: value.encoder.map(Into::into),
@@ -137,14 +119,14 @@ mod tests {
     use proptest::prelude::*;
 
     fn decided() -> Decided {
-        let next = Alternative {
-            agent: "b".to_owned(),
-            cluster: "eu".to_owned(),
+        let next = Next {
+            agent: "b".into(),
+            cluster: "eu".into(),
             confidence: 0.1,
         };
         Decided {
-            agent: "a".to_owned(),
-            cluster: "local".to_owned(),
+            agent: "a".into(),
+            cluster: "local".into(),
             confidence: 0.912_345,
             basis: Basis::Classifier,
             alternatives: vec![next],

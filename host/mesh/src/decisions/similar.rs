@@ -59,30 +59,31 @@ impl Similar {
         }
     }
 
-    /// The nearest text whose decision holds, and its cosine. Those that do not hold
-    /// are taken out.
-    pub(super) fn nearest(
+    /// The nearest text whose decision holds, as `serve` gives it, and its cosine, which is
+    /// `cosine_min` at least. Those that do not hold are taken out.
+    pub(super) fn nearest<T>(
         &self,
         scope: &Scope,
-        to: &Steps,
-        holds: impl Fn(&Entry) -> bool,
-    ) -> Option<(f32, Arc<Entry>)> {
+        (to, cosine_min): (&Steps, f32),
+        serve: impl Fn(&Entry) -> Option<T>,
+    ) -> Option<(f32, T)> {
         let texts = Arc::clone(self.inner.lock().scopes.get(scope)?);
         let mut gone = 0;
         let mut found = None;
         {
             let mut texts = texts.lock();
             for _ in 0..TRIES {
-                let Some((row, cosine)) = texts.directions.nearest(to) else {
+                let nearest = texts.directions.nearest(to);
+                let Some((row, cosine)) = nearest.filter(|(_, cosine)| *cosine >= cosine_min)
+                else {
                     break;
                 };
-                match texts.rows.get(row).and_then(Option::as_ref) {
-                    Some(entry) if holds(entry) => {
-                        found = Some((cosine, Arc::clone(entry)));
-                        break;
-                    }
-                    _ => gone += usize::from(texts.empty(row)),
+                let entry = texts.rows.get(row).and_then(Option::as_deref);
+                if let Some(served) = entry.and_then(&serve) {
+                    found = Some((cosine, served));
+                    break;
                 }
+                gone += usize::from(texts.empty(row));
             }
         }
         if gone > 0 {
@@ -171,8 +172,8 @@ mod tests {
 
     fn entry(scope: Scope, text: &str) -> Arc<Entry> {
         let decided = Decided {
-            agent: "a".to_owned(),
-            cluster: "local".to_owned(),
+            agent: "a".into(),
+            cluster: "local".into(),
             confidence: 0.9,
             basis: Basis::Search,
             alternatives: Vec::new(),
@@ -193,8 +194,8 @@ mod tests {
     }
 
     fn found(similar: &Similar, scope: &Scope, number: usize) -> Option<String> {
-        let (_, entry) = similar.nearest(scope, &direction(number), |_| true)?;
-        Some(entry.text.to_string())
+        let text = |entry: &Entry| Some(entry.text.to_string());
+        Some(similar.nearest(scope, (&direction(number), 0.0), text)?.1)
     }
 
     #[test]
@@ -236,10 +237,16 @@ mod tests {
                 entry(scope, &format!("t{number}")),
             );
         }
-        let holds = |entry: &Entry| &*entry.text != "t0";
-        let (_, entry) = similar.nearest(&scope, &direction(0), holds).unwrap();
-        assert_eq!((&*entry.text, similar.len()), ("t1", 2));
-        assert!(similar.nearest(&scope, &direction(0), |_| false).is_none());
+        let serve = |entry: &Entry| Some(entry.text.to_string()).filter(|text| text != "t0");
+        let to = (&direction(0), 0.0);
+        let (cosine, text) = similar.nearest(&scope, to, serve).unwrap();
+        assert_eq!((&*text, similar.len()), ("t1", 2));
+        assert_eq!(
+            similar.nearest(&scope, (to.0, cosine.next_up()), serve),
+            None
+        );
+        assert_eq!(similar.len(), 2, "what is too far stays");
+        assert_eq!(similar.nearest(&scope, to, |_| None::<()>), None);
         assert_eq!(similar.len(), 0);
         assert!(similar.inner.lock().scopes.is_empty());
     }

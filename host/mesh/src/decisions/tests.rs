@@ -5,7 +5,6 @@ mod anew;
 use super::*;
 use crate::registry::{Embedder, Entry as CardEntry, Registry};
 use crate::store::Store;
-use kgents_engine::deciders::router::Alternative;
 use kgents_gateway::call::Payload;
 use kgents_gateway::card::Card;
 use parking_lot::Mutex;
@@ -119,14 +118,14 @@ pub(super) fn key(text: &str) -> Key {
 }
 
 pub(super) fn decided(agent: &str, next: &[&str]) -> Decided {
-    let alternative = |agent: &&str| Alternative {
-        agent: (*agent).to_owned(),
-        cluster: "local".to_owned(),
+    let alternative = |agent: &&str| Next {
+        agent: (*agent).into(),
+        cluster: "local".into(),
         confidence: 0.05,
     };
     Decided {
-        agent: agent.to_owned(),
-        cluster: "local".to_owned(),
+        agent: agent.into(),
+        cluster: "local".into(),
         confidence: 0.95,
         basis: Basis::Classifier,
         alternatives: next.iter().map(alternative).collect(),
@@ -147,7 +146,7 @@ fn keep(decisions: &Decisions, world: &World, text: &str, decided: Decided) {
 /// Whom a question is led to from memory.
 fn known(decisions: &Decisions, world: &World, text: &str) -> Option<String> {
     match decisions.lookup(&key(text), &world.directory(), None) {
-        Lookup::Hit(served) => Some(served.agent),
+        Lookup::Hit(served) => Some(served.agent.name.clone()),
         Lookup::Lead(_) | Lookup::Pass => None,
     }
 }
@@ -361,7 +360,7 @@ fn an_old_view_of_the_fleet_is_neither_served_nor_kept() {
     assert!(matches!(found, Lookup::Pass));
     assert!(
         decisions
-            .nearest(&scope(), &encode("french").unwrap(), &old)
+            .nearest(&scope(), (&encode("french").unwrap(), 0.0), &old)
             .is_none()
     );
 }
@@ -392,7 +391,7 @@ fn a_deprecated_agent_s_questions_go_to_its_successor_and_say_so() {
     let Lookup::Hit(served) = decisions.lookup(&key(QUESTION), &world.directory(), None) else {
         panic!("the decision is gone");
     };
-    assert_eq!(served.agent, "weather");
+    assert_eq!(served.agent.name, "weather");
     assert_eq!(served.instead_of.as_deref(), Some("translator"));
     assert_eq!(served.decided.agent, "translator");
     // The successor fails: nobody takes it from memory.
@@ -454,7 +453,7 @@ fn a_stampede_is_one_computation() {
             threads.spawn(|| {
                 barrier.wait();
                 match decisions.lookup(&key(QUESTION), &world.directory(), LONG) {
-                    Lookup::Hit(served) => assert_eq!(served.agent, "translator"),
+                    Lookup::Hit(served) => assert_eq!(served.agent.name, "translator"),
                     Lookup::Lead(lead) => {
                         *computed.lock() += 1;
                         lead.keep(decided("translator", &[]), None);
@@ -535,9 +534,12 @@ fn who_has_no_patience_goes_on_at_once() {
 fn the_nearest_decided_text_is_found_while_its_decision_holds() {
     let (world, decisions) = settled();
     let to = encode("pay the french bill in french").unwrap();
-    let near = |decisions: &Decisions| decisions.nearest(&scope(), &to, &world.directory());
+    let near = |decisions: &Decisions| decisions.nearest(&scope(), (&to, 0.0), &world.directory());
     let (cosine, served) = near(&decisions).unwrap();
-    assert_eq!((&*served.text, &*served.agent), (QUESTION, "translator"));
+    assert_eq!(
+        (&*served.text, &*served.agent.name),
+        (QUESTION, "translator")
+    );
     assert!((to.cosine(&encode(QUESTION).unwrap()) - cosine).abs() < 1e-5);
     assert!(near(&Decisions::new(64, &world.directory(), None, None)).is_none());
     world.put("translator", "poems");
@@ -561,7 +563,7 @@ fn likeness_of_likeness_is_never_compared_with() {
     let to = encode(QUESTION).unwrap();
     assert!(
         decisions
-            .nearest(&scope(), &to, &world.directory())
+            .nearest(&scope(), (&to, 0.0), &world.directory())
             .is_none()
     );
 }
@@ -593,7 +595,7 @@ fn sharing(world: &World, shared: &Arc<Fake>) -> Decisions {
 
 fn from_shared(decisions: &Decisions, world: &World) -> Option<String> {
     match decisions.lookup(&key(QUESTION), &world.directory(), LONG) {
-        Lookup::Hit(served) => Some(served.agent),
+        Lookup::Hit(served) => Some(served.agent.name.clone()),
         Lookup::Lead(_) | Lookup::Pass => None,
     }
 }

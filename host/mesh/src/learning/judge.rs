@@ -67,7 +67,7 @@ pub(super) fn judged(
     tables: &Tables,
     question: &Vectors,
 ) -> Result<Option<Judged>, kgents_engine::Error> {
-    let question = vectors(question);
+    let question = vectors(question.clone());
     let limit = u32::try_from(RANKED_MAX).unwrap_or(u32::MAX);
     let ranked = model.rank(&question, limit)?;
     let Some(classified) = model.judge(&question, &ranked)? else {
@@ -93,11 +93,11 @@ pub(super) fn judged(
 }
 
 /// A question's vectors as the router takes them.
-pub fn vectors(of: &Vectors) -> wit::Vectors {
+pub fn vectors(of: Vectors) -> wit::Vectors {
     wit::Vectors {
-        words: of.words.clone(),
-        plain: of.plain.clone(),
-        sentence: of.sentence.clone(),
+        words: of.words,
+        plain: of.plain,
+        sentence: of.sentence,
     }
 }
 

@@ -1,17 +1,15 @@
 //! What was decided before: the same question, or one much like it.
 
 use super::{Climb, Routing};
-use crate::decisions::{Lead, Lookup, Served};
-use kgents_engine::deciders::router::{Ranked, Remembered, Similar};
+use crate::decisions::{Decided, Lead, Lookup, Next, Served};
+use kgents_engine::deciders::router::{Alternative, Remembered, Similar};
 use kgents_gateway::call::Failure;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long to wait for whoever decides the same question: as long as deciding takes
 /// on a machine that is busy.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// Routes whose shares count for a paraphrase, which needs half of all at least. One whose
-/// agent has that only over more of them is left to the classifier.
-const SHARES: u32 = 4;
 
 impl Routing {
     pub(super) fn cache<'a>(
@@ -38,15 +36,31 @@ impl Routing {
         climb.remembered_by.clone_from(&served.decided.encoder);
         Ok(Some(Remembered {
             confidence: served.decided.confidence,
-            alternatives: served.decided.alternatives.clone(),
-            agent: served.agent,
-            cluster: served.cluster,
+            alternatives: served.decided.alternatives.iter().map(Into::into).collect(),
+            agent: served.agent.name.clone(),
+            cluster: served.agent.cluster.to_string(),
             instead_of: served.instead_of,
         }))
     }
 
     /// The nearest text that was decided, with what the model makes of going there.
     pub(super) fn similar(&self, climb: &mut Climb) -> Result<Option<Similar>, Failure> {
+        let Some((mut similar, decided)) = self.nearest(climb)? else {
+            return Ok(None);
+        };
+        similar.probability = self.share(climb, &similar);
+        if similar.probability < similar.probability_min && !climb.asked.explain {
+            return Ok(None);
+        }
+        similar.alternatives = Some(climb.alternatives(&decided));
+        Ok(Some(similar))
+    }
+
+    /// The same without probability and alternatives, and what was decided of that text.
+    pub(super) fn nearest(
+        &self,
+        climb: &mut Climb,
+    ) -> Result<Option<(Similar, Arc<Decided>)>, Failure> {
         let Some(learnt) = climb.learnt.clone() else {
             return Ok(None);
         };
@@ -59,60 +73,54 @@ impl Routing {
             return Ok(None);
         };
         let asked = &climb.asked;
-        let nearest = self
-            .parts
-            .decisions
-            .nearest(&asked.scope, direction, &asked.directory);
         // What is further away is no evidence, but an explanation tells how far.
-        let nearest = nearest.filter(|(cosine, _)| *cosine >= cosine_min || asked.explain);
-        let Some((cosine, served)) = nearest else {
+        let to = (direction, if asked.explain { 0.0 } else { cosine_min });
+        let decisions = &self.parts.decisions;
+        let Some((cosine, served)) = decisions.nearest(&asked.scope, to, &asked.directory) else {
             return Ok(None);
         };
-        if !self.may_serve(climb, &served)? {
+        let is_refuted = climb
+            .rejections
+            .rejects(&asked.normal, &served.decided.agent);
+        if is_refuted || !self.may_serve(climb, &served)? {
             return Ok(None);
         }
         // Where that one was led to then, before a successor took over.
-        let routes = &learnt.model.tables().routes;
-        let decided = &served.decided;
-        let is_its = |ranked: &&Ranked| {
-            let route = routes.get(ranked.route as usize);
-            route.is_some_and(|r| r.agent == decided.agent && r.cluster == decided.cluster)
-        };
-        let ranked = self.ranked(climb, &learnt, SHARES);
-        let shares = ranked.iter().filter(is_its);
-        let probability: f32 = shares.map(|ranked| ranked.probability).sum();
-        let is_refuted = |agent: &str| climb.rejections.rejects(&climb.asked.normal, agent);
-        if is_refuted(&decided.agent) {
-            return Ok(None);
-        }
-        let others = decided
-            .alternatives
-            .iter()
-            .filter(|one| !is_refuted(&one.agent));
-        Ok(Some(Similar {
+        let decided = served.decided;
+        let similar = Similar {
+            agent: decided.agent.as_str().to_owned(),
+            cluster: decided.cluster.as_str().to_owned(),
             confidence: decided.confidence,
             cosine,
-            probability: probability.min(1.0),
+            probability: 0.0,
             probability_min,
             cosine_min,
-            agent: decided.agent.clone(),
-            cluster: decided.cluster.clone(),
-            alternatives: Some(others.cloned().collect()),
-        }))
+            alternatives: None,
+        };
+        Ok(Some((similar, decided)))
     }
 
     /// Whether what was decided before may be served to this caller for these words.
     fn may_serve(&self, climb: &Climb, served: &Served) -> Result<bool, Failure> {
-        let asked = &climb.asked;
         let rejections = &climb.rejections;
         if rejections.rejects(&served.text, &served.decided.agent) {
             return Ok(false);
         }
-        let Some(agent) = asked.directory.agent(&served.agent) else {
-            return Ok(false);
-        };
-        let eligible = self.eligible(climb, &[agent])?;
+        let eligible = self.eligible(climb, &[&served.agent])?;
         Ok(eligible.contains(&true))
+    }
+}
+
+impl Climb {
+    /// Who came next for a similar text, but for those refuted for this one.
+    pub(super) fn alternatives(&self, decided: &Decided) -> Vec<Alternative> {
+        let is_left = |one: &&Next| !self.rejections.rejects(&self.asked.normal, &one.agent);
+        decided
+            .alternatives
+            .iter()
+            .filter(is_left)
+            .map(Into::into)
+            .collect()
     }
 }
 

@@ -7,7 +7,7 @@ use crate::learning::judge::vectors;
 use crate::learning::{Learnt, Rejections};
 use crate::registry::{self, Agent, Via};
 use kgents_encoder::Embedding;
-use kgents_engine::deciders::router::{Classified, Evidence, Named, Ranked, Ruled, Rung, Vectors};
+use kgents_engine::deciders::router::{Classified, Evidence, Named, Ruled, Rung, Similar, Vectors};
 use kgents_gateway::call::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -123,8 +123,8 @@ impl Routing {
         Ok(Gathered::Done)
     }
 
-    /// Gathers at once what the router would ask for before the classifier, in its order,
-    /// so that it need not be asked for each.
+    /// Gathers at once what the router would ask for up to the cache, in its order, so that
+    /// it need not be asked for each.
     pub(super) fn gather_quick<'a>(
         &'a self,
         climb: &mut Climb,
@@ -150,9 +150,6 @@ impl Routing {
         }
         if climb.evidence.cache.is_none() {
             self.gather(Rung::Cache, climb, lead)?;
-        }
-        if climb.evidence.cache == Some(None) && climb.evidence.similar.is_none() {
-            self.gather(Rung::Similar, climb, lead)?;
         }
         Ok(())
     }
@@ -275,19 +272,22 @@ impl Routing {
     pub(super) fn in_words<'a>(&self, climb: &'a mut Climb, learnt: &Learnt) -> &'a mut Words {
         let text = &climb.asked.text;
         climb.words.get_or_insert_with(|| {
-            let vectors = vectors(&learnt.model.vectors(text, None));
+            let vectors = vectors(learnt.model.vectors(text, None));
             let direction = Steps::of(&vectors.words);
             Words { vectors, direction }
         })
     }
 
-    /// The best routes by the words alone.
-    pub(super) fn ranked(&self, climb: &mut Climb, learnt: &Learnt, limit: u32) -> Vec<Ranked> {
-        let words = self.in_words(climb, learnt);
-        let ranked = learnt.router.rank(&words.vectors, limit);
-        ranked.unwrap_or_else(|error| {
+    /// The probability, by the words alone, that it goes where a similar text went.
+    pub(super) fn share(&self, climb: &mut Climb, similar: &Similar) -> f32 {
+        let Some((learnt, words)) = climb.learnt.as_ref().zip(climb.words.as_ref()) else {
+            return 0.0;
+        };
+        let agent = (&*similar.agent, &*similar.cluster);
+        let share = learnt.router.share(&words.vectors, agent);
+        share.unwrap_or_else(|error| {
             self.not_judged(climb, &error);
-            Vec::new()
+            0.0
         })
     }
 

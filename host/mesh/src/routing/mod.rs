@@ -4,7 +4,8 @@
 //! In reading order: this file, [`climb`] (one question and its evidence), `candidates`
 //! (who is weighed), `usable` over `sight` (whom a caller may be led to), `conversation`
 //! (who has it), `before` (what was decided before), `sentences` (what was encoded before),
-//! [`routed`] (what came of it), `explain` (how), [`kept`] and `keep` (what history keeps of it).
+//! `settle` (the short way of a new question), [`routed`] (what came of it), `explain` (how),
+//! [`kept`] and `keep` (what history keeps of it).
 
 mod before;
 mod candidates;
@@ -15,6 +16,7 @@ mod keep;
 pub mod kept;
 mod routed;
 mod sentences;
+mod settle;
 mod sight;
 mod usable;
 
@@ -31,10 +33,9 @@ use crate::learning::Teacher;
 use crate::ports::{self, Policy};
 use crate::principal::Principal;
 use crate::registry::{Agent, Directory, Via};
-use candidates::RANKED;
 use climb::{Gathered, named, nothing};
-use kgents_engine::deciders::router::{Among, Decision, Evidence, Question, Rung, Step};
-use kgents_engine::{Origin, Router};
+use kgents_engine::Router;
+use kgents_engine::deciders::router::{Decision, Evidence, Question, Rung, Step};
 use kgents_gateway::call::{Failure, FailureKind};
 use kgents_search::words::{clip, normalise};
 use sentences::Sentences;
@@ -270,10 +271,8 @@ impl Routing {
         let question = self.question(climb);
         let mut lead: Option<Lead<'_>> = None;
         self.gather_quick(climb, &mut lead)?;
-        // Somebody else may have decided the same since likeness was looked for.
-        let is_new = climb.evidence.cache == Some(None) && climb.evidence.similar.is_some();
         let mut next = None;
-        if is_new && climb.evidence.classifier.is_none() {
+        if climb.evidence.cache == Some(None) && climb.evidence.classifier.is_none() {
             next = match self.settled(&question, climb)? {
                 Some(Step::Decided(decision)) => {
                     return self.routed(decision, climb, lead).map(Some);
@@ -299,58 +298,6 @@ impl Routing {
             }
         }
         Err(undecided())
-    }
-
-    /// Decides by what the model makes of it, or tells what else is needed, in one call with
-    /// the judgement, which becomes evidence then; none where that takes longer, and where
-    /// deciders are asked elsewhere.
-    fn settled(&self, question: &Question, climb: &mut Climb) -> Result<Option<Step>, Failure> {
-        let Some(learnt) = climb.learnt.clone() else {
-            return Ok(None);
-        };
-        // A paraphrase is not to wait for the sentence encoder.
-        let may_encode = climb.may_block && climb.evidence.similar == Some(None);
-        let is_long = learnt.model.tables().sentences.is_some() && !may_encode;
-        if is_long || self.parts.router.origin() == Origin::Remote {
-            return Ok(None);
-        }
-        let vectors = self.vectors(climb, &learnt);
-        let settle = |climb: &Climb, among| {
-            let settled = learnt
-                .router
-                .settle(question, &climb.evidence, &vectors, &among);
-            // What fails is told of where the judgement is asked for by itself.
-            settled.ok()
-        };
-        // Mostly the caller may be led to all of the best, and asking afterwards is sooner.
-        let mut settled = None;
-        if !self.hides(&climb.asked) {
-            settled = settle(climb, Among::Best(RANKED));
-            if let Some(of) = &settled
-                && !self.may_all(climb, &learnt, &of.routes)?
-            {
-                settled = None;
-            }
-        }
-        if settled.is_none() {
-            let Ok(ranked) = learnt.router.rank(&vectors, RANKED) else {
-                return Ok(None);
-            };
-            let Some(ranked) = self.among(climb, &learnt, ranked, RANKED)? else {
-                return Ok(None);
-            };
-            settled = settle(climb, Among::These(ranked));
-        }
-        let Some(settled) = settled else {
-            return Ok(None);
-        };
-        match &settled.step {
-            Step::Need(_) => climb.evidence.classifier = Some(settled.classified),
-            // As evidence they are weighed as one.
-            Step::Decided(decision) if climb.is_divided(decision) => return Ok(None),
-            Step::Decided(_) => {}
-        }
-        Ok(Some(settled.step))
     }
 
     fn question(&self, climb: &Climb) -> Question {

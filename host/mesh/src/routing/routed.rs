@@ -191,15 +191,19 @@ fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb, encoder: Option<Arc<
             return lead.nothing();
         }
     };
-    let Some(agent) = decision.agent.clone().filter(|_| climb.degraded.is_none()) else {
+    let Some(agent) = decision
+        .agent
+        .as_deref()
+        .filter(|_| climb.degraded.is_none())
+    else {
         return lead.nothing();
     };
     let decided = Decided {
-        agent,
-        cluster: decision.cluster.clone().unwrap_or_default(),
+        agent: agent.into(),
+        cluster: decision.cluster.as_deref().unwrap_or_default().into(),
         confidence: decision.confidence,
         basis,
-        alternatives: decision.alternatives.clone(),
+        alternatives: decision.alternatives.iter().map(Into::into).collect(),
         in_scope: decision.in_scope,
         by_words_alone: climb.is_by_words_alone(),
         encoder,

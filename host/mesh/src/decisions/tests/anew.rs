@@ -23,9 +23,9 @@ fn decide(directory: &Directory, question: &str) -> Option<Decided> {
     found.sort_by(|a, b| b.0.total_cmp(&a.0));
     let (best, agent) = found.first()?.clone();
     let second = found.get(1).map_or(0.0, |(score, _)| *score);
-    let alternative = |(score, agent): &(f32, String)| Alternative {
-        agent: agent.clone(),
-        cluster: "local".to_owned(),
+    let alternative = |(score, agent): &(f32, String)| Next {
+        agent: agent.into(),
+        cluster: "local".into(),
         confidence: score / (best + second),
     };
     (best > second).then(|| Decided {
@@ -95,7 +95,7 @@ proptest! {
             told.retain(|(words, _)| tells_something(&fleet, words));
             for (_, question) in &told {
                 if let Some(agent) = known(&decisions, &world, question) {
-                    let anew = decide(&directory, question).map(|decided| decided.agent);
+                    let anew = decide(&directory, question).map(|decided| decided.agent.to_string());
                     prop_assert_eq!(Some(agent), anew, "{}", question);
                 }
             }
