@@ -37,6 +37,8 @@ use clinc::Clinc;
 
 /// Of so many questions one is asked where a rough figure will do.
 const ONE_IN: usize = 10;
+/// Root of the callers' identities.
+const TRUST_DOMAIN: &str = "mesh.local";
 /// The policies of a mesh that says nothing of them.
 const OPEN: &str = "@id(\"open\") permit (principal, action, resource);";
 
@@ -97,7 +99,7 @@ impl Mesh {
             name: "open.cedar".to_owned(),
             text: OPEN.to_owned(),
         };
-        let policy = PolicyStore::open(decider, &[open], fleet::CLUSTER, "mesh.local")?;
+        let policy = PolicyStore::open(decider, &[open], fleet::CLUSTER, TRUST_DOMAIN)?;
         let encoder = encoder::open().ok();
         Ok(Self {
             router: Router::load(&engine, &read("router")?.artifact())?,

@@ -245,8 +245,25 @@ impl Trial {
     /// # Errors
     /// [`Error::Routing`] and [`Error::Less`].
     pub fn decide_in(&self, routing: &Routing, text: &str) -> Result<(Routed, Times), Error> {
+        self.decide_as(&self.who, routing, text)
+    }
+
+    /// The same for some caller.
+    ///
+    /// # Errors
+    /// As for [`Trial::decide_in`].
+    pub fn decide_as(
+        &self,
+        who: &Principal,
+        routing: &Routing,
+        text: &str,
+    ) -> Result<(Routed, Times), Error> {
         let (began, encoded) = (Instant::now(), self.encoded());
-        let mut climb = self.ask(routing, text);
+        let asking = Asking {
+            text,
+            ..Asking::default()
+        };
+        let mut climb = routing.ask(who, &asking);
         let routed = match routing.at_once(&mut climb)? {
             Some(routed) => routed,
             None => routing.decide(&mut climb)?,

@@ -9,8 +9,10 @@ use anyhow::{Result, ensure};
 use kgents_engine::deciders::router::Method;
 use kgents_evaluation::Trial;
 use kgents_mesh::decisions::ENTRIES;
+use kgents_mesh::principal::Principal;
 use kgents_mesh::routing::{Routing, method_name};
 
+use super::TRUST_DOMAIN;
 use super::clinc::Clinc;
 use crate::Settings;
 use crate::table::{Cell, Table};
@@ -23,7 +25,8 @@ const QUESTIONS: usize = 500;
 /// Questions after which an empty loop runs as often.
 const IN_A_ROW: usize = 500;
 
-/// How often a memory is filled, and asked what it has not seen.
+/// Callers that ask what the memory has not seen of them. As many have asked before, which is
+/// about what it takes until each decision that is kept puts another out.
 const ROUNDS: usize = 20;
 
 /// What the figures go into.
@@ -102,8 +105,9 @@ pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table)
     Ok(())
 }
 
-/// New questions to a mesh that has been asked all training lines: each is looked for in
-/// memory, compared with what is there, and remembered.
+/// New questions of callers who have asked all training lines, to a mesh that has been running
+/// for long: each is looked for in memory, compared with what is there, and remembered in the
+/// place of an older one.
 fn as_in_a_mesh(
     clinc: &Clinc,
     trial: &Trial,
@@ -119,13 +123,18 @@ fn as_in_a_mesh(
     // The file has them route by route, which would find each route's tables in the cache.
     let mut texts = texts.to_vec();
     texts.sort_by_key(|text| BuildHasherDefault::<DefaultHasher>::default().hash_one(text));
-    for _ in 0..rounds {
-        let routing = trial.routing(ENTRIES)?;
+    let routing = trial.routing(ENTRIES)?;
+    for round in 0..2 * rounds {
+        let who = format!("spiffe://{TRUST_DOMAIN}/users/caller-{round}");
+        let who = Principal::parse(&who, TRUST_DOMAIN)?;
         for line in &clinc.train {
-            trial.decide_in(&routing, &line.query)?;
+            trial.decide_as(&who, &routing, &line.query)?;
+        }
+        if round < rounds {
+            continue;
         }
         for text in &texts {
-            let (routed, times) = trial.decide_in(&routing, text)?;
+            let (routed, times) = trial.decide_as(&who, &routing, text)?;
             let way = ways.iter_mut().find(|way| way.0 == routed.decision.method);
             if let Some((_, _, taken, _)) = way {
                 taken.push(nanoseconds(times.whole));
