@@ -219,7 +219,7 @@ pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> Stri
                 skills.to_string(),
                 text(agent, "cluster"),
                 signer(agent),
-                text(agent, "description"),
+                description(agent),
             ]
         })
         .collect();
@@ -257,7 +257,7 @@ fn agent_text(agent: &Value, style: &Style) -> String {
     let mut lines = vec![format!(
         "{}  {}",
         style.bold(&text(agent, "name")),
-        text(agent, "description")
+        description(agent)
     )];
     let mut fact = |name: &str, value: String| {
         if !value.is_empty() {
@@ -309,6 +309,12 @@ async fn remove(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit,
         context.output.note(&left);
     }
     Ok(Exit::Done)
+}
+
+fn description(agent: &Value) -> String {
+    let is_deprecated = agent.get("deprecated") == Some(&Value::Bool(true));
+    let mark = if is_deprecated { "(deprecated) " } else { "" };
+    format!("{mark}{}", text(agent, "description"))
 }
 
 fn health(agent: &Value) -> String {
@@ -378,7 +384,8 @@ mod tests {
              "interfaces": [{"binding": "JSONRPC", "url": "http://127.0.0.1:8420/agents/b-gent"}],
              "source": "built-in", "version": "0.1.0", "signature": {"state": "verified", "signer": "acme",
              "not_covered": ["x-price"]}},
-            {"name": "translator", "description": "Translates.\u{1b}[2J", "cluster": "local", "health": "Failed"},
+            {"name": "translator", "description": "Translates.\u{1b}[2J", "cluster": "local", "health": "Failed",
+             "deprecated": true},
         ]})
     }
 
@@ -388,7 +395,7 @@ mod tests {
             list_text(&agents(), None, &Style::plain()),
             "NAME        HEALTH   SKILLS  CLUSTER  SIGNED BY  WHAT IT DOES\n\
              b-gent      healthy  1       local    acme       Keeps the token budget.\n\
-             translator  failed   0       local    nobody     Translates.[2J"
+             translator  failed   0       local    nobody     (deprecated) Translates.[2J"
         );
         assert!(list_text(&json!({}), None, &Style::plain()).starts_with("no agents"));
     }

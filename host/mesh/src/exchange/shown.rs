@@ -33,6 +33,8 @@ pub struct ShownAgent<'a> {
     health: Status,
     /// Why, in a sentence.
     health_reason: String,
+    /// Whether its card says that it is deprecated.
+    deprecated: bool,
     /// What the signatures of its card say.
     signature: Signature<'a>,
     /// What it can do.
@@ -108,6 +110,7 @@ impl Exchange {
             cluster: &agent.cluster,
             health: agent.status(),
             health_reason: self.health.reason(agent),
+            deprecated: agent.card.deprecated().is_some(),
             signature: agent.standing.shown(),
             skills: agent.card.skills.iter().map(skill).collect(),
             interfaces: interfaces.map(interface).collect(),
