@@ -114,7 +114,11 @@ fn replayed(mesh: &Mesh, candidate: &str) -> (Vec<(Value, Value, u64)>, Value) {
         let ran = mesh.cli(&[&words[..], &["--output", "json"]].concat());
         // Before the first is there, there is no history.
         let replay: Value = serde_json::from_str(&ran.stdout).unwrap();
-        (replay["questions"] == ASKED.len()).then_some(replay)
+        let is_all = replay["questions"] == ASKED.len();
+        if is_all {
+            ran.ended(i32::from(replay["replayed"] == 0));
+        }
+        is_all.then_some(replay)
     });
     let differences = replay["differences"].as_array().unwrap().iter();
     let mut differences: Vec<_> = differences
@@ -188,7 +192,7 @@ fn a_replay_tells_what_a_mesh_with_those_settings_does() {
     let erased = today.json(&["router", "forget", "/users/tester"]);
     assert_eq!(erased["erased"], true, "{erased}");
     let (none, replay) = replayed(&today, "agents: {cards: [painter.json]}\n");
-    assert_eq!(none, [], "{replay}");
+    assert_eq!((none, &replay["replayed"]), (vec![], &json!(0)), "{replay}");
     assert_eq!(replay["untold"][0]["why"], "forgotten", "{replay}");
 }
 

@@ -77,7 +77,8 @@ pub enum RouterCommand {
     /// The mesh keeps how questions were decided, without their words, for a week; the
     /// router decides them again under what the file says: thresholds, the fallback,
     /// agents that are missing or new, policies, another router. Only differences are
-    /// told. What cannot be told is counted with the reason, never guessed.
+    /// told. What cannot be told is counted with the reason, never guessed; where that is
+    /// all of them, the exit code is 1.
     ///
     /// Works while the mesh runs and when it does not.
     #[command(

@@ -69,7 +69,9 @@ pub async fn run(args: &ReplayArgs, context: &Context) -> Result<Exit, Failure> 
     context
         .output
         .show(&replayed, |style| text(&replayed, columns, style));
-    Ok(Exit::Done)
+    // No difference is not the same as none that can be told.
+    let is_untold = replayed.questions > 0 && replayed.replayed == 0;
+    Ok(if is_untold { Exit::Failed } else { Exit::Done })
 }
 
 /// Erases what history keeps of a caller's words.
