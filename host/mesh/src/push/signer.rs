@@ -6,6 +6,7 @@
 
 use super::Key;
 use crate::clock::Clock;
+use crate::decisions::hex;
 use crate::keyring::{Error, Keyring};
 use kgents_gateway::call::Payload;
 use kgents_signing::SignError;
@@ -65,7 +66,6 @@ impl Signer {
     pub(super) fn token(&self, of: &Notification<'_>) -> Result<String, SignError> {
         let now_s = self.clock.now_ms() / 1000;
         let body = digest(&SHA256, of.body);
-        let body = body.as_ref().iter().map(|byte| format!("{byte:02x}"));
         let claims = json!({
             "iss": self.issuer,
             "sub": of.owner,
@@ -75,7 +75,7 @@ impl Signer {
             "jti": format!("{:032x}", fastrand::u128(..)),
             "agent": of.key.agent,
             "taskId": of.key.task,
-            "request_body_sha256": body.collect::<String>(),
+            "request_body_sha256": hex(body.as_ref()),
         });
         self.keys.signing().token(&claims.to_string())
     }
