@@ -1,7 +1,7 @@
 //! How a new lesson is learnt: as a change of the model in force, or anew; and
 //! whether what came of it is good enough to replace the last good one.
 
-use super::lesson::{Key, share_changed, taken_back};
+use super::difference::{Key, share_changed, taken_back};
 use kgents_learn::{Lesson, Report, RouteReport};
 use std::collections::HashMap;
 

@@ -16,7 +16,7 @@ use crate::registry::{Agent, Directory, Origin};
 use kgents_gateway::card::Skill;
 use kgents_learn::{LINES_MAX, Lesson, Line, Route};
 use kgents_search::words::{clip, normalise, words};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// Below so many examples on its card and in files a route's description is a line of it.
@@ -89,67 +89,6 @@ fn made(
     }
     made.lesson = school.lesson(rejections, of_set);
     made
-}
-
-/// Share of the routes, 0.0 to 1.0, that are not as they were: new, gone, or with
-/// other lines.
-pub fn share_changed(before: &Lesson, now: &Lesson) -> f32 {
-    let (before, now) = (by_key(before), by_key(now));
-    let changed = now
-        .iter()
-        .filter(|(key, lines)| before.get(*key) != Some(lines));
-    let gone = before.keys().filter(|key| !now.contains_key(*key));
-    let count = changed.count() + gone.count();
-    count as f32 / before.len().max(now.len()).max(1) as f32
-}
-
-/// Agent, cluster and skill of a route.
-pub type Key<'a> = (&'a str, &'a str, &'a str);
-
-/// The routes of before that are still there and have lost lines, each with how many.
-pub fn taken_back<'a>(before: &'a Lesson, now: &Lesson) -> BTreeMap<Key<'a>, usize> {
-    let now = by_key(now);
-    let lost = |(key, lines): (Key<'a>, Vec<(&str, u32)>)| {
-        let left: HashSet<&str> = now.get(&key)?.iter().map(|(text, _)| *text).collect();
-        let lost = lines.iter().filter(|(text, _)| !left.contains(text));
-        Some((key, lost.count())).filter(|(_, count)| *count > 0)
-    };
-    by_key(before).into_iter().filter_map(lost).collect()
-}
-
-/// The lines that routes taught by examples did not have before, each after its agent's
-/// name. Nothing is led to the other routes by what was learnt.
-pub fn added<'a>(before: &Lesson, now: &'a Lesson) -> Vec<(&'a str, &'a str)> {
-    let known: HashSet<(Key<'_>, &str)> = taught_lines(before).collect();
-    let new = taught_lines(now).filter(|line| !known.contains(line));
-    new.map(|((agent, ..), text)| (agent, text)).collect()
-}
-
-fn taught_lines(lesson: &Lesson) -> impl Iterator<Item = (Key<'_>, &str)> {
-    lesson.lines.iter().filter_map(move |line| {
-        let route = lesson.routes.get(line.route as usize)?;
-        let key = (&*route.agent, &*route.cluster, &*route.skill);
-        route.is_taught.then_some((key, line.text.as_str()))
-    })
-}
-
-fn by_key(lesson: &Lesson) -> BTreeMap<Key<'_>, Vec<(&str, u32)>> {
-    let keys: Vec<Key<'_>> = lesson
-        .routes
-        .iter()
-        .map(|route| (&*route.agent, &*route.cluster, &*route.skill))
-        .collect();
-    let mut lines: BTreeMap<Key<'_>, Vec<(&str, u32)>> =
-        keys.iter().map(|key| (*key, Vec::new())).collect();
-    for line in &lesson.lines {
-        let of = keys
-            .get(line.route as usize)
-            .and_then(|key| lines.get_mut(key));
-        if let Some(of) = of {
-            of.push((&line.text, line.weight.to_bits()));
-        }
-    }
-    lines
 }
 
 /// All agents with the lines of their routes.
@@ -419,6 +358,7 @@ fn description(agent: &Agent, skill: Option<&Skill>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::super::difference::{share_changed, taken_back};
     use super::super::rejections::rejections;
     use super::super::voices::AUTHOR_WEIGHT_MAX;
     use super::*;

@@ -3,14 +3,15 @@
 //!
 //! Reading order: `taught` and `feedback` (what people say), `rejections` and
 //! `lesson` (that and the cards, as what is learnt from; how much of it counts is in
-//! `voices` over `disputes`), `course` (how, and whether it is good enough), `training` over `judge`
-//! and `sentences`, `teacher` (whose thread does it, when the `bell` rings), `whose`
-//! (the agents behind what was learnt); and `conversations`, which remembers who answered
-//! whom.
+//! `voices` over `disputes`), `course` over `difference` (how, and whether it is good enough),
+//! `training` over `judge` and `sentences`, `teacher` (whose thread does it, when the `bell`
+//! rings), `whose` (the agents behind what was learnt); and `conversations`, which remembers
+//! who answered whom.
 
 mod bell;
 pub mod conversations;
 pub mod course;
+mod difference;
 mod disputes;
 pub mod feedback;
 pub mod judge;

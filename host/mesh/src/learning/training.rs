@@ -2,8 +2,9 @@
 //! the last, how it is learnt, and whether what came of it is put in force.
 
 use super::course::{Course, Way, keeps};
+use super::difference::added;
 use super::judge::{RouterJudge, judged, load};
-use super::lesson::{Lessons, added, lessons};
+use super::lesson::{Lessons, lessons};
 use super::sentences::Stored;
 use super::taught::Unknown;
 use super::teacher::{Learnt, Room, State, taught};
