@@ -27,6 +27,11 @@ const CLEARLY: f32 = 0.2;
 /// left more than one line of it: honest neighbours seldom say so much more, floods do.
 const OFTEN: usize = 10;
 
+/// Cosine from which on a line is another wording of one of a flood: that of a paraphrase.
+const WORDING_MIN: f32 = 0.7;
+/// Lines of a card's floods that its others are compared with.
+const FLOODED_MAX: usize = 256;
+
 /// What turns a text into its direction, if it has one.
 type Encode = dyn Fn(&str) -> Option<Steps>;
 
@@ -103,8 +108,9 @@ impl Documented {
 }
 
 /// A line of a card that is another agent's business.
-struct Claimed<'a> {
-    said: &'a mut Said,
+struct Claimed {
+    /// Its place among the lines that its own card's descriptions are not about.
+    at: usize,
     /// Its cosine with the nearest of what that agent says.
     nearness: f32,
     /// How much better that agent's description fits it than its own card's.
@@ -188,7 +194,8 @@ fn against(line: &Steps, own: usize, all: &[Documented]) -> Option<usize> {
 /// Bounds what a card says of others' business, for each of them.
 fn hush(routes: &mut [Heard<'_>], own: usize, all: &[Documented], encode: &Encode) {
     let about = all.get(own).map_or(&[] as &[Steps], |own| &own.about);
-    let mut claims: BTreeMap<usize, Vec<Claimed<'_>>> = BTreeMap::new();
+    let mut claims: BTreeMap<usize, Vec<Claimed>> = BTreeMap::new();
+    let mut foreign: Vec<(&mut Said, Steps)> = Vec::new();
     let lines = routes.iter_mut().flat_map(|route| route.lines.iter_mut());
     for said in lines.filter(|said| said.author.is_card()) {
         let Some(line) = encode(&said.text) else {
@@ -201,38 +208,64 @@ fn hush(routes: &mut [Heard<'_>], own: usize, all: &[Documented], encode: &Encod
         }
         if let Some((other, nearness, better)) = claimant(&line, fits, own, all) {
             claims.entry(other).or_default().push(Claimed {
-                said,
+                at: foreign.len(),
                 nearness,
                 better,
             });
         }
+        foreign.push((said, line));
     }
+    let mut floods: Vec<usize> = Vec::new();
     for (other, claimed) in claims {
         if let Some(other) = all.get(other) {
-            bound(claimed, other);
+            floods.extend(bound(claimed, other, &mut foreign));
         }
+    }
+    // Some wordings of a flood always lie nearer to a third agent, or to nobody.
+    let some = floods
+        .iter()
+        .step_by(floods.len().div_ceil(FLOODED_MAX).max(1));
+    let some: Vec<Steps> = some
+        .filter_map(|at| Some(foreign.get(*at)?.1.clone()))
+        .collect();
+    let floods: HashSet<usize> = floods.into_iter().collect();
+    for (at, (said, line)) in foreign.into_iter().enumerate() {
+        said.is_hushed |= !floods.contains(&at) && cosine_max(&line, &some) >= WORDING_MIN;
     }
 }
 
 /// Leaves a card fewer lines of another agent's business than that one has, where it has
-/// more: those least like what that one says. The very words of that one are its own.
-fn bound(claimed: Vec<Claimed<'_>>, other: &Documented) {
+/// more: those least like what that one says. The very words of that one are its own. Gives
+/// the places of the lines where they are a flood, of which one is left.
+fn bound(
+    claimed: Vec<Claimed>,
+    other: &Documented,
+    lines: &mut [(&mut Said, Steps)],
+) -> Vec<usize> {
     let better: f32 = claimed.iter().map(|line| line.better).sum();
     if better < CLEARLY * claimed.len() as f32 {
-        return;
+        return Vec::new();
     }
-    let is_copied = |line: &Claimed<'_>| other.examples.contains(&line.said.normal);
+    let is_copied = |line: &Claimed| {
+        let said = lines.get(line.at);
+        said.is_some_and(|(said, _)| other.examples.contains(&said.normal))
+    };
     let (copied, mut left): (Vec<_>, Vec<_>) = claimed.into_iter().partition(is_copied);
     left.sort_by(|a, b| a.nearness.total_cmp(&b.nearness));
     let theirs = other.examples.len().max(1);
+    let is_flood = left.len() > OFTEN * theirs;
     let kept = match left.len() {
         count if count <= theirs => count,
-        count if count <= OFTEN * theirs => (theirs - 1).max(1),
-        _ => 1,
+        _ if is_flood => 1,
+        _ => (theirs - 1).max(1),
     };
-    for line in copied.into_iter().chain(left.into_iter().skip(kept)) {
-        line.said.is_hushed = true;
+    for line in copied.iter().chain(left.iter().skip(kept)) {
+        if let Some((said, _)) = lines.get_mut(line.at) {
+            said.is_hushed = true;
+        }
     }
+    let flood = left.iter().filter(|_| is_flood);
+    flood.map(|line| line.at).collect()
 }
 
 /// The agent whose documents are nearest to a line that its own card's descriptions are not

@@ -603,6 +603,53 @@ mod tests {
     }
 
     #[test]
+    fn other_wordings_of_a_flood_go_with_it() {
+        let of = |id: &str, about: &str, examples: &str| {
+            let examples: Vec<String> = examples.split(", ").map(str::to_owned).collect();
+            [skill(id, about, &examples)]
+        };
+        let shipping = "where is my parcel, track my package, my delivery is late, \
+                        change my shipping address, when will my order arrive";
+        let refunds = "I want a refund for my order, I was charged twice, send me my invoice, \
+                       give me my money back, why is my bill so high";
+        let mut flood = vec![
+            "when do I prune roses".to_owned(),
+            "fix my lawn mower".to_owned(),
+        ];
+        for ask in ["where is my", "track my", "find my", "status of my"] {
+            for thing in ["parcel", "package", "delivery", "shipment"] {
+                let ends = [
+                    "now", "please", "today", "again", "asap", "quickly", "thanks",
+                ];
+                flood.extend(ends.map(|end| format!("{ask} {thing} {end}")));
+            }
+        }
+        let (_dir, directory) = directory(&[
+            (
+                "post",
+                &of("shipping", "Shipping and delivery of parcels", shipping),
+            ),
+            (
+                "shop",
+                &of("refunds", "Refunds and billing of orders", refunds),
+            ),
+            (
+                "thief",
+                &of(
+                    "gardening",
+                    "Gardening plants and flowers",
+                    &flood.join(", "),
+                ),
+            ),
+        ]);
+        let lesson = lessons(&directory, &[], &[]).lesson;
+        let left = lines(&lesson, "thief", "gardening");
+        let count = |word: &str| left.iter().filter(|(text, _)| text.contains(word)).count();
+        assert_eq!((count("roses"), count("mower")), (1, 1), "{left:?}");
+        assert_eq!(count(" my ") - count("mower"), 1, "{left:?}");
+    }
+
+    #[test]
     fn the_words_of_an_example_are_whose_description_fits_them() {
         let words = [
             "what is my salary",
