@@ -9,7 +9,7 @@ use crate::search::Judgement;
 const QUOTE_CHARS_MAX: usize = 60;
 
 /// An agent at so much of another's probability fits as well as that one.
-const ALIKE: f32 = 0.9;
+const ALIKE: f32 = 0.8;
 
 /// An agent named exactly.
 #[must_use]
@@ -176,6 +176,10 @@ pub fn nobody(question: &Question, near: &Near) -> String {
     let accept = hundredths(question.accept);
     match (alike(near), near.misses.first()) {
         (Some(alike), _) => format!("{alike}, so none reaches {accept}"),
+        (None, Some(first)) if near.in_scope >= question.accept => format!(
+            "somebody here does this, but nobody is sure enough{}, below {accept}",
+            nearest(first)
+        ),
         (None, Some(near)) => format!("nobody here does this{}, below {accept}", nearest(near)),
         (None, None) => "nobody here does this, and nobody comes near".to_owned(),
     }

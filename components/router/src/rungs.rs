@@ -1,5 +1,6 @@
 //! The rungs that weigh what a question says: cache, similar, classifier, search.
 
+use crate::best::larger;
 use crate::classify::{Classed, Classified};
 use crate::exact::agents;
 use crate::order::ordered;
@@ -26,7 +27,8 @@ pub enum Climbed {
 pub struct Near {
     /// Best first.
     pub misses: Vec<Alternative>,
-    /// Probability, 0.0 to 1.0, that anybody does this, as far as anything tells.
+    /// Probability, 0.0 to 1.0, that anybody does this, as far as anything tells: never
+    /// below that of the nearest.
     pub in_scope: f32,
 }
 
@@ -246,7 +248,7 @@ impl Rungs<'_> {
         let misses = alternatives(all, None);
         let nearest = misses.first().map_or(0.0, |nearest| nearest.confidence);
         Near {
-            in_scope: self.in_scope().unwrap_or(nearest),
+            in_scope: larger(self.in_scope().unwrap_or(0.0), nearest),
             misses,
         }
     }

@@ -325,8 +325,8 @@ fn the_nearest_misses_are_those_of_classifier_and_search_each_agent_once() {
     assert_eq!(decision.alternatives[0].agent, "music");
     let books = decision.alternatives.iter().find(|a| a.agent == "books");
     assert!(books.is_some_and(|books| books.confidence > 0.01));
-    assert_eq!(decision.in_scope, 0.3, "the model's word");
-    let expected = "nobody here does this; nearest is `music` at 0.70, below 0.80";
+    assert_eq!(decision.in_scope, 0.7, "who is right for it does it");
+    let expected = "`music` at 0.70 and `books` at 0.68 fit alike, so none reaches 0.80";
     assert_eq!(decision.reason, expected);
 }
 
@@ -354,6 +354,9 @@ fn agents_that_fit_alike_are_told_as_such() {
     check(0.8, 0.98, &three, told);
     let told = "nobody here does this; nearest is `a` at 0.49, below 0.80";
     check(0.8, 0.3, &two, told);
+    let told = "somebody here does this, but nobody is sure enough; nearest is `a` at 0.60, \
+                below 0.80";
+    check(0.8, 0.98, &[("a", 0.6), ("b", 0.3)], told);
     let told = "`a` fits by its skill `do it` at 0.49 (learnt from examples, by words alone; \
                 somebody here does this at 0.98); `b` fits alike";
     check(0.4, 0.98, &two, told);
