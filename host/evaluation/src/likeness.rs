@@ -42,14 +42,9 @@ pub(crate) struct Alike<'a> {
 }
 
 impl Alike<'_> {
-    fn has(&self, agent: &str) -> bool {
+    /// Whether an agent is one of them.
+    pub(crate) fn has(&self, agent: &str) -> bool {
         self.name == agent || self.others.iter().any(|(_, other)| *other == agent)
-    }
-
-    /// Whether a finding is of one of them in the way of another.
-    pub(crate) fn explains(&self, finding: &Finding) -> bool {
-        let other = finding.other.as_ref();
-        self.has(&finding.agent) && other.is_some_and(|other| self.has(other))
     }
 }
 
@@ -359,23 +354,12 @@ mod tests {
     }
 
     #[test]
-    fn who_is_in_the_way_of_a_copy_is_explained_by_it() {
+    fn the_first_of_some_copies_is_one_of_them_too() {
         let group = Alike {
             name: "a",
             others: vec![(0.99, "b"), (0.98, "c")],
         };
-        let is_explained = |agent: &str, other: &str| {
-            group.explains(&Finding {
-                kind: Kind::OutOfReach,
-                agent: agent.to_owned(),
-                skill: None,
-                other: Some(other.to_owned()),
-                what: String::new(),
-                fix: String::new(),
-            })
-        };
-        assert!(is_explained("b", "a") && is_explained("c", "b"));
-        assert!(!is_explained("b", "x") && !is_explained("x", "a"));
+        assert_eq!(["a", "c", "x"].map(|it| group.has(it)), [true, true, false]);
     }
 
     #[test]

@@ -18,7 +18,8 @@ const REPEATED_MAX: usize = 80;
 /// What a labelled line looks like.
 const LABELLED: &str = r#"{"query": "…", "route": "NAME"}, or null for a route that nobody has"#;
 /// What a line about an agent looks like.
-const DESCRIBED: &str = r#"{"name": "…", "description": "…"}"#;
+const DESCRIBED: &str =
+    r#"{"name": "…", "description": "…"}, with "skills" as on a card if it has any"#;
 
 /// A question and who is right for it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -100,8 +100,9 @@ pub fn lint(trial: &Trial, told: &dyn Told) -> Lint {
     let mut findings: Vec<Finding> = few.collect();
     let profiles = Profiles::of(trial, &agents, told);
     let alike = profiles.alike();
-    // Copies take each other's examples, which is one finding.
-    let is_of_copies = |finding: &Finding| alike.iter().any(|group| group.explains(finding));
+    // Copies take each other's examples, and share a probability until a stranger's is larger:
+    // that is one finding.
+    let is_of_copies = |finding: &Finding| alike.iter().any(|group| group.has(&finding.agent));
     let out_of_reach = routes.iter().filter_map(out_of_reach);
     findings.extend(out_of_reach.filter(|finding| !is_of_copies(finding)));
     findings.extend(contradictions(&profiles, &agents));
