@@ -122,10 +122,10 @@ impl Health {
     /// Why an agent's health is what it is: the decider's last sentence, or the mark's.
     pub fn reason(&self, agent: &Agent) -> String {
         let known = self.known.lock();
-        match known.get(&agent.name) {
-            Some(known) => known.state(agent).1,
-            None => Known::default().state(agent).1,
-        }
+        // What is known of the name may be of the card before.
+        let state = known.get(&agent.name).map(|known| known.state(agent));
+        let state = state.filter(|(status, _)| *status == agent.status());
+        state.unwrap_or_else(|| Known::default().state(agent)).1
     }
 
     /// Sets an agent's health for a while, if `may_still` says so of who marks it: what was
