@@ -14,11 +14,14 @@ use std::ops::Range;
 /// eight routes (AUROC on CLINC150's validation lines .981 by either).
 const ROUTES_COMPARED: usize = 4;
 
-/// By words alone no further route is begun after so many examples. On CLINC150's validation
-/// lines, with 100 a route, the best route alone tells what nobody does as well as four (AUROC
-/// .979 and .980), for a quarter of the memory read. With sentences it does not (.987 and .989),
-/// and their encoder takes a hundred times as long anyway.
+/// After so many examples no further route is begun, but for a rival. On CLINC150's validation
+/// lines, with 100 a route, the best route alone tells by words what nobody does as well as four
+/// (AUROC .979 and .980), for a quarter of the memory read.
 const EXAMPLES_ENOUGH: usize = 64;
+
+/// With sentences it does not (.987 and .989), unless routes are compared too whose logit is less
+/// than this below the best: they have a thousandth of its share.
+const RIVAL_LOGITS: f32 = 7.0;
 
 /// Most agents in one judgement.
 pub const AGENTS_MAX: usize = 6;
@@ -142,11 +145,13 @@ impl Model {
 
     /// How the question resembles the examples of the best routes.
     fn resemblance(&self, question: &Fitting<'_>, ranked: &[(u32, f32)]) -> Option<Features> {
-        let best = self.tables.routes.get(ranked.first()?.0 as usize)?;
+        let (best, most) = *ranked.first()?;
+        let best = self.tables.routes.get(best as usize)?;
         let count = (best.examples as usize / 2).clamp(1, NEIGHBOURS_MAX);
         let (mut ranges, mut examples) = (Vec::with_capacity(ROUTES_COMPARED), 0);
-        for (route, _) in ranked.iter().take(ROUTES_COMPARED) {
-            if examples < EXAMPLES_ENOUGH || question.sentence.is_some() {
+        for (route, logit) in ranked.iter().take(ROUTES_COMPARED) {
+            let is_rival = question.sentence.is_some() && most - logit < RIVAL_LOGITS;
+            if examples < EXAMPLES_ENOUGH || is_rival {
                 let range = self.examples_of(*route);
                 examples += range.len();
                 ranges.push(range);

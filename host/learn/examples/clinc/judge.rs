@@ -47,13 +47,10 @@ fn one(tables: &Tables, places: &[(usize, usize)], question: &Vectors) -> Option
     let (from, to) = *places.get(first)?;
     let count = ((to - from) / 2).clamp(1, 10);
     let mut near = Vec::new();
-    for (from, to) in ranked
-        .iter()
-        .take(4)
-        .filter_map(|(route, ..)| places.get(*route))
-    {
-        if near.len() < 64 || sentences.is_some() {
-            near.extend(*from..*to);
+    for (route, logit, _) in ranked.iter().take(4) {
+        if near.len() < 64 || sentences.is_some() && best - logit < 7.0 {
+            let (from, to) = *places.get(*route)?;
+            near.extend(from..to);
         }
     }
     let figures = |nearest: &[(usize, f32)]| {
