@@ -191,6 +191,7 @@ impl Card {
 
     /// Who takes over from this agent, where its card says that it is deprecated.
     #[must_use]
+    #[inline]
     pub fn deprecated(&self) -> Option<&Deprecation> {
         self.deprecated.as_ref()
     }

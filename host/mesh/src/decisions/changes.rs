@@ -194,7 +194,7 @@ impl Changes {
     /// led to.
     fn nearest(&self, entry: &Entry, encode: Option<&Encode>) -> Option<(Steps, f32)> {
         let agent = self.directory.agent(&entry.decided.agent)?;
-        let vector = encode?(&entry.text)?;
+        let vector = encode?(entry.text())?;
         let cosine = texts::nearest(agent, &vector, encode?);
         Some((vector, cosine))
     }

@@ -7,12 +7,15 @@ use super::texts::Words;
 use crate::registry::Agent;
 use kgents_engine::deciders::router::Alternative;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use smol_str::SmolStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Alternatives that are remembered; the router gives no more.
 const ALTERNATIVES_MAX: usize = 5;
+/// Bytes that most questions fit into.
+const TEXT_BYTES_USUAL: usize = 96;
 
 /// What a decision rests on. One that rests on its conversation is not remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +44,7 @@ pub struct Decided {
     /// What it rests on.
     pub basis: Basis,
     /// Best first; the first five count.
-    pub alternatives: Vec<Next>,
+    pub alternatives: SmallVec<[Next; ALTERNATIVES_MAX]>,
     /// Probability that anybody here does this, 0.0 to 1.0.
     pub in_scope: f32,
     /// Whether nothing but shared words could have led there: no encoder and no
@@ -91,10 +94,19 @@ pub struct Served {
     /// The decided agent's name where it is deprecated and `agent` takes over from
     /// it. Whether the caller may be led to the successor was never asked.
     pub instead_of: Option<String>,
+    pub(super) entry: Arc<Entry>,
+}
+
+impl Served {
     /// What was decided.
-    pub decided: Arc<Decided>,
+    pub fn decided(&self) -> &Decided {
+        &self.entry.decided
+    }
+
     /// The text that was decided, normalised.
-    pub text: Arc<str>,
+    pub fn text(&self) -> &str {
+        self.entry.text()
+    }
 }
 
 impl Decided {
@@ -130,15 +142,17 @@ impl Decided {
     }
 }
 
-/// A decision in memory, with what is needed to tell whether it still holds.
+/// A decision in memory, with what is needed to tell whether it still holds. It is one piece:
+/// in a full memory each piece that is made, read or put out is a wait for RAM.
 #[derive(Debug)]
 pub(super) struct Entry {
-    pub(super) decided: Arc<Decided>,
-    pub(super) text: Arc<str>,
+    pub(super) decided: Decided,
+    /// UTF-8.
+    text: SmallVec<[u8; TEXT_BYTES_USUAL]>,
     /// The question's words that tell something, once an agent has changed.
     words: OnceLock<Words>,
     /// See [`Entry::direction`].
-    direction: OnceLock<Option<(Steps, f32)>>,
+    direction: OnceLock<Option<Box<(Steps, f32)>>>,
     /// How large the fleet was when it was decided.
     pub(super) size: Size,
     /// The last step of the changes at which it was known to hold.
@@ -148,8 +162,8 @@ pub(super) struct Entry {
 impl Entry {
     pub(super) fn new(decided: Decided, key: &Key, (step, size): (u64, Size)) -> Self {
         Self {
-            decided: Arc::new(decided),
-            text: key.text().into(),
+            decided,
+            text: SmallVec::from_slice(key.text().as_bytes()),
             words: OnceLock::new(),
             direction: OnceLock::new(),
             size,
@@ -157,8 +171,13 @@ impl Entry {
         }
     }
 
+    /// The text that was decided, normalised.
+    pub(super) fn text(&self) -> &str {
+        str::from_utf8(&self.text).unwrap_or_default()
+    }
+
     pub(super) fn words(&self) -> &Words {
-        self.words.get_or_init(|| Words::of_question(&self.text))
+        self.words.get_or_init(|| Words::of_question(self.text()))
     }
 
     /// The question's direction, and its cosine with the nearest text of the decided agent;
@@ -167,7 +186,8 @@ impl Entry {
         &self,
         compute: impl FnOnce() -> Option<(Steps, f32)>,
     ) -> Option<&(Steps, f32)> {
-        self.direction.get_or_init(compute).as_ref()
+        let known = self.direction.get_or_init(|| compute().map(Box::new));
+        known.as_deref()
     }
 
     pub(super) fn step(&self) -> u64 {

@@ -69,11 +69,15 @@ impl Scope {
 }
 
 /// A question in its scope.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key {
     scope: Scope,
     text: Box<str>,
+    pub(super) digest: KeyDigest,
 }
+
+/// SHA-256 of a key's scope and text, which stands for it in memory and in the shared store.
+pub(super) type KeyDigest = [u8; 32];
 
 impl Key {
     /// `None` for a text that is not remembered: without a letter or digit, or
@@ -83,6 +87,10 @@ impl Key {
         let fits = !text.is_empty() && text.len() <= TEXT_BYTES_MAX;
         fits.then(|| Self {
             scope,
+            digest: Sha256::new_with_prefix(scope.0)
+                .chain_update(&text)
+                .finalize()
+                .into(),
             text: text.into(),
         })
     }
@@ -100,10 +108,7 @@ impl Key {
     /// The key as one number, in hexadecimal digits; tells nothing of the text to
     /// who does not know the rest.
     pub fn digest(&self) -> String {
-        let mut digest = Sha256::new();
-        digest.update(self.scope.0);
-        digest.update(self.text.as_bytes());
-        hex(&digest.finalize())
+        hex(&self.digest)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::Decisions;
 use super::changes::Size;
 use super::entry::{Decided, Entry};
-use super::key::Key;
+use super::key::{Key, KeyDigest};
 use super::shared;
 use super::steps::Steps;
 use quick_cache::sync::{Cache, DefaultLifecycle, PlaceholderGuard};
@@ -19,9 +19,15 @@ pub(super) enum Slot {
     Nothing,
 }
 
-pub(super) type Slots = Cache<Key, Slot, UnitWeighter, DefaultHashBuilder>;
-type Guard<'a> =
-    PlaceholderGuard<'a, Key, Slot, UnitWeighter, DefaultHashBuilder, DefaultLifecycle<Key, Slot>>;
+pub(super) type Slots = Cache<KeyDigest, Slot, UnitWeighter, DefaultHashBuilder>;
+type Guard<'a> = PlaceholderGuard<
+    'a,
+    KeyDigest,
+    Slot,
+    UnitWeighter,
+    DefaultHashBuilder,
+    DefaultLifecycle<KeyDigest, Slot>,
+>;
 
 /// The fleet from which a decision is made.
 pub(super) struct State {
@@ -87,7 +93,7 @@ impl<'a> Lead<'a> {
         // Refused when it was put out meanwhile: nobody waits then.
         let _ = guard.insert(Slot::Nothing);
         let is_nothing = |slot: &Slot| matches!(slot, Slot::Nothing);
-        decisions.slots.remove_if(&key, is_nothing);
+        decisions.slots.remove_if(&key.digest, is_nothing);
     }
 
     /// Remembers a decision in this process.

@@ -145,12 +145,12 @@ impl Decisions {
         }
         let begun = patience.map(|patience| (Instant::now(), patience));
         for _ in 0..TRIES {
-            let (found, waited) = match self.slots.get(key) {
+            let (found, waited) = match self.slots.get(&key.digest) {
                 Some(slot) => (GuardResult::Value(slot), false),
                 None => {
                     let left = begun.map(|(at, patience)| patience.saturating_sub(at.elapsed()));
                     let left = left.unwrap_or_default();
-                    (self.slots.get_value_or_guard(key, Some(left)), true)
+                    (self.slots.get_value_or_guard(&key.digest, Some(left)), true)
                 }
             };
             match found {
@@ -189,7 +189,7 @@ impl Decisions {
         if !self.is_newest(directory) {
             return None;
         }
-        let serve = |entry: &Entry| self.serve(entry, directory);
+        let serve = |entry: &Arc<Entry>| self.serve(entry, directory);
         let nearest = self.similar.nearest(scope, (to, cosine_min), serve)?;
         self.counters.similar.add();
         Some(nearest)
@@ -241,14 +241,13 @@ impl Decisions {
 
     /// What an entry leads to now; `None` when it may not hold any more, and when its
     /// agent cannot be taken.
-    fn serve(&self, entry: &Entry, directory: &Arc<Directory>) -> Option<Served> {
+    fn serve(&self, entry: &Arc<Entry>, directory: &Arc<Directory>) -> Option<Served> {
         let holds = {
             let changes = self.changes.read();
             changes.directory().revision == directory.revision
                 && changes.hold(entry, self.encode.as_deref())
         };
-        let decided = &entry.decided;
-        let agent = directory.agent(&decided.agent).filter(|_| holds)?;
+        let agent = directory.agent(&entry.decided.agent).filter(|_| holds)?;
         let (taken, instead_of) = match agent.card.deprecated() {
             None => (agent, None),
             Some(_) => (successor(directory, agent)?, Some(agent.name.clone())),
@@ -256,14 +255,13 @@ impl Decisions {
         (taken.status() != Status::Failed).then(|| Served {
             agent: Arc::clone(taken),
             instead_of,
-            decided: Arc::clone(decided),
-            text: Arc::clone(&entry.text),
+            entry: Arc::clone(entry),
         })
     }
 
     fn drop_entry(&self, key: &Key, entry: &Arc<Entry>) {
         let is_it = |slot: &Slot| matches!(slot, Slot::Decided(known) if Arc::ptr_eq(known, entry));
-        if self.slots.remove_if(key, is_it).is_some() {
+        if self.slots.remove_if(&key.digest, is_it).is_some() {
             self.counters.invalidated.add();
         }
     }

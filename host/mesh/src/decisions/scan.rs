@@ -139,6 +139,11 @@ mod tests {
         for one in asked {
             let (row, cosine) = rows.nearest(one).unwrap();
             assert_eq!(rows.scan(one), Some((row, known[row].cosine(one))));
+            #[cfg(target_arch = "x86_64")]
+            if std::arch::is_x86_feature_detected!("avx2") {
+                // SAFETY: AVX2 was detected on the line before.
+                assert_eq!(unsafe { rows.scan_avx2(one) }, Some((row, cosine)));
+            }
             let best = known.iter().map(|row| row.cosine(one)).fold(0.0, f32::max);
             near += usize::from(best >= 0.7);
             found += usize::from(best >= 0.7 && cosine == best);

@@ -65,7 +65,7 @@ impl Similar {
         &self,
         scope: &Scope,
         (to, cosine_min): (&Steps, f32),
-        serve: impl Fn(&Entry) -> Option<T>,
+        serve: impl Fn(&Arc<Entry>) -> Option<T>,
     ) -> Option<(f32, T)> {
         let texts = Arc::clone(self.inner.lock().scopes.get(scope)?);
         let mut gone = 0;
@@ -78,7 +78,7 @@ impl Similar {
                 else {
                     break;
                 };
-                let entry = texts.rows.get(row).and_then(Option::as_deref);
+                let entry = texts.rows.get(row).and_then(Option::as_ref);
                 if let Some(served) = entry.and_then(&serve) {
                     found = Some((cosine, served));
                     break;
@@ -176,7 +176,7 @@ mod tests {
             cluster: "local".into(),
             confidence: 0.9,
             basis: Basis::Search,
-            alternatives: Vec::new(),
+            alternatives: Default::default(),
             in_scope: 0.9,
             by_words_alone: false,
             encoder: None,
@@ -194,7 +194,7 @@ mod tests {
     }
 
     fn found(similar: &Similar, scope: &Scope, number: usize) -> Option<String> {
-        let text = |entry: &Entry| Some(entry.text.to_string());
+        let text = |entry: &Arc<Entry>| Some(entry.text().to_string());
         Some(similar.nearest(scope, (&direction(number), 0.0), text)?.1)
     }
 
@@ -237,7 +237,7 @@ mod tests {
                 entry(scope, &format!("t{number}")),
             );
         }
-        let serve = |entry: &Entry| Some(entry.text.to_string()).filter(|text| text != "t0");
+        let serve = |entry: &Arc<Entry>| Some(entry.text().to_string()).filter(|text| text != "t0");
         let to = (&direction(0), 0.0);
         let (cosine, text) = similar.nearest(&scope, to, serve).unwrap();
         assert_eq!((&*text, similar.len()), ("t1", 2));

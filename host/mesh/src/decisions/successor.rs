@@ -12,7 +12,9 @@ pub const CHAIN_MAX: usize = 4;
 /// and when the chain is a circle or above four agents.
 ///
 /// Whether a caller may be led there is for the policies.
+#[inline]
 pub fn successor<'a>(directory: &'a Directory, agent: &Agent) -> Option<&'a Arc<Agent>> {
+    agent.card.deprecated()?;
     last(directory, agent).filter(|successor| successor.status() != Status::Failed)
 }
 

@@ -393,7 +393,7 @@ fn a_deprecated_agent_s_questions_go_to_its_successor_and_say_so() {
     };
     assert_eq!(served.agent.name, "weather");
     assert_eq!(served.instead_of.as_deref(), Some("translator"));
-    assert_eq!(served.decided.agent, "translator");
+    assert_eq!(served.decided().agent, "translator");
     // The successor fails: nobody takes it from memory.
     world.fails("weather", Status::Failed);
     assert!(known(&decisions, &world, QUESTION).is_none());
@@ -537,7 +537,7 @@ fn the_nearest_decided_text_is_found_while_its_decision_holds() {
     let near = |decisions: &Decisions| decisions.nearest(&scope(), (&to, 0.0), &world.directory());
     let (cosine, served) = near(&decisions).unwrap();
     assert_eq!(
-        (&*served.text, &*served.agent.name),
+        (served.text(), &*served.agent.name),
         (QUESTION, "translator")
     );
     assert!((to.cosine(&encode(QUESTION).unwrap()) - cosine).abs() < 1e-5);

@@ -4,7 +4,6 @@ use super::{Climb, Routing};
 use crate::decisions::{Decided, Lead, Lookup, Next, Served};
 use kgents_engine::deciders::router::{Alternative, Remembered, Similar};
 use kgents_gateway::call::Failure;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long to wait for whoever decides the same question: as long as deciding takes
@@ -33,10 +32,15 @@ impl Routing {
         if !self.may_serve(climb, &served)? {
             return Ok(None);
         }
-        climb.remembered_by.clone_from(&served.decided.encoder);
+        climb.remembered_by.clone_from(&served.decided().encoder);
         Ok(Some(Remembered {
-            confidence: served.decided.confidence,
-            alternatives: served.decided.alternatives.iter().map(Into::into).collect(),
+            confidence: served.decided().confidence,
+            alternatives: served
+                .decided()
+                .alternatives
+                .iter()
+                .map(Into::into)
+                .collect(),
             agent: served.agent.name.clone(),
             cluster: served.agent.cluster.to_string(),
             instead_of: served.instead_of,
@@ -45,22 +49,19 @@ impl Routing {
 
     /// The nearest text that was decided, with what the model makes of going there.
     pub(super) fn similar(&self, climb: &mut Climb) -> Result<Option<Similar>, Failure> {
-        let Some((mut similar, decided)) = self.nearest(climb)? else {
+        let Some((mut similar, served)) = self.nearest(climb)? else {
             return Ok(None);
         };
         similar.probability = self.share(climb, &similar);
         if similar.probability < similar.probability_min && !climb.asked.explain {
             return Ok(None);
         }
-        similar.alternatives = Some(climb.alternatives(&decided));
+        similar.alternatives = Some(climb.alternatives(served.decided()));
         Ok(Some(similar))
     }
 
     /// The same without probability and alternatives, and what was decided of that text.
-    pub(super) fn nearest(
-        &self,
-        climb: &mut Climb,
-    ) -> Result<Option<(Similar, Arc<Decided>)>, Failure> {
+    pub(super) fn nearest(&self, climb: &mut Climb) -> Result<Option<(Similar, Served)>, Failure> {
         let Some(learnt) = climb.learnt.clone() else {
             return Ok(None);
         };
@@ -81,12 +82,12 @@ impl Routing {
         };
         let is_refuted = climb
             .rejections
-            .rejects(&asked.normal, &served.decided.agent);
+            .rejects(&asked.normal, &served.decided().agent);
         if is_refuted || !self.may_serve(climb, &served)? {
             return Ok(None);
         }
         // Where that one was led to then, before a successor took over.
-        let decided = served.decided;
+        let decided = served.decided();
         let similar = Similar {
             agent: decided.agent.as_str().to_owned(),
             cluster: decided.cluster.as_str().to_owned(),
@@ -97,13 +98,13 @@ impl Routing {
             cosine_min,
             alternatives: None,
         };
-        Ok(Some((similar, decided)))
+        Ok(Some((similar, served)))
     }
 
     /// Whether what was decided before may be served to this caller for these words.
     fn may_serve(&self, climb: &Climb, served: &Served) -> Result<bool, Failure> {
         let rejections = &climb.rejections;
-        if rejections.rejects(&served.text, &served.decided.agent) {
+        if rejections.rejects(served.text(), &served.decided().agent) {
             return Ok(false);
         }
         let eligible = self.eligible(climb, &[&served.agent])?;

@@ -10,7 +10,7 @@ use kgents_engine::deciders::router::{Alternative, Decision, Method, Tier};
 use kgents_gateway::call::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 /// A decision with everything that led to it.
 #[derive(Clone, Debug)]
@@ -159,8 +159,8 @@ impl Routing {
         };
         match decision.method {
             Method::Exact | Method::Rule | Method::Conversation => None,
-            Method::Similar => Some(STATIC_ENCODER.into()),
-            Method::Classifier if is_words() => Some(STATIC_ENCODER.into()),
+            Method::Similar => Some(STATIC_ENCODER.clone()),
+            Method::Classifier if is_words() => Some(STATIC_ENCODER.clone()),
             Method::Cache => climb.remembered_by.clone(),
             Method::Classifier => sentences(),
             Method::Search | Method::Fallback if climb.has_sentence() => sentences(),
@@ -178,7 +178,7 @@ fn instead(passed: &PassedOver, decision: &Decision) -> String {
 }
 
 /// Name of the encoder that is built in; see `kgents_learn::Table`.
-const STATIC_ENCODER: &str = "kgents-static-64/int8";
+static STATIC_ENCODER: LazyLock<Arc<str>> = LazyLock::new(|| "kgents-static-64/int8".into());
 
 /// Remembers what may be remembered: what was weighed, with all that it should have
 /// been weighed by. A rule or a conversation is not the words' own.
