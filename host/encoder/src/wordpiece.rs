@@ -92,63 +92,50 @@ impl WordPiece {
     pub fn tokens(&self, text: &str, tokens_max: usize) -> Vec<u32> {
         let (text, _) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX));
         if !text.is_ascii() {
-            return self.split(normalised(text), tokens_max);
+            return self.split(&normalised(text), tokens_max);
         }
         // Most texts: nothing to take apart, which takes longer than all the rest.
-        let plain = text.chars().filter(|c| !is_control(*c));
-        self.split(plain.map(|c| c.to_ascii_lowercase()), tokens_max)
+        let mut plain = text.to_ascii_lowercase();
+        if plain.bytes().any(|byte| byte.is_ascii_control()) {
+            plain.retain(|c| !is_control(c));
+        }
+        self.split(&plain, tokens_max)
     }
 
-    /// Splits a normalised text.
-    fn split(&self, text: impl Iterator<Item = char>, tokens_max: usize) -> Vec<u32> {
+    /// Splits a normalised text. Its words are looked up one right after the other, so that the
+    /// processor waits for several of them at once.
+    fn split(&self, text: &str, tokens_max: usize) -> Vec<u32> {
         let pieces_end = tokens_max.max(2) - 1;
+        let words = words(text, pieces_end);
+        let whole: Vec<Option<&u32>> = words.iter().map(|word| self.starts.get(*word)).collect();
         let mut ids = Vec::with_capacity(TOKENS_USUAL);
         ids.push(self.begin);
-        let mut word = Word {
-            text: String::with_capacity(self.piece_bytes_max),
-            chars: 0,
-        };
-        for c in text {
-            if ids.len() >= pieces_end {
-                break;
-            }
-            if c.is_whitespace() {
-                self.finish(&mut word, &mut ids);
-            } else if is_punctuation(c) {
-                self.finish(&mut word, &mut ids);
-                word.push(c);
-                self.finish(&mut word, &mut ids);
-            } else {
-                word.push(c);
+        for (word, whole) in words.into_iter().zip(whole) {
+            match whole {
+                _ if ids.len() >= pieces_end => break,
+                _ if is_too_long(word) => ids.push(self.unknown),
+                Some(id) => ids.push(*id),
+                None => self.pieces(word, &mut ids),
             }
         }
-        self.finish(&mut word, &mut ids);
         ids.truncate(pieces_end);
         ids.push(self.end);
         ids
     }
 
-    /// Splits the word collected so far into ids, and empties it.
-    fn finish(&self, word: &mut Word, ids: &mut Vec<u32>) {
-        if word.chars > WORD_CHARS_MAX {
-            ids.push(self.unknown);
-        } else {
-            let before = ids.len();
-            let mut rest = word.text.as_str();
-            let mut table = &self.starts;
-            while !rest.is_empty() {
-                let Some((id, behind)) = self.longest(table, rest) else {
-                    ids.truncate(before);
-                    ids.push(self.unknown);
-                    break;
-                };
-                ids.push(id);
-                rest = behind;
-                table = &self.continuations;
-            }
+    /// Adds the ids of a word's pieces, or one unknown token for all.
+    fn pieces(&self, word: &str, ids: &mut Vec<u32>) {
+        let before = ids.len();
+        let (mut rest, mut table) = (word, &self.starts);
+        while !rest.is_empty() {
+            let Some((id, behind)) = self.longest(table, rest) else {
+                ids.truncate(before);
+                ids.push(self.unknown);
+                break;
+            };
+            ids.push(id);
+            (rest, table) = (behind, &self.continuations);
         }
-        word.text.clear();
-        word.chars = 0;
     }
 
     /// The longest beginning of `rest` that `table` knows, and what is behind it.
@@ -165,30 +152,38 @@ impl WordPiece {
     }
 }
 
-/// The word being collected. Beyond the longest word only its length matters.
-struct Word {
-    text: String,
-    chars: usize,
-}
-
-impl Word {
-    #[inline]
-    fn push(&mut self, c: char) {
-        self.chars += 1;
-        if self.chars <= WORD_CHARS_MAX {
-            self.text.push(c);
+/// The first `limit` words of a normalised text: white space parts them, and each mark of
+/// punctuation is one.
+fn words(text: &str, limit: usize) -> Vec<&str> {
+    let mut words = Vec::with_capacity(TOKENS_USUAL);
+    let mut begin = 0;
+    let ends = text.char_indices().chain([(text.len(), ' ')]);
+    for (at, c) in ends.filter(|(_, c)| c.is_whitespace() || is_punctuation(*c)) {
+        let next = at + c.len_utf8();
+        words.extend(text.get(begin..at).filter(|word| !word.is_empty()));
+        words.extend(text.get(at..next).filter(|_| !c.is_whitespace()));
+        begin = next;
+        if words.len() >= limit {
+            break;
         }
     }
+    words.truncate(limit);
+    words
+}
+
+fn is_too_long(word: &str) -> bool {
+    word.len() > WORD_CHARS_MAX && word.chars().count() > WORD_CHARS_MAX
 }
 
 /// The text as the vocabulary spells it: no controls, no accents, lower case, CJK spaced out.
-fn normalised(text: &str) -> impl Iterator<Item = char> {
+fn normalised(text: &str) -> String {
     text.chars()
         .filter(|c| !is_control(*c))
         .flat_map(spaced)
         .nfd()
         .filter(|c| c.is_ascii() || c.general_category() != GeneralCategory::NonspacingMark)
         .flat_map(char::to_lowercase)
+        .collect()
 }
 
 /// A CJK ideograph between two spaces, so that each is a word; anything else as it is.
@@ -337,7 +332,7 @@ mod tests {
         #[test]
         fn a_plain_text_is_split_as_any_other(text in "[\\x00-\\x7f]{0,40}") {
             let tokenizer = WordPiece::parse(VOCABULARY).unwrap();
-            prop_assert_eq!(tokenizer.tokens(&text, 50), tokenizer.split(normalised(&text), 50));
+            prop_assert_eq!(tokenizer.tokens(&text, 50), tokenizer.split(&normalised(&text), 50));
         }
 
         #[test]
