@@ -306,6 +306,7 @@ impl Work for Directions<'_> {
     #[inline(always)]
     fn done(self) -> Self::Output {
         let Model { tuned, table, .. } = self.of;
+        tuned.fetch(table, self.bag);
         (tuned.vector(self.bag), table.vector(self.bag))
     }
 }

@@ -3,6 +3,8 @@
 //! Per line: leave out a fifth of its rows, sum the rest, take the direction, judge it
 //! with the head, and move head and rows against the error.
 
+use std::hint::black_box;
+
 use crate::bag::{Bag, PAIR_ROWS};
 use crate::head::{Head, Step, Whose, take_right};
 use crate::lanes::{self, Work, dot};
@@ -184,6 +186,21 @@ pub(crate) struct Tuned {
 }
 
 impl Tuned {
+    /// Brings a text's rows, these and the table's, into the processor's cache. A loop that does
+    /// nothing else waits for all of them at once; one that adds them up, for few at a time.
+    #[inline(always)]
+    pub(crate) fn fetch(&self, table: &Table, bag: &Bag) {
+        let tuned = bag.rows().filter_map(|(row, _)| {
+            let first = self.steps.get(row as usize * WORDS_DIMENSIONS)?;
+            Some((*first, *self.scales.get(row as usize)?))
+        });
+        let plain = bag.words().iter().filter_map(|token| table.row(*token));
+        let all = tuned.chain(plain.map(|([first, ..], scale)| (*first, scale)));
+        black_box(all.fold(0, |bits, (first, scale)| {
+            bits ^ first as u32 ^ scale.to_bits()
+        }));
+    }
+
     /// The direction of a text; zeros for one without a known row.
     #[inline(always)]
     pub(crate) fn vector(&self, bag: &Bag) -> Vec<f32> {
