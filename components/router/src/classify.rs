@@ -157,6 +157,10 @@ impl Model {
                 ranges.push(range);
             }
         }
+        for range in &ranges {
+            self.tables.words_examples.fetch(range, &question.words);
+            self.tables.plain_examples.fetch(range, &question.plain);
+        }
         let near = |examples, question| Nearest::among(examples, &ranges, question);
         let words = near(&self.tables.words_examples, &question.words);
         let plain = words.again(&self.tables.plain_examples, &question.plain);

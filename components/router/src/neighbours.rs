@@ -16,23 +16,16 @@ pub(crate) struct Nearest(Vec<(u32, f32)>);
 impl Nearest {
     /// The nearest among these ranges of the examples.
     pub(crate) fn among(examples: &Examples, ranges: &[Range<usize>], question: &Steps) -> Self {
-        let ranges = || {
-            ranges
-                .iter()
-                .filter(|range| range.end <= examples.scales.len())
-        };
-        let (mut sums, mut cosines) = (Vec::new(), Vec::new());
-        for range in ranges() {
+        let mut cosines = Vec::new();
+        for range in ranges {
             let (steps, scales) = examples.within(range.clone(), question);
-            sums.clear();
-            sums.resize(scales.len(), 0);
+            let mut sums = vec![0; scales.len()];
             steps::bytes(steps, question.steps(), &mut sums);
             steps::scaled(&sums, scales, question.scale(), &mut cosines);
         }
         let mut nearest = best(&cosines, NEIGHBOURS_MAX);
         for (at, _) in &mut nearest {
-            let place = ranges().cloned().flatten().nth(*at as usize);
-            *at = place.unwrap_or_default() as u32;
+            *at = place(ranges, *at as usize) as u32;
         }
         Self(nearest)
     }
@@ -58,7 +51,35 @@ impl Nearest {
     }
 }
 
+/// The place of the example that is so many after the first of these ranges.
+fn place(ranges: &[Range<usize>], mut after: usize) -> usize {
+    for range in ranges {
+        match after.checked_sub(range.len()) {
+            Some(further) => after = further,
+            None => return range.start + after,
+        }
+    }
+    0
+}
+
 impl Examples {
+    /// Brings these into the processor's cache. A loop that does nothing else waits for many lines
+    /// of memory at once; one that multiplies them, for few at a time.
+    #[inline(always)]
+    pub(crate) fn fetch(&self, range: &Range<usize>, question: &Steps) {
+        /// Bytes in a line of the cache.
+        const LINE: usize = 64;
+        let (steps, scales) = self.within(range.clone(), question);
+        let mut bits = 0;
+        for scale in scales.iter().step_by(LINE / size_of::<f32>()) {
+            bits ^= scale.to_bits();
+        }
+        for lines in steps.as_chunks::<{ 4 * LINE }>().0 {
+            bits ^= lines.iter().step_by(LINE).fold(0, |bits, step| bits ^ step) as u32;
+        }
+        std::hint::black_box(bits);
+    }
+
     /// The steps and the scales of some, which have as many numbers as the question.
     fn within(&self, range: Range<usize>, question: &Steps) -> (&[i8], &[f32]) {
         let dimensions = question.steps().len();

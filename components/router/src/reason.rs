@@ -76,13 +76,22 @@ pub fn classified(best: &Classed, all: &Classified) -> String {
     let rival = rival.map_or_else(String::new, |rival| {
         format!("; `{}` fits alike", rival.agent)
     });
-    format!(
-        "`{}` fits{} at {} (learnt from examples, {encoder}; somebody here does this at {}){rival}",
-        best.agent,
-        by_skill(&best.skill),
-        hundredths(best.confidence),
-        hundredths(all.in_scope)
-    )
+    // Put together, as formatting took a fifteenth of the guest's time for the usual question.
+    [
+        "`",
+        &best.agent,
+        "` fits",
+        &by_skill(&best.skill),
+        " at ",
+        &hundredths(best.confidence),
+        " (learnt from examples, ",
+        encoder,
+        "; somebody here does this at ",
+        &hundredths(all.in_scope),
+        ")",
+        &rival,
+    ]
+    .concat()
 }
 
 /// The evidence agrees with the conversation.
@@ -208,7 +217,7 @@ fn nearest(near: &Alternative) -> String {
 fn by_skill(skill: &str) -> String {
     match skill {
         "" => String::new(),
-        skill => format!(" by its skill `{skill}`"),
+        skill => [" by its skill `", skill, "`"].concat(),
     }
 }
 
