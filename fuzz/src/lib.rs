@@ -6,6 +6,7 @@
 //! (`libfuzzer/`, nightly); a test feeds them `seeds/`, which is what is known to
 //! be good, bad, or once broke something.
 
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -18,8 +19,8 @@ use kgents_gateway::{
     Arrived, Binding, Card, Interface, Refusal, RequestHead, decode, grpc, protobuf, upstream,
 };
 use kgents_mcp::message::{self, Message};
-use kgents_mcp::mirror;
 use kgents_mcp::offer::Offer;
+use kgents_mcp::{item, mirror};
 use kgents_mesh::decisions::shared;
 use kgents_mesh::registry::endpoint::answer;
 use kgents_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
@@ -289,13 +290,23 @@ pub fn keys(bytes: &[u8]) {
 }
 
 /// A message of the Model Context Protocol, of a client or a server: what is read is written
-/// and read again. Beside it what a server offers, and what a header stands for.
+/// and read again. Beside it what a server offers, one item of its lists, which is mended once
+/// and for all, and what a header stands for.
 pub fn mcp(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         let _ = mirror::decoded(text);
     }
     if let Ok(offer) = serde_json::from_slice::<Offer>(bytes) {
         let _ = Card::parse(offer.card("http://tools.example/mcp"));
+    }
+    let read = |item: &[u8], list| {
+        let item = serde_json::from_slice(item).ok()?;
+        serde_json::to_vec(&item::read(item, list, &mut HashSet::new()).ok()?).ok()
+    };
+    for list in ["tools", "prompts", "resources", "resourceTemplates"] {
+        if let Some(mended) = read(bytes, list) {
+            assert_eq!(read(&mended, list), Some(mended), "mended again");
+        }
     }
     let _ = Message::read_all(bytes);
     let again = match Message::read(bytes) {

@@ -49,13 +49,12 @@ const RULES: [Rule; 25] = [
     ("/outputSchema", is_schema),
 ];
 
-/// An item of the `list` of this name, mended where that changes no meaning; or why it is left out.
-/// `known` are the names of those before it.
-pub(crate) fn read(
-    item: &RawValue,
-    list: &str,
-    known: &mut HashSet<String>,
-) -> Result<Object, String> {
+/// An item of the `list` of this name, mended where that changes no meaning. `known` are the names
+/// of those before it.
+///
+/// # Errors
+/// Why it is left out, in a phrase.
+pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<Object, String> {
     if let Some(flaw) = marks::flaw(item) {
         return Err(flaw);
     }

@@ -9,7 +9,7 @@
 //! Reading order: [`object`] and [`message`] (JSON), [`fault`], [`version`], [`ask`] (what
 //! is asked and answered), [`guard`], [`mirror`] and [`marks`] (what HTTP adds), [`reply`],
 //! [`modern`], [`legacy`], [`endpoint`] (both at one address), [`remote`] (servers elsewhere),
-//! [`offer`] (what they have), [`talk`] (as agents), [`carried`] (both ways through the
+//! [`offer`] over [`item`] (what they have), [`talk`] (as agents), [`carried`] (both ways through the
 //! exchange), `backoff` (when to listen again), and [`mesh`], what the mesh offers.
 
 pub mod ask;
@@ -18,7 +18,7 @@ pub mod carried;
 pub mod endpoint;
 pub mod fault;
 pub mod guard;
-mod item;
+pub mod item;
 pub mod legacy;
 pub mod marks;
 pub mod mesh;
