@@ -41,6 +41,10 @@ const ONE_IN: usize = 10;
 const TRUST_DOMAIN: &str = "mesh.local";
 /// The policies of a mesh that says nothing of them.
 const OPEN: &str = "@id(\"open\") permit (principal, action, resource);";
+/// Those that hide a third of CLINC150's agents from everybody.
+const HIDING: &str = r#"@id("open") permit (principal, action, resource);
+@id("hiding") forbid (principal, action, resource is Agent)
+when { resource has name && resource.name like "*e" };"#;
 
 /// What trials are made of.
 struct Mesh {
@@ -75,6 +79,11 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         clinc.alone(&trial, began.elapsed(), &mut quality)?;
         trace::run(&clinc, &trial, &mut repeats)?;
         cost::run(settings, &clinc, &trial, &mut costs)?;
+        if tier == Tier::Static {
+            mesh.policy.reload(&[policies(HIDING)])?;
+            cost::as_in_a_mesh(settings, &clinc, &trial, ", some agents hidden", &mut costs)?;
+            mesh.policy.reload(&[policies(OPEN)])?;
+        }
         drop(trial);
         if !settings.quick {
             clinc.calibrated(&mesh, tier, &mut quality)?;
@@ -95,11 +104,7 @@ impl Mesh {
         let engine = Engine::new(config)?;
         let read = |name| ArtifactFiles::read(&crate::deciders::components(), name);
         let decider = Policy::load_decider(&engine, &read("policy")?.artifact())?;
-        let open = Source {
-            name: "open.cedar".to_owned(),
-            text: OPEN.to_owned(),
-        };
-        let policy = PolicyStore::open(decider, &[open], fleet::CLUSTER, TRUST_DOMAIN)?;
+        let policy = PolicyStore::open(decider, &[policies(OPEN)], fleet::CLUSTER, TRUST_DOMAIN)?;
         let encoder = encoder::open().ok();
         Ok(Self {
             router: Router::load(&engine, &read("router")?.artifact())?,
@@ -124,6 +129,13 @@ impl Mesh {
             calibrate,
         };
         Ok(Trial::open(plan, &())?)
+    }
+}
+
+fn policies(text: &str) -> Source {
+    Source {
+        name: "bench.cedar".to_owned(),
+        text: text.to_owned(),
     }
 }
 

@@ -55,8 +55,7 @@ pub fn table() -> Table {
 /// Measures what the tier of the trial has.
 pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table) -> Result<()> {
     let times = if settings.quick { 5_000 } else { 50_000 };
-    let in_scope = clinc.validation.iter().filter(|line| line.route.is_some());
-    let texts: Vec<&str> = in_scope.map(|line| line.query.as_str()).collect();
+    let texts = in_scope(clinc);
     let (remembers, forgets) = (trial.routing(ENTRIES)?, trial.routing(0)?);
     // Once to be decided, once to be known.
     let mut known = Vec::new();
@@ -78,8 +77,7 @@ pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table)
     }
     let is_by_words = trial.encoder().is_none();
     if is_by_words {
-        let rounds = if settings.quick { 1 } else { ROUNDS };
-        as_in_a_mesh(clinc, trial, &texts, rounds, table)?;
+        as_in_a_mesh(settings, clinc, trial, "", table)?;
     }
     for (method, way) in ways {
         let questions = way.texts.len();
@@ -107,21 +105,22 @@ pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table)
 
 /// New questions of callers who have asked all training lines, to a mesh that has been running
 /// for long: each is looked for in memory, compared with what is there, and remembered in the
-/// place of an older one.
-fn as_in_a_mesh(
+/// place of an older one. The rows' names end in `remark`.
+pub fn as_in_a_mesh(
+    settings: &Settings,
     clinc: &Clinc,
     trial: &Trial,
-    texts: &[&str],
-    rounds: usize,
+    remark: &str,
     table: &mut Table,
 ) -> Result<()> {
+    let rounds = if settings.quick { 1 } else { ROUNDS };
     let mut ways = [
         (Method::Similar, "much like one decided before"),
         (Method::Classifier, "classified by words"),
     ]
-    .map(|(method, name)| (method, name, Vec::new(), Vec::new()));
+    .map(|(method, name)| (method, [name, remark].concat(), Vec::new(), Vec::new()));
     // The file has them route by route, which would find each route's tables in the cache.
-    let mut texts = texts.to_vec();
+    let mut texts = in_scope(clinc);
     texts.sort_by_key(|text| BuildHasherDefault::<DefaultHasher>::default().hash_one(text));
     let routing = trial.routing(ENTRIES)?;
     for round in 0..2 * rounds {
@@ -147,9 +146,15 @@ fn as_in_a_mesh(
     }
     for (_, name, taken, idled) in ways {
         let (questions, idled) = (taken.len() / rounds, Times::of(idled).quantile(0.99));
-        told(trial, name, taken, questions, Some(idled), table);
+        told(trial, &name, taken, questions, Some(idled), table);
     }
     Ok(())
+}
+
+/// The validation questions that somebody is there for.
+fn in_scope(clinc: &Clinc) -> Vec<&str> {
+    let lines = clinc.validation.iter().filter(|line| line.route.is_some());
+    lines.map(|line| line.query.as_str()).collect()
 }
 
 /// Questions that were decided in one way, and how long each took.
