@@ -13,6 +13,10 @@ use crate::commands::route::{Route, explanation};
 use crate::exit::Failure;
 use crate::output::{Said, attribution, said};
 
+/// How often a question that was decided is asked, until it comes from the cache. The mesh is
+/// still learning the new cards, and each model that comes into force forgets what was decided.
+const ASKINGS_MAX: usize = 3;
+
 /// Who calls: how a line that they type begins, and the mesh as they see it.
 pub type Caller<'a> = (&'a str, &'a Mesh);
 
@@ -99,18 +103,22 @@ async fn decided_and_answered(
     promised(found == question.agent, || {
         format!("{} should have been found, not {found}", question.agent)
     })?;
-    stage.ask(step, format!("{prompt} ask \"{}\"", question.text));
-    let (head, said) = send(stage, step, mesh, None, question.text)
-        .await
-        .map_err(message)?;
-    came_from(&head, question.agent)?;
-    promised(head.method.as_deref() == Some("cache"), || {
-        format!(
-            "asked again it was found by {:?}, not from the cache",
-            head.method
-        )
-    })?;
-    holds(&said.text, &[question.says])
+    for _ in 0..ASKINGS_MAX {
+        stage.ask(step, format!("{prompt} ask \"{}\"", question.text));
+        let (head, said) = send(stage, step, mesh, None, question.text)
+            .await
+            .map_err(message)?;
+        came_from(&head, question.agent)?;
+        holds(&said.text, &[question.says])?;
+        if head.method.as_deref() == Some("cache") {
+            return Ok(());
+        }
+        let anew = "decided anew, as when the mesh has learnt something in between";
+        stage.tell(&stage.style().dim(anew));
+    }
+    Err(format!(
+        "asked {ASKINGS_MAX} times more, it never came from the cache"
+    ))
 }
 
 /// A question that nobody here answers is told as that, and nobody is called.
