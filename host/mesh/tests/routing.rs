@@ -772,6 +772,31 @@ fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
 }
 
 #[test]
+fn who_would_have_had_a_question_but_fails_is_told_of_unless_it_is_hidden() {
+    let world = world_of_cities(&serde_json::json!([]));
+    let text = "book a flight to Berlin";
+    let fail = |name: &str| {
+        let directory = world.registry.directory();
+        directory.agent(name).unwrap().set_status(Status::Failed);
+    };
+    fail("hotels");
+    assert_eq!(world.decide_as("bob", text).degraded, None);
+    fail("flights");
+    for _ in 0..2 {
+        let routed = world.decide(text);
+        let why = "`flights` fits best, but fails its probes";
+        assert!(routed.decision.reason.starts_with(why), "{routed:?}");
+        assert!(routed.degraded.is_some() && method_name(&routed.decision) != "cache");
+    }
+    assert_eq!(world.decide("will it rain in Berlin").degraded, None);
+    assert_eq!(world.decide("who won in 1966").degraded, None);
+    let hiding = OPEN.replace("\"secret\")", "\"flights\")");
+    world.policies.reload(&sources(&hiding)).unwrap();
+    let routed = world.decide(text);
+    assert!(!shown(&routed).to_string().contains("flights") && routed.degraded.is_none());
+}
+
+#[test]
 fn the_short_way_ends_where_every_rung_by_itself_does() {
     let world = world_of_cities(&serde_json::json!([]));
     let no_hotels = r#"@id("no-hotels") forbid (principal == User::"bob", action, resource == Agent::"hotels");"#;

@@ -66,11 +66,14 @@ impl Routing {
     /// are so few that later ones count.
     pub(super) fn among(
         &self,
-        climb: &Climb,
+        climb: &mut Climb,
         learnt: &Learnt,
         ranked: Vec<Ranked>,
         limit: u32,
     ) -> Result<Option<Vec<Ranked>>, Failure> {
+        if limit == RANKED {
+            climb.failing = self.failing(climb, learnt, &ranked)?;
+        }
         let directory = &climb.asked.directory;
         let is_all = ranked.len() < limit as usize;
         let whose = learnt.agents(directory);
@@ -156,7 +159,7 @@ impl Routing {
 }
 
 /// Those of a list that are eligible.
-fn left<T>(all: Vec<T>, eligible: &[bool]) -> Vec<T> {
+pub(super) fn left<T>(all: Vec<T>, eligible: &[bool]) -> Vec<T> {
     let judged = all.into_iter().zip(eligible);
     judged.filter(|(_, is)| **is).map(|(one, _)| one).collect()
 }

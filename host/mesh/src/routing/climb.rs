@@ -37,6 +37,8 @@ pub struct Climb {
     pub(super) remembered_by: Option<Arc<str>>,
     /// Why the answer rests on less than it should.
     pub(super) degraded: Option<&'static str>,
+    /// See [`Routing::failing`].
+    pub(super) failing: Option<String>,
     /// Whether evidence may be gathered that takes milliseconds.
     pub(super) may_block: bool,
 }
@@ -72,6 +74,7 @@ impl Climb {
             sentence: None,
             remembered_by: None,
             degraded: None,
+            failing: None,
             may_block: false,
         }
     }

@@ -4,8 +4,8 @@
 //! In reading order: this file, [`climb`] (one question and its evidence), `candidates`
 //! (who is weighed), `usable` over `sight` (whom a caller may be led to), `conversation`
 //! (who has it), `before` (what was decided before), `sentences` (what was encoded before),
-//! `settle` (the short way of a new question), [`routed`] (what came of it), `explain` (how),
-//! [`kept`] and `keep` (what history keeps of it).
+//! `settle` (the short way of a new question), `outage` (who would have had it), [`routed`]
+//! (what came of it), `explain` (how), [`kept`] and `keep` (what history keeps of it).
 
 mod before;
 mod candidates;
@@ -14,6 +14,7 @@ mod conversation;
 mod explain;
 mod keep;
 pub mod kept;
+mod outage;
 mod routed;
 mod sentences;
 mod settle;

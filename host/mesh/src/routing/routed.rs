@@ -65,6 +65,8 @@ impl Routing {
             true => Some(self.explain(climb, &decision, passed.as_ref())?),
             false => None,
         };
+        let passed = passed.filter(|_| decision.fallback);
+        let passed = passed.or_else(|| climb.missed(&decision));
         let encoder = self.encoder_of(&decision, climb);
         if let Some(lead) = lead {
             keep(lead, &decision, climb, encoder.clone());
@@ -72,7 +74,7 @@ impl Routing {
         let chosen = climb.chosen(&decision);
         let (mut decision, agent) = self.answerer(decision, climb)?;
         let mut denied = None;
-        if let Some(passed) = passed.filter(|_| decision.fallback) {
+        if let Some(passed) = passed {
             decision.reason = instead(&passed, &decision);
             denied = Some(passed.agent).filter(|_| passed.is_denied && agent.is_none());
         }
@@ -169,7 +171,7 @@ impl Routing {
     }
 }
 
-/// The reason where somebody was passed over whom the words name.
+/// The reason where somebody was passed over.
 fn instead(passed: &PassedOver, decision: &Decision) -> String {
     match decision.agent {
         Some(_) => format!("{}; {}", passed.why, decision.reason),

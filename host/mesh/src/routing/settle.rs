@@ -80,10 +80,11 @@ impl Routing {
     ) -> Result<Option<Settled>, Failure> {
         let vectors = self.vectors(climb, learnt);
         let model = &learnt.router;
-        let settle = |among| model.settle(question, &climb.evidence, &vectors, &among);
+        let settle =
+            |climb: &Climb, among| model.settle(question, &climb.evidence, &vectors, &among);
         // Mostly the caller may be led to all of the best, and asking afterwards is sooner.
         if !self.hides(&climb.asked)
-            && let Ok(settled) = settle(Among::Best(RANKED))
+            && let Ok(settled) = settle(climb, Among::Best(RANKED))
             && self.may_all(climb, learnt, &settled.routes)?
         {
             return Ok(Some(settled));
@@ -92,7 +93,7 @@ impl Routing {
             return Ok(None);
         };
         let ranked = self.among(climb, learnt, ranked, RANKED)?;
-        Ok(ranked.and_then(|ranked| settle(Among::These(ranked)).ok()))
+        Ok(ranked.and_then(|ranked| settle(climb, Among::These(ranked)).ok()))
     }
 }
 

@@ -18,7 +18,7 @@ const AT_ONCE: usize = 1_000;
 /// Said of a successor that is not there, or not for the caller to see.
 const MISSING: &str = "there is no successor that you may see";
 
-/// An agent that the very words name, and to which the caller is not led all the same.
+/// An agent that the words name or fit best, and to which the caller is not led all the same.
 pub(super) struct PassedOver {
     /// Its name.
     pub(super) agent: String,
@@ -101,7 +101,11 @@ impl Routing {
     }
 
     /// The same by the policies alone.
-    fn permitted(&self, asked: &Asked, agents: &[&Arc<Agent>]) -> Result<Vec<bool>, Failure> {
+    pub(super) fn permitted(
+        &self,
+        asked: &Asked,
+        agents: &[&Arc<Agent>],
+    ) -> Result<Vec<bool>, Failure> {
         // Most questions name nobody.
         if agents.is_empty() {
             return Ok(Vec::new());
