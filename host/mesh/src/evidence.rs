@@ -41,6 +41,10 @@ impl Evidence for LocalEvidence {
         self.registry.embedder().is_there()
     }
 
+    fn encoder_failure(&self) -> Option<&'static str> {
+        self.registry.embedder().failure()
+    }
+
     fn encoder(&self) -> Option<&str> {
         self.registry.embedder().name()
     }

@@ -722,7 +722,10 @@ fn entry_of(name: &str, examples: &[String], extensions: &serde_json::Value) -> 
 
 /// A mesh that has learnt from examples; `meteo` has these extensions.
 fn world_of_cities(extensions: &serde_json::Value) -> World {
-    let world = world(None);
+    with_cities(world(None), extensions)
+}
+
+fn with_cities(world: World, extensions: &serde_json::Value) -> World {
     let cities = ["Paris", "Rome", "Oslo", "Lima", "Cairo", "Tokyo"];
     let none = serde_json::json!([]);
     let cards = [
@@ -1056,6 +1059,36 @@ fn a_remembered_decision_names_the_encoder_that_it_was_made_by() {
         let [first, again] = ["fold paper boats"; 2].map(|text| world.decide(text));
         assert_eq!(method_name(&again.decision), "cache");
         assert_eq!(again.encoder, first.encoder);
+    }
+}
+
+/// An endpoint that never answers, with the name that its settings give it, if they do.
+struct Silent(Option<&'static str>);
+
+impl registry::Encode for Silent {
+    fn name(&self) -> Option<&str> {
+        self.0
+    }
+
+    fn remote(&self) -> Option<registry::Remote> {
+        let timeout = Duration::from_millis(1);
+        Some(registry::Remote { timeout, batch: 32 })
+    }
+
+    fn encode(&self, _: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
+        Err(EncodeError::TimedOut(Duration::from_millis(1)))
+    }
+}
+
+#[test]
+fn what_is_classified_without_an_encoder_that_never_answered_is_degraded() {
+    for name in [None, Some("silent")] {
+        let world = world_with(Some(Arc::new(Silent(name))), None);
+        let world = with_cities(world, &serde_json::json!([]));
+        for routed in ["book a flight to Berlin"; 2].map(|text| world.decide(text)) {
+            assert_eq!(method_name(&routed.decision), "classifier", "{routed:?}");
+            assert!(routed.degraded.is_some(), "{routed:?}");
+        }
     }
 }
 

@@ -46,6 +46,10 @@ pub trait Evidence: Send + Sync {
     /// Whether there is an encoder, so that a question's vector takes its time.
     fn has_encoder(&self) -> bool;
 
+    /// Why the encoder gives no vectors as far as is known, without asking it; none where there
+    /// is no encoder.
+    fn encoder_failure(&self) -> Option<&'static str>;
+
     /// Name of the encoder, if there is one.
     fn encoder(&self) -> Option<&str>;
 

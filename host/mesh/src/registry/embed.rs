@@ -20,6 +20,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What a question is told before an endpoint's first answer.
 const NOT_YET: &str = "the encoder has not answered yet";
+/// What it is told where the last answer was a failure.
+const DOWN: &str = "the encoder fails";
 
 /// The encoder, if there is one, and where its work is kept.
 #[derive(Clone)]
@@ -76,6 +78,15 @@ impl Embedder {
     /// Whether there is an encoder, be it that it has not answered yet.
     pub fn is_there(&self) -> bool {
         self.encoder.is_some()
+    }
+
+    /// Why it gives no vectors as far as is known, as [`Asked::degraded`] says it; none where
+    /// there is no encoder.
+    pub fn failure(&self) -> Option<&'static str> {
+        if self.encoder.as_ref()?.name().is_none() {
+            return Some(NOT_YET);
+        }
+        self.state.is_down.load(Ordering::Relaxed).then_some(DOWN)
     }
 
     /// What is counted of the encoder.

@@ -68,6 +68,10 @@ impl Routing {
         let passed = passed.filter(|_| decision.fallback);
         let passed = passed.or_else(|| climb.missed(&decision));
         let encoder = self.encoder_of(&decision, climb);
+        // A model that was learnt while the encoder failed does not ask it.
+        if decision.method == Method::Classifier && encoder.as_ref() == Some(&STATIC_ENCODER) {
+            climb.degraded = climb.degraded.or(self.parts.evidence.encoder_failure());
+        }
         if let Some(lead) = lead {
             keep(lead, &decision, climb, encoder.clone());
         }
