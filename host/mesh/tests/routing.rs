@@ -800,6 +800,14 @@ fn who_would_have_had_a_question_but_fails_is_told_of_unless_it_is_hidden() {
 }
 
 #[test]
+fn many_marks_at_the_end_weigh_no_more_than_one() {
+    let world = world_of_cities(&serde_json::json!([]));
+    let one = world.decide_as("ada", "book a flight to Berlin!");
+    let many = world.decide_as("bob", &format!("book a flight to Berlin{}", "!".repeat(30)));
+    assert_eq!(many.decision, one.decision);
+}
+
+#[test]
 fn the_short_way_ends_where_every_rung_by_itself_does() {
     let world = world_of_cities(&serde_json::json!([]));
     let no_hotels = r#"@id("no-hotels") forbid (principal == User::"bob", action, resource == Agent::"hotels");"#;

@@ -82,6 +82,25 @@ pub fn normalise(text: &str) -> String {
     out
 }
 
+/// A question as encoders are to read it: [`clip`]ped, with at most one mark at either end, and
+/// with spaces for the controls that are white space. What [`normalise`] makes no difference of
+/// then hardly makes one to them.
+pub fn tidy(text: &str) -> String {
+    let text = clip(text.trim());
+    let is_between = |c: char| !c.is_alphanumeric();
+    let words = text.trim_matches(is_between);
+    let (before, rest) = text.split_at(text.len() - text.trim_start_matches(is_between).len());
+    let after = rest.get(words.len()..).unwrap_or_default();
+    let mut before = before.trim_end_matches(SIGNS).chars();
+    let mut after = after.trim_start_matches(SIGNS).chars();
+    // The marks next to the words stay.
+    before.next_back();
+    after.next();
+    let kept = text.get(before.as_str().len()..text.len() - after.as_str().len());
+    let kept = kept.filter(|_| !words.is_empty()).unwrap_or(text);
+    kept.trim().replace(['\u{b}', '\u{c}', '\u{85}'], " ")
+}
+
 /// At most [`QUESTION_BYTES_MAX`] bytes, cut at a character.
 pub fn clip(text: &str) -> &str {
     let mut end = text.len().min(QUESTION_BYTES_MAX);
@@ -173,6 +192,30 @@ mod tests {
             ("s", "s"),
         ] {
             assert_eq!(word_form(many), one);
+        }
+    }
+
+    #[test]
+    fn a_question_keeps_one_mark_at_either_end() {
+        for (text, expected) in [
+            (" Who can translate? ", "Who can translate?"),
+            ("play jazz!!!!!!", "play jazz!"),
+            ("--- ¿qué hora es?!", "¿qué hora es?"),
+            ("** $5 for C++???", "$5 for C++?"),
+            ("set\u{b}an\u{c}alarm\u{85}now", "set an alarm now"),
+            ("?!? 🍕", "?!? 🍕"),
+            ("", ""),
+        ] {
+            assert_eq!(tidy(text), expected);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_tidy_question_is_the_same_question(text in "([a-cİ+$!? \u{b}\u{85}]|\\PC){0,12}") {
+            let tidied = tidy(&text);
+            prop_assert_eq!(normalise(&tidied), normalise(&text));
+            prop_assert_eq!(tidy(&tidied), tidied);
         }
     }
 }

@@ -38,7 +38,7 @@ use climb::{Gathered, named, nothing};
 use kgents_engine::Router;
 use kgents_engine::deciders::router::{Decision, Evidence, Question, Rung, Step};
 use kgents_gateway::call::{Failure, FailureKind};
-use kgents_search::words::{clip, normalise};
+use kgents_search::words::{normalise, tidy};
 use sentences::Sentences;
 use sight::Sights;
 use std::sync::Arc;
@@ -77,8 +77,7 @@ pub struct Rule<'a> {
 /// A question, with the view of the mesh in which it is decided.
 pub struct Asked {
     who: Principal,
-    /// As they came, without spaces around them, cut at the search's limit; a display name
-    /// of several words as `normal`.
+    /// As [`tidy`] has them; a display name of several words as `normal`.
     text: String,
     /// As [`normalise`] has them.
     normal: String,
@@ -151,13 +150,13 @@ impl Routing {
         let learnt = parts.teacher.learnt();
         let version = learnt.as_deref().map(|learnt| learnt.version(is_settled));
         let scope = self.scope(who, &says, version.as_deref());
-        let text = clip(asking.text.trim());
-        let key = Key::new(scope, text);
+        let text = tidy(asking.text);
+        let key = Key::new(scope, &text);
         let known = key.as_ref().map(|key| key.text().to_owned());
         let asked = Asked {
             who: who.clone(),
-            text: text.to_owned(),
-            normal: known.unwrap_or_else(|| normalise(text)),
+            normal: known.unwrap_or_else(|| normalise(&text)),
+            text,
             context: asking.context.map(str::to_owned),
             rule: asking
                 .rule
