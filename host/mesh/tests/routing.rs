@@ -808,6 +808,25 @@ fn many_marks_at_the_end_weigh_no_more_than_one() {
 }
 
 #[test]
+fn a_remembered_decision_is_as_much_in_scope_as_it_was() {
+    let world = world_of_cities(&serde_json::json!([]));
+    let [first, again] =
+        ["a hotel or a plane in Berlin"; 2].map(|text| world.decide(text).decision);
+    assert!(first.in_scope > first.confidence, "{first:?}");
+    assert_eq!(
+        (method_name(&again), again.in_scope),
+        ("cache", first.in_scope)
+    );
+}
+
+#[test]
+fn that_nobody_does_it_names_the_encoder_that_said_so() {
+    let routed = world_of_cities(&serde_json::json!([])).decide("who won in 1966");
+    assert!(routed.decision.fallback);
+    assert_eq!(routed.encoder.as_deref(), Some("kgents-static-64/int8"));
+}
+
+#[test]
 fn the_short_way_ends_where_every_rung_by_itself_does() {
     let world = world_of_cities(&serde_json::json!([]));
     let no_hotels = r#"@id("no-hotels") forbid (principal == User::"bob", action, resource == Agent::"hotels");"#;

@@ -32,7 +32,7 @@ impl Routing {
         if !self.may_serve(climb, &served)? {
             return Ok(None);
         }
-        climb.remembered_by.clone_from(&served.decided().encoder);
+        let served = climb.remembered.insert(served);
         Ok(Some(Remembered {
             confidence: served.decided().confidence,
             alternatives: served
@@ -43,7 +43,7 @@ impl Routing {
                 .collect(),
             agent: served.agent.name.clone(),
             cluster: served.agent.cluster.to_string(),
-            instead_of: served.instead_of,
+            instead_of: served.instead_of.clone(),
         }))
     }
 

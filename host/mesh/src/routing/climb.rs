@@ -2,7 +2,7 @@
 
 use super::candidates::{CANDIDATES, FURTHER, RANKED, unite};
 use super::{Asked, Routing};
-use crate::decisions::{Lead, Steps};
+use crate::decisions::{Lead, Served, Steps};
 use crate::learning::judge::vectors;
 use crate::learning::{Learnt, Rejections};
 use crate::registry::{self, Agent, Via};
@@ -33,8 +33,8 @@ pub struct Climb {
     pub(super) rejections: Arc<Rejections>,
     pub(super) words: Option<Words>,
     sentence: Option<registry::Asked>,
-    /// The encoder that the decision in `evidence.cache` rests on.
-    pub(super) remembered_by: Option<Arc<str>>,
+    /// What `evidence.cache` was made from.
+    pub(super) remembered: Option<Served>,
     /// Why the answer rests on less than it should.
     pub(super) degraded: Option<&'static str>,
     /// See [`Routing::failing`].
@@ -72,7 +72,7 @@ impl Climb {
             rejections,
             words: None,
             sentence: None,
-            remembered_by: None,
+            remembered: None,
             degraded: None,
             failing: None,
             may_block: false,

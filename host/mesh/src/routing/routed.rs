@@ -77,6 +77,9 @@ impl Routing {
         }
         let chosen = climb.chosen(&decision);
         let (mut decision, agent) = self.answerer(decision, climb)?;
+        if let (Method::Cache, Some(served)) = (decision.method, &climb.remembered) {
+            decision.in_scope = decision.in_scope.max(served.decided().in_scope);
+        }
         let mut denied = None;
         if let Some(passed) = passed {
             decision.reason = instead(&passed, &decision);
@@ -158,18 +161,17 @@ impl Routing {
     /// The encoder that a decision rests on.
     fn encoder_of(&self, decision: &Decision, climb: &Climb) -> Option<Arc<str>> {
         let sentences = || self.parts.evidence.encoder().map(Arc::from);
-        let is_words = || {
-            // Without evidence it was settled at once: see `Routing::settled`.
-            let classified = climb.evidence.classifier.iter().flatten().next();
-            classified.map_or(!climb.has_sentence(), |of| of.tier == Tier::Words)
-        };
+        let classified = climb.evidence.classifier.iter().flatten().next();
+        // Without evidence it was settled at once: see `Routing::settled`.
+        let is_words = || classified.map_or(!climb.has_sentence(), |of| of.tier == Tier::Words);
         match decision.method {
             Method::Exact | Method::Rule | Method::Conversation => None,
             Method::Similar => Some(STATIC_ENCODER.clone()),
             Method::Classifier if is_words() => Some(STATIC_ENCODER.clone()),
-            Method::Cache => climb.remembered_by.clone(),
+            Method::Cache => climb.remembered.as_ref()?.decided().encoder.clone(),
             Method::Classifier => sentences(),
             Method::Search | Method::Fallback if climb.has_sentence() => sentences(),
+            Method::Fallback if classified.is_some() => Some(STATIC_ENCODER.clone()),
             Method::Search | Method::Fallback => None,
         }
     }
