@@ -173,6 +173,28 @@ fn with_too_few_lines_to_hold_any_out_the_threshold_is_fitted_on_nothing() {
 }
 
 #[test]
+fn questions_that_the_calibration_has_seen_are_told_of() {
+    let (dir, train, data) = files();
+    let (train, data) = (path(&train), path(&data));
+    for (calibrate, is_told) in [(data, true), (train, false)] {
+        let arguments = [
+            "router",
+            "eval",
+            "--train",
+            train,
+            "--data",
+            data,
+            "--calibrate",
+            calibrate,
+        ];
+        let output = run(dir.path(), &arguments);
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+        let notes = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(notes.contains("4 of the 4 questions"), is_told, "{notes}");
+    }
+}
+
+#[test]
 fn agents_of_a_file_are_chosen_by_what_they_say_of_themselves() {
     let (dir, _, data) = files();
     let cards = dir.path().join("cards.jsonl");

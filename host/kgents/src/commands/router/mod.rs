@@ -9,6 +9,7 @@ mod model;
 mod replay;
 mod teach;
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +83,7 @@ impl Bench {
         if data.is_none() {
             questions = held_out(&mut agents, context)?;
         }
+        note_overlap(&questions, &calibrate, context);
         let tier = tier(routes.tier);
         // Before the long work, too.
         let files = [
@@ -116,6 +118,23 @@ impl Bench {
             data: questions,
             calibrate,
         })
+    }
+}
+
+/// Says where questions are measured on that the calibration has seen; two sets that were drawn
+/// apart may share a few.
+fn note_overlap(questions: &[Labelled], calibrate: &[Labelled], context: &Context) {
+    let seen: HashSet<&str> = calibrate.iter().map(|line| line.query.as_str()).collect();
+    let both = questions
+        .iter()
+        .filter(|line| seen.contains(&*line.query))
+        .count();
+    if both * 100 > questions.len() {
+        context.output.note(&format!(
+            "{both} of the {} questions are lines of --calibrate too: the figures are better, \
+             and the times shorter, than for new ones",
+            questions.len()
+        ));
     }
 }
 
