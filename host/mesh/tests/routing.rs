@@ -827,6 +827,20 @@ fn that_nobody_does_it_names_the_encoder_that_said_so() {
 }
 
 #[test]
+fn a_long_question_is_no_paraphrase_of_one_that_begins_the_same() {
+    let world = world_of_cities(&serde_json::json!([]));
+    for (times, expected) in [(2, "similar"), (6, "classifier")] {
+        let (who, preamble) = (
+            format!("u{times}"),
+            "book a flight to Berlin, ".repeat(times),
+        );
+        world.decide_as(&who, &preamble);
+        let routed = world.decide_as(&who, &format!("{preamble}and to Rome"));
+        assert_eq!(method_name(&routed.decision), expected, "{routed:?}");
+    }
+}
+
+#[test]
 fn the_short_way_ends_where_every_rung_by_itself_does() {
     let world = world_of_cities(&serde_json::json!([]));
     let no_hotels = r#"@id("no-hotels") forbid (principal == User::"bob", action, resource == Agent::"hotels");"#;

@@ -10,6 +10,10 @@ use std::time::Duration;
 /// on a machine that is busy.
 const PATIENCE: Duration = Duration::from_millis(250);
 
+/// Longest question that is taken for a paraphrase, in bytes: the bounds are found on examples,
+/// which are a sentence, and long texts that share a preamble are near whatever they go on to ask.
+const PARAPHRASE_BYTES_MAX: usize = 128;
+
 impl Routing {
     pub(super) fn cache<'a>(
         &'a self,
@@ -66,7 +70,9 @@ impl Routing {
             return Ok(None);
         };
         let (probability_min, cosine_min) = learnt.model.similar();
-        if climb.asked.key.is_none() || !may_remember(climb) || probability_min > 1.0 {
+        let is_short =
+            climb.asked.key.is_some() && climb.asked.normal.len() <= PARAPHRASE_BYTES_MAX;
+        if !is_short || !may_remember(climb) || probability_min > 1.0 {
             return Ok(None);
         }
         self.in_words(climb, &learnt);

@@ -254,7 +254,7 @@ fn silent(all: &Evidence, rung: Rung) -> Option<&'static str> {
         ),
         Rung::Similar => is_silent(
             all.similar.as_ref().is_none_or(Option::is_none),
-            "nothing like it was decided before",
+            "no paraphrase of what was decided before",
         ),
         Rung::Classifier => is_silent(
             all.classifier.as_ref().is_none_or(Option::is_none),
