@@ -3,8 +3,7 @@
 
 use std::env;
 use std::fmt;
-use std::fs::File;
-use std::io::{BufReader, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
@@ -117,13 +116,17 @@ impl fmt::Debug for Login {
 
 /// The first of `names` that the file at `path` knows.
 fn look_up(path: &Path, names: &[String]) -> Result<Login, String> {
-    for name in names {
-        let file = match File::open(path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Login::Nobody),
-            Err(error) => return Err(format!("cannot read `{}`: {error}", path.display())),
-        };
-        match get_credential_from_reader(BufReader::new(file), name) {
+    let config = match std::fs::read(path) {
+        Ok(config) => config,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Login::Nobody),
+        Err(error) => return Err(format!("cannot read `{}`: {error}", path.display())),
+    };
+    let sources = sources(config);
+    for (config, name) in sources
+        .iter()
+        .flat_map(|config| names.iter().map(move |name| (config, name)))
+    {
+        match get_credential_from_reader(config.as_slice(), name) {
             Ok(DockerCredential::UsernamePassword(name, secret)) => {
                 return Ok(Login::Password { name, secret });
             }
@@ -133,6 +136,22 @@ fn look_up(path: &Path, names: &[String]) -> Result<Login, String> {
         }
     }
     Ok(Login::Nobody)
+}
+
+/// A configuration as the ones to try in turn. Docker asks a `credsStore` before `auths` and
+/// ignores an empty one; `docker_credential` does neither.
+fn sources(config: Vec<u8>) -> Vec<Vec<u8>> {
+    let json = config.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&config);
+    let Ok(serde_json::Value::Object(mut stored)) = serde_json::from_slice(json) else {
+        return vec![config];
+    };
+    let mut inline = stored.clone();
+    let has_store = inline.remove("credsStore").is_some_and(|store| store != "");
+    stored.remove("auths");
+    let sources = has_store.then_some(stored).into_iter().chain([inline]);
+    sources
+        .map(|config| serde_json::Value::Object(config).to_string().into_bytes())
+        .collect()
 }
 
 /// Whether the registry is just not known. Helpers say so in these words, which

@@ -20,6 +20,10 @@ use crate::error::quoted;
 /// Redirects that are followed for one request: a registry sends to its storage,
 /// which may send to a mirror.
 const REDIRECTS_MAX: usize = 5;
+/// The waits between attempts that get 429 without `Retry-After`, in seconds.
+const BACKOFF_S: [u64; 3] = [1, 2, 4];
+/// A longer wait, such as Docker Hub's hours, is reported instead.
+const RETRY_AFTER_MAX_S: u64 = 60;
 /// What is read of a refusal, bytes.
 const REFUSAL_BYTES_MAX: u64 = 16 * 1024;
 /// What is shown of it, characters.
@@ -84,7 +88,28 @@ impl Registry {
     }
 
     /// One request and the head of its answer.
+    /// After a 429 it is sent again, when `Retry-After` says or with exponential backoff.
     pub(super) async fn exchange(
+        &self,
+        what: &str,
+        call: &Call,
+        authorization: Option<&HeaderValue>,
+    ) -> Result<Response<Incoming>, OciError> {
+        for backoff_s in BACKOFF_S {
+            let response = self.exchange_once(what, call, authorization).await?;
+            let asked = response.headers().get(header::RETRY_AFTER);
+            let wait_s = asked
+                .and_then(|value| value.to_str().ok()?.parse().ok())
+                .unwrap_or(backoff_s);
+            if response.status() != StatusCode::TOO_MANY_REQUESTS || wait_s > RETRY_AFTER_MAX_S {
+                return Ok(response);
+            }
+            tokio::time::sleep(std::time::Duration::from_secs(wait_s)).await;
+        }
+        self.exchange_once(what, call, authorization).await
+    }
+
+    async fn exchange_once(
         &self,
         what: &str,
         call: &Call,
