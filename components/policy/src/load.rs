@@ -38,6 +38,10 @@ pub(crate) fn load(
 ) -> Result<Vec<Policy>, Vec<Problem>> {
     let mut problems = Vec::new();
     let mut policies = BTreeMap::new();
+    let mut files_by_stem: BTreeMap<&str, usize> = BTreeMap::new();
+    for source in sources {
+        *files_by_stem.entry(source.stem()).or_default() += 1;
+    }
     let mut statements = 0;
     for source in sources {
         let outline = outline(source);
@@ -50,7 +54,15 @@ pub(crate) fn load(
             let crossed = before <= POLICIES_MAX;
             Err(crossed.then(|| too_many(source)).into_iter().collect())
         } else {
-            read(source)
+            let is_shared = files_by_stem
+                .get(source.stem())
+                .is_some_and(|count| *count > 1);
+            let path_stem = source
+                .name
+                .rsplit_once('.')
+                .filter(|_| is_shared)
+                .map(|(stem, _)| stem);
+            read(source, path_stem.unwrap_or(source.stem()))
         };
         match read {
             Ok(placed) => admit(placed, &mut policies, &mut problems),
@@ -85,7 +97,9 @@ fn too_many(source: &Source) -> Problem {
 }
 
 /// Parses one file and names its policies.
-fn read(source: &Source) -> Result<Vec<Placed<'_>>, Vec<Problem>> {
+///
+/// `stem` begins the ids of policies without an `@id`.
+fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<Placed<'a>>, Vec<Problem>> {
     let parsed: PolicySet = source
         .text
         .parse()
@@ -109,7 +123,7 @@ fn read(source: &Source) -> Result<Vec<Placed<'_>>, Vec<Problem>> {
     }
     for policy in parsed.policies() {
         let offset = policy.as_ref().loc().map_or(0, |loc| loc.start());
-        match name(source, policy) {
+        match name(stem, policy) {
             Ok(id) => placed.push(Placed {
                 source,
                 offset,
@@ -129,10 +143,10 @@ fn read(source: &Source) -> Result<Vec<Placed<'_>>, Vec<Problem>> {
 }
 
 /// The policy's `@id`, else `<file stem>#<number from 1>`.
-fn name(source: &Source, policy: &Policy) -> Result<String, (String, &'static str)> {
+fn name(stem: &str, policy: &Policy) -> Result<String, (String, &'static str)> {
     let id = match policy.annotation("id") {
         Some(id) => id.to_owned(),
-        None => format!("{}#{}", source.stem(), number(policy)),
+        None => format!("{stem}#{}", number(policy)),
     };
     if id.is_empty() {
         let message = "the `@id` is empty".to_owned();

@@ -206,8 +206,15 @@ fn ids_must_be_unique_short_visible_and_not_ours() {
     assert_eq!(problems[0].source, "b.cedar");
     assert!(problems[0].message.contains("a.cedar:1"), "{problems:?}");
     let unnamed = "permit(principal, action, resource);";
-    let problems = refused(&[("a/x.cedar", unnamed), ("b/x.cedar", unnamed)]);
-    assert_eq!(problems[0].policy.as_deref(), Some("x#1"), "{problems:?}");
+    // Files of one name in different folders get ids with their folder.
+    let named = r#"@id("b/x#1") permit(principal, action, resource);"#;
+    let problems = refused(&[
+        ("a/x.cedar", unnamed),
+        ("b/x.cedar", unnamed),
+        ("c.cedar", named),
+    ]);
+    assert_eq!(problems.len(), 1, "{problems:?}");
+    assert_eq!(problems[0].source, "c.cedar");
 }
 
 #[test]
