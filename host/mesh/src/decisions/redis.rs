@@ -153,11 +153,15 @@ impl Redis {
     /// # Errors
     /// What is wrong, without anything that may be secret.
     pub fn check(&self) -> Result<(), &'static str> {
-        let asked = self.server.connect().and_then(|mut connection| {
-            let mut get = cmd("GETRANGE");
-            get.arg(format!("{PREFIX}check")).arg(0).arg(0);
-            get.query::<Vec<u8>>(&mut connection)
-        });
+        let mut connection = self.server.connect().map_err(|error| kind(&error))?;
+        // A user without the right to `INFO` learns of a cluster from the first redirect.
+        let info = cmd("INFO").arg("cluster").query::<String>(&mut connection);
+        if info.is_ok_and(|info| info.contains("cluster_enabled:1")) {
+            return Err(CLUSTER);
+        }
+        let mut get = cmd("GETRANGE");
+        get.arg(format!("{PREFIX}check")).arg(0).arg(0);
+        let asked = get.query::<Vec<u8>>(&mut connection);
         asked.map(drop).map_err(|error| kind(&error))
     }
 
@@ -305,11 +309,14 @@ impl Server {
     }
 }
 
+const CLUSTER: &str = "Redis Cluster is not supported; use a single server";
+
 /// What is wrong. Not the error's own text: it may repeat what the server was sent.
 fn kind(error: &RedisError) -> &'static str {
     match error {
         error if error.is_timeout() => "it did not answer in time",
         error if error.is_io_error() => "it cannot be reached",
+        error if matches!(error.code(), Some("MOVED" | "ASK" | "CLUSTERDOWN")) => CLUSTER,
         _ => "it refused the request",
     }
 }
