@@ -41,7 +41,8 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 19] = [
+    ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
     ("runtime", runtime),
@@ -61,6 +62,30 @@ pub const TARGETS: [Target; 18] = [
     ("keys", keys),
     ("mcp", mcp),
 ];
+
+/// A file that a user saved: splitting it gives documents that do not split further, and each
+/// can have its variables expanded and its endpoints resolved.
+pub fn documents(bytes: &[u8]) {
+    let Ok(text) = kgents_document::decode(bytes) else {
+        return;
+    };
+    for document in kgents_document::stream::documents(&text).unwrap_or_default() {
+        let again = kgents_document::stream::documents(document.text).unwrap_or_default();
+        assert!(
+            again.len() <= 1 || document.text.starts_with('\u{feff}'),
+            "{document:?}"
+        );
+    }
+    let _ = kgents_mesh::dial::variables::expand(&text, |name| Some(name.to_owned()));
+    for node in kgents_document::kubernetes::resources(&text)
+        .iter()
+        .flatten()
+    {
+        let card = kgents_gateway::call::Payload::of(node);
+        let source = Some("http://agent.example/a/.well-known/agent.json");
+        let _ = Card::parse(kgents_mesh::cards::endpoint::resolve(card, source, None));
+    }
+}
 
 /// `spin.toml`.
 pub fn manifest(bytes: &[u8]) {

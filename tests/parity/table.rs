@@ -13,6 +13,7 @@ a card without identity        | nobody   | GET /agents/parrot/.well-known/agent
 a card that is not there       | operator | GET /agents/nobody/.well-known/agent-card.json  | 404 |
 the keys that sign cards       | nobody   | GET /.well-known/jwks.json                      | 200 |
 those that sign notifications  | nobody   | GET /.well-known/notifications-jwks.json        | 200 |
+those that verify its tokens   | nobody   | GET /.well-known/svid-jwks.json                 | 200 |
 what REST is                   | nobody   | GET /v1/openapi.json                            | 200 |
 a card as its agent gave it    | user     | GET /v1/agents/parrot/card                      | 200 |
 no card but the mesh's         | operator | GET /v1/agents/b-gent/card                      | 404 |

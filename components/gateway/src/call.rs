@@ -27,6 +27,9 @@ pub struct Call {
     /// The `traceparent` header as received, unverified; the exchange continues
     /// it when it is well formed. Source: W3C Trace Context.
     pub traceparent: Option<String>,
+    /// The `tracestate` and `baggage` headers as received; the agent gets them unchanged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub propagated: Vec<(String, String)>,
     /// The `A2A-Extensions` header as received: comma-separated URIs of the
     /// extensions the caller wants. The dialler sends it on. Source: A2A 1.0.1 §3.2.6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,6 +80,8 @@ pub enum Operation {
     CardKeys,
     /// Those with which it signs push notifications (`GET /.well-known/notifications-jwks.json`).
     NotificationKeys,
+    /// The key that verifies the JWT-SVIDs it issues (`GET /.well-known/svid-jwks.json`).
+    SvidKeys,
     /// What the mesh's own REST is, in OpenAPI (`GET /v1/openapi.json`).
     OpenApi,
     /// Decide who would answer, without calling anyone (`/v1/route`).
@@ -161,13 +166,13 @@ pub struct Message {
 }
 
 /// An agent to be registered: by one of `url`, `mcp` and `card`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Registration {
     /// Overrides the name derived from the card; an RFC 1123 label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Where to fetch the card from.
+    /// Where to fetch the card from: its own URL, or the agent's base URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
     /// Where a server of the Model Context Protocol is, whose tools become skills.
@@ -176,6 +181,12 @@ pub struct Registration {
     /// The card itself: an A2A card, or an AgentCard resource, as JSON.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub card: Option<Payload>,
+    /// With `url`: where to call the agent, in place of the endpoints in its card.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<String>,
+    /// Whether to probe the agent's endpoint at once, and warn if it does not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub probe: bool,
 }
 
 /// A pheromone someone wants to emit; the decider checks and completes it.
@@ -279,6 +290,7 @@ impl Operation {
             Self::OriginalCard => "GetOriginalCard",
             Self::CardKeys => "GetCardKeys",
             Self::NotificationKeys => "GetNotificationKeys",
+            Self::SvidKeys => "GetSvidKeys",
             Self::OpenApi => "GetOpenApi",
             Self::Route(_) => "Route",
             Self::ListAgents => "ListAgents",

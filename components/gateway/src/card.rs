@@ -14,6 +14,7 @@ use crate::fields::{Fields, LINES, ONE_LINE, refused};
 use crate::interface::{Binding, Interface, interfaces, mesh_interfaces};
 use crate::json::{self, Broken, clip};
 use crate::legacy;
+use crate::repair;
 use crate::resource::{self, Credentials, Program};
 use crate::slug::slug;
 
@@ -97,10 +98,13 @@ pub struct Card {
     pub labels: BTreeMap<String, String>,
     /// What the mesh shows the agent; only of the resource form, so that no
     /// fetched card can ask for secrets.
-    pub credentials: Option<Credentials>,
+    pub credentials: Vec<Credentials>,
     /// How the mesh starts it; only of the resource form, so that no fetched card can have
     /// programs started.
     pub program: Option<Program>,
+    /// The endpoint that was given at registration in place of the card's own. It is applied
+    /// again whenever the card is fetched again.
+    pub endpoint: Option<String>,
     deprecated: Option<Deprecation>,
     is_resource: bool,
     raw: Payload,
@@ -126,7 +130,7 @@ pub struct Skill {
 
 impl Card {
     /// Reads an A2A 1.0 card, or an AgentCard resource (recognised by its
-    /// `apiVersion`), as JSON.
+    /// `apiVersion`), as JSON. Common deviations from the schema are tolerated.
     ///
     /// # Errors
     /// `Refused`, naming the field: not an object, ambiguous, over a limit, or
@@ -147,16 +151,24 @@ impl Card {
         if fields.get("apiVersion").is_some() {
             return resource::parse(raw.clone());
         }
+        Self::of_fields(&fields, raw.clone()).or_else(|failure| {
+            let repaired = repair::repaired(text).ok_or(failure)?;
+            let text = std::str::from_utf8(repaired.as_bytes()).unwrap_or_default();
+            Self::of_fields(&Fields::read("", text)?, raw)
+        })
+    }
+
+    fn of_fields(fields: &Fields<'_>, raw: Payload) -> Result<Self, Failure> {
         fields.strict(MEMBERS)?;
-        let interfaces = interfaces(&fields)?;
+        let interfaces = interfaces(fields)?;
         let capabilities = match fields.get("capabilities") {
             Some(raw) => Some(Fields::read("capabilities", raw.get())?),
             None => None,
         };
         let deprecated = capabilities.as_ref().map(deprecation::read).transpose()?;
-        let has_old = legacy::has_extended(&fields)?;
+        let has_old = legacy::has_extended(fields)?;
         let capabilities = Capabilities::of(capabilities, has_old)?;
-        let (skills, rewritten) = skills(&fields)?;
+        let (skills, rewritten) = skills(fields)?;
         Ok(Self {
             name: fields.required("name", NAME_CHARS_MAX, ONE_LINE)?,
             description: fields.text("description", DESCRIPTION_CHARS_MAX, LINES)?,
@@ -167,11 +179,12 @@ impl Card {
             pushes: capabilities.pushes,
             has_extended: capabilities.has_extended,
             labels: BTreeMap::new(),
-            credentials: None,
+            credentials: Vec::new(),
             program: None,
+            endpoint: None,
             deprecated: deprecated.flatten(),
             is_resource: false,
-            kept: kept(&fields, &capabilities.kept, &rewritten),
+            kept: kept(fields, &capabilities.kept, &rewritten),
             raw,
         })
     }
@@ -265,12 +278,17 @@ impl Card {
         ))
     }
 
-    pub(crate) fn with_resource(self, raw: Payload, spec: resource::Spec) -> Self {
+    pub(crate) fn with_resource(self, raw: Payload, resource: resource::AgentCard) -> Self {
+        let (mut labels, spec) = (resource.metadata.labels, resource.spec);
+        labels.extend(spec.labels);
         Self {
             is_resource: true,
             raw,
-            labels: spec.labels,
-            credentials: spec.credentials,
+            labels,
+            credentials: spec
+                .credentials
+                .map(|all| all.as_slice().to_vec())
+                .unwrap_or_default(),
             program: spec.program,
             ..self
         }

@@ -352,6 +352,7 @@ mod tests {
                 operation: Operation::Card,
                 tenant: None,
                 traceparent: None,
+                propagated: Vec::new(),
                 extensions: Some("https://e.example/1".into()),
                 headers: vec![("x-team".into(), "blue".into())],
             };

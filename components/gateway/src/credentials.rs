@@ -11,6 +11,9 @@ use crate::fields::{ONE_LINE, check_text, refused};
 use crate::interface::{Binding, check_url};
 use crate::json::clip;
 
+/// The longest header value that a card may hold: that of the longest token.
+const VALUE_CHARS_MAX: usize = 32 * 1024;
+
 /// What the mesh shows an agent. A file or variable is read on the mesh's
 /// machine, so only who may write its folder may name one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -29,8 +32,41 @@ pub enum Credentials {
     ClientCredentials(ClientCredentials),
 }
 
-/// A credential in a header of its own; `file` and `env` exclude each other.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// One credential, or several that go in different headers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum CredentialList {
+    /// One.
+    One(Credentials),
+    /// Several.
+    Many(Vec<Credentials>),
+}
+
+impl CredentialList {
+    /// All of them.
+    #[must_use]
+    pub fn as_slice(&self) -> &[Credentials] {
+        match self {
+            Self::One(one) => std::slice::from_ref(one),
+            Self::Many(many) => many,
+        }
+    }
+}
+
+/// Derived, an untagged enum would not say which field is wrong.
+impl<'de> Deserialize<'de> for CredentialList {
+    fn deserialize<D: serde::Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        let value = serde_json::Value::deserialize(source)?;
+        let list = match value.is_array() {
+            true => serde_json::from_value(value).map(Self::Many),
+            false => serde_json::from_value(value).map(Self::One),
+        };
+        list.map_err(serde::de::Error::custom)
+    }
+}
+
+/// A credential in a header of its own; give one of `file`, `env` and `value`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HeaderCredential {
     /// The header's name, such as `x-api-key`.
@@ -41,6 +77,17 @@ pub struct HeaderCredential {
     /// The variable that holds its value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub env: Option<String>,
+    /// The value itself, in which `${NAME}` stands for a variable: `Token ${API_KEY}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+}
+
+/// The value may be a secret.
+impl std::fmt::Debug for HeaderCredential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("HeaderCredential");
+        fields.field("name", &self.name).finish_non_exhaustive()
+    }
 }
 
 /// The mesh as a client of an authorization server; `secretFile` and `secretEnv` exclude each
@@ -65,10 +112,29 @@ pub struct ClientCredentials {
     /// others nothing; empty where the authorization server does not take that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
+    /// The `audience` parameter, by which Auth0 is told what the token is for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audience: Option<String>,
 }
 
 /// Checks `spec.credentials` of a resource.
-pub(crate) fn check(credentials: &Credentials) -> Result<(), Failure> {
+pub(crate) fn check_all(all: &[Credentials]) -> Result<(), Failure> {
+    let mut headers = std::collections::BTreeSet::new();
+    for credentials in all {
+        check(credentials)?;
+        let header = match credentials {
+            Credentials::Header(header) => header.name.to_ascii_lowercase(),
+            _ => "authorization".to_owned(),
+        };
+        if let Some(header) = headers.replace(header) {
+            let what = format!("sets the header `{}` twice", clip(&header, 64));
+            return Err(refused("`spec.credentials`", &what));
+        }
+    }
+    Ok(())
+}
+
+fn check(credentials: &Credentials) -> Result<(), Failure> {
     let at = |name: &str| format!("`spec.credentials.{name}`");
     match credentials {
         Credentials::Svid => Ok(()),
@@ -84,10 +150,16 @@ pub(crate) fn check(credentials: &Credentials) -> Result<(), Failure> {
                 let what = format!("cannot carry a credential: `{}`", clip(&header.name, 64));
                 return Err(refused(&at("header.name"), &what).hint("such as x-api-key"));
             }
-            match (&header.file, &header.env) {
-                (Some(file), None) => check_file(&at("header.file"), file),
-                (None, Some(env)) => check_env(&at("header.env"), env),
-                _ => Err(refused(&at("header"), "needs either `file` or `env`")),
+            match (&header.file, &header.env, &header.value) {
+                (Some(file), None, None) => check_file(&at("header.file"), file),
+                (None, Some(env), None) => check_env(&at("header.env"), env),
+                (None, None, Some(value)) => {
+                    check_text(&at("header.value"), value, VALUE_CHARS_MAX, ONE_LINE)
+                }
+                _ => Err(refused(
+                    &at("header"),
+                    "needs one of `file`, `env` and `value`",
+                )),
             }
         }
         Credentials::ClientCredentials(client) => {

@@ -20,6 +20,10 @@ pub const EXTENSIONS_HEADER: &str = "a2a-extensions";
 /// What A2A 0.3 calls it.
 pub const EXTENSIONS_HEADER_OLD: &str = "x-a2a-extensions";
 
+/// Headers that are passed on to the agent beside `traceparent`.
+pub const PROPAGATED: [&str; 2] = ["tracestate", "baggage"];
+/// Bytes of one of them, at most; a longer one is dropped. Source: W3C Baggage §3.3.2.
+pub const PROPAGATED_BYTES_MAX: usize = 8192;
 /// Bytes of `traceparent` kept, at most; version 00 has 55.
 const TRACEPARENT_BYTES_MAX: usize = 128;
 /// Bytes of `A2A-Extensions` kept, at most: some twenty URIs.
@@ -168,6 +172,19 @@ impl RequestHead<'_> {
 
     pub(crate) fn traceparent(&self) -> Option<String> {
         self.short_header("traceparent", TRACEPARENT_BYTES_MAX)
+    }
+
+    /// The [`PROPAGATED`] headers; repeated ones are joined by commas.
+    pub(crate) fn propagated(&self) -> Vec<(String, String)> {
+        let header = |name: &str| {
+            let values = self.headers.get_all(name).iter();
+            let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
+            let value = values.join(",");
+            (1..=PROPAGATED_BYTES_MAX)
+                .contains(&value.len())
+                .then(|| (name.to_owned(), value))
+        };
+        PROPAGATED.into_iter().filter_map(header).collect()
     }
 
     pub(crate) fn extensions(&self) -> Option<String> {

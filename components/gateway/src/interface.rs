@@ -20,6 +20,10 @@ pub const URL_BYTES_MAX: usize = 2048;
 /// What URLs of servers of tools begin with that the mesh starts itself.
 pub const STARTED: &str = "stdio://";
 
+/// The hint for a card that does not say where its agent listens.
+pub(crate) const NO_ENDPOINT: &str =
+    "add the agent's endpoint to the card, or give it with `kgents agents add FILE --url URL`";
+
 /// What the mesh speaks with agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, schemars::JsonSchema)]
 pub enum Binding {
@@ -161,8 +165,9 @@ pub(crate) fn interfaces(fields: &Fields<'_>) -> Result<Vec<Interface>, Failure>
         told = legacy::interfaces(fields, INTERFACES_MAX)?;
     }
     if told.is_empty() {
-        return Err(refused(&format!("`{AT}`"), "is missing or empty")
-            .hint("give at least one interface with url, protocolBinding, protocolVersion"));
+        let is_old = fields.get(AT).is_none() && fields.get("protocolVersion").is_some();
+        let field = if is_old { "url" } else { AT };
+        return Err(refused(&format!("`{field}`"), "is missing or empty").hint(NO_ENDPOINT));
     }
     usable(told)
 }
@@ -172,6 +177,8 @@ pub(crate) fn interfaces(fields: &Fields<'_>) -> Result<Vec<Interface>, Failure>
 fn usable(told: Vec<Told>) -> Result<Vec<Interface>, Failure> {
     let mut usable = Vec::new();
     let mut unusable = Vec::new();
+    // A card of A2A 0.3 has its preferred interface at the top level.
+    let mut top_level = None;
     for Told {
         at,
         binding,
@@ -181,7 +188,11 @@ fn usable(told: Vec<Told>) -> Result<Vec<Interface>, Failure> {
     } in told
     {
         let Some(binding) = Binding::of_name(&binding) else {
-            unusable.push(format!("{at} is {}", clip(&binding, 32)));
+            let what = format!("is {}", clip(&binding, 32));
+            match at.is_empty() {
+                true => top_level = Some(("`preferredTransport`", what)),
+                false => unusable.push(format!("{at} {what}")),
+            }
             continue;
         };
         let is_old = Version::of_name(&version) == Some(Version::Old);
@@ -191,7 +202,16 @@ fn usable(told: Vec<Told>) -> Result<Vec<Interface>, Failure> {
             _ => speaks(&version),
         };
         if !is_spoken {
-            unusable.push(format!("{at} is of version {}", clip(&version, 16)));
+            let version = clip(&version, 16);
+            match at.is_empty() {
+                true => {
+                    top_level = Some((
+                        "`protocolVersion`",
+                        format!("is {version} with {}", binding.name()),
+                    ))
+                }
+                false => unusable.push(format!("{at} is of version {version}")),
+            }
             continue;
         }
         if tenant.contains(['/', '\\']) || matches!(tenant.as_str(), "." | "..") {
@@ -216,13 +236,25 @@ fn usable(told: Vec<Told>) -> Result<Vec<Interface>, Failure> {
         });
     }
     if usable.is_empty() {
-        let what = format!("has none that the mesh speaks: {}", unusable.join(", "));
-        return Err(refused("`supportedInterfaces`", &what).hint(
-            "the mesh speaks JSONRPC, HTTP+JSON and GRPC of A2A 1.x, the first two also of 0.3",
-        ));
+        return Err(none_usable(top_level, &unusable));
     }
     usable.sort_by_key(Interface::is_old);
     Ok(usable)
+}
+
+/// The refusal of a card without a usable interface; `top_level` is the field at fault in a card
+/// of A2A 0.3, and what it says.
+fn none_usable(top_level: Option<(&str, String)>, unusable: &[String]) -> Failure {
+    let failure = match top_level {
+        Some((field, what)) => refused(field, &format!("{what}, which the mesh does not speak")),
+        None => {
+            let what = format!("has none that the mesh speaks: {}", unusable.join(", "));
+            refused("`supportedInterfaces`", &what)
+        }
+    };
+    failure.hint(
+        "the mesh speaks JSONRPC, HTTP+JSON and GRPC of A2A 1.x, the first two also of 0.2 and 0.3",
+    )
 }
 
 /// An interface as a card tells it, whatever of that the mesh speaks.

@@ -50,10 +50,12 @@ mod params;
 pub mod pass;
 pub mod path;
 mod payload;
+mod program;
 #[cfg(not(target_family = "wasm"))]
 pub mod protobuf;
 mod query;
 pub mod reading;
+mod repair;
 pub mod reply;
 pub mod resource;
 mod response;
@@ -68,6 +70,7 @@ mod tenant;
 pub mod timestamp;
 pub mod translate;
 pub mod upstream;
+mod zoneless;
 
 pub use address::Address;
 pub use card::{Card, Skill};

@@ -23,26 +23,32 @@ pub struct McpCall {
 }
 
 impl McpCall {
+    /// The methods that keep their name in spans, metrics, audit events and reflexes.
+    pub const METHODS: [&str; 13] = [
+        "server/discover",
+        "tools/list",
+        "tools/call",
+        "resources/list",
+        "resources/templates/list",
+        "resources/read",
+        "prompts/list",
+        "prompts/get",
+        "completion/complete",
+        "subscriptions/listen",
+        "tasks/get",
+        "tasks/update",
+        "tasks/cancel",
+    ];
+    /// The name of any other method there.
+    pub const OTHER: &str = "mcp/other";
+
     /// The method as spans, metrics and audit have it: a closed list.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        const KNOWN: [&str; 13] = [
-            "server/discover",
-            "tools/list",
-            "tools/call",
-            "resources/list",
-            "resources/templates/list",
-            "resources/read",
-            "prompts/list",
-            "prompts/get",
-            "completion/complete",
-            "subscriptions/listen",
-            "tasks/get",
-            "tasks/update",
-            "tasks/cancel",
-        ];
-        let known = KNOWN.into_iter().find(|known| *known == self.method);
-        known.unwrap_or("mcp/other")
+        let known = Self::METHODS
+            .into_iter()
+            .find(|known| *known == self.method);
+        known.unwrap_or(Self::OTHER)
     }
 
     /// Whether it may cost something and change things.

@@ -40,6 +40,7 @@ pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal>
         let keys = match inner {
             ".well-known/jwks.json" => What::CardKeys,
             ".well-known/notifications-jwks.json" => What::NotificationKeys,
+            ".well-known/svid-jwks.json" => What::SvidKeys,
             _ => return versioned(method, path, inner, Target::Mesh),
         };
         let shape = || ReplyShape::new(ReplyBinding::Card { known: None });
@@ -101,9 +102,12 @@ fn a2a<'a>(method: &Method, path: &str, rest: &'a str) -> Result<What<'a>, Refus
             What::JsonRpc,
             ReplyShape::rpc_without_id,
         ),
-        ".well-known/agent-card.json" => only(&Method::GET, method, What::Card, || {
-            ReplyShape::new(ReplyBinding::Card { known: None })
-        }),
+        // Clients of A2A 0.2 ask for the second.
+        ".well-known/agent-card.json" | ".well-known/agent.json" => {
+            only(&Method::GET, method, What::Card, || {
+                ReplyShape::new(ReplyBinding::Card { known: None })
+            })
+        }
         "message:send" => only(&Method::POST, method, What::Send, http),
         "message:stream" => only(&Method::POST, method, What::Stream, http),
         "extendedAgentCard" => only(&Method::GET, method, What::ExtendedCard, http),

@@ -10,12 +10,13 @@ use crate::call::{Failure, Payload};
 use crate::card::{Card, DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX, Skill};
 use crate::credentials;
 use crate::fields::{LINES, ONE_LINE, check_text, refused};
-use crate::interface::{Binding, STARTED};
+use crate::interface::{Binding, NO_ENDPOINT, STARTED};
 use crate::json::clip;
 use crate::own::{self, Written, WrittenInterface};
 use crate::slug::is_label;
 
-pub use crate::credentials::{ClientCredentials, Credentials, HeaderCredential};
+pub use crate::credentials::{ClientCredentials, CredentialList, Credentials, HeaderCredential};
+pub use crate::program::{EnvValue, Program};
 
 /// The version that stands for a server of tools which the mesh starts; what it speaks it is
 /// asked then.
@@ -61,7 +62,7 @@ pub struct Metadata {
     /// Its namespace in a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// Kubernetes labels; not read by the mesh.
+    /// Kubernetes labels. Policies see them together with `spec.labels`, which win.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// Kubernetes annotations; not read by the mesh.
@@ -73,6 +74,9 @@ pub struct Metadata {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Spec {
+    /// A title for people; the mesh uses `metadata.name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// What it is for.
     pub description: String,
     /// Its own version; default `1.0.0`.
@@ -88,15 +92,25 @@ pub struct Spec {
     /// What it can do.
     #[serde(default)]
     pub skills: Vec<SpecSkill>,
+    /// More skills, in a short form whose `name` is the skill's id.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub capabilities: Vec<Capability>,
+    /// Names of its MCP tools, as documentation; the mesh asks an MCP server for its tools.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mcp_tools: Vec<String>,
+    /// The protocols it speaks, such as `a2a/v1` or `mcp/1.0`. The first decides how an endpoint
+    /// given with `kgents agents add --url` is called.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub protocols: Vec<String>,
     /// Whether it streams; default false, by which every client can talk to it.
     #[serde(default)]
     pub streaming: bool,
     /// What policies can ask about.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// What the mesh shows the agent; default nothing.
+    /// What the mesh shows the agent: one credential or a list; default nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub credentials: Option<Credentials>,
+    pub credentials: Option<CredentialList>,
 }
 
 /// One way to reach it.
@@ -113,27 +127,21 @@ pub struct SpecInterface {
     pub version: String,
 }
 
-/// How a server of tools is started. That happens on the mesh's machine, so only who may write
-/// its folder may name a program.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A skill in the short form.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Program {
-    /// The program and its arguments.
-    pub command: Vec<String>,
-    /// Its variables; of the mesh's own it gets PATH, HOME and the like alone.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub env: BTreeMap<String, String>,
-}
-
-/// Variables hold secrets, and so do arguments.
-impl std::fmt::Debug for Program {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let names: Vec<&String> = self.env.keys().collect();
-        f.debug_struct("Program")
-            .field("command", &self.command.first())
-            .field("env", &names)
-            .finish()
-    }
+pub struct Capability {
+    /// Unique in the agent.
+    pub name: String,
+    /// What it does.
+    #[serde(default)]
+    pub description: String,
+    /// The JSON Schema of its input, as documentation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_schema: Option<serde_json::Map<String, serde_json::Value>>,
+    /// The JSON Schema of its output, as documentation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub output_schema: Option<serde_json::Map<String, serde_json::Value>>,
 }
 
 /// Something it can do.
@@ -202,11 +210,11 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
         description: &resource.spec.description,
         version: &resource.spec.version,
         interfaces: interfaces.chain(program).collect(),
-        skills: &resource.spec.skills.iter().map(skill).collect::<Vec<_>>(),
+        skills: &skills(&resource.spec),
         streaming: resource.spec.streaming,
     });
     let card = Card::parse(card).map_err(in_spec)?;
-    Ok(card.with_resource(raw, resource.spec))
+    Ok(card.with_resource(raw, resource))
 }
 
 /// The written card has A2A's names for what the resource calls otherwise.
@@ -226,6 +234,18 @@ fn in_spec(mut failure: Failure) -> Failure {
         }
     }
     failure
+}
+
+/// `spec.skills`, then the capabilities that are not among them.
+fn skills(spec: &Spec) -> Vec<Skill> {
+    let is_new = |one: &&Capability| spec.skills.iter().all(|skill| skill.id != one.name);
+    let short = spec.capabilities.iter().filter(is_new).map(|one| Skill {
+        id: one.name.clone(),
+        name: one.name.replace('_', " "),
+        description: one.description.clone(),
+        ..Skill::default()
+    });
+    spec.skills.iter().map(skill).chain(short).collect()
 }
 
 fn skill(skill: &SpecSkill) -> Skill {
@@ -256,8 +276,7 @@ fn check(resource: &AgentCard) -> Result<(), Failure> {
     }
     match &spec.program {
         None if spec.interfaces.is_empty() => {
-            return Err(refused("`spec.interfaces`", "is missing or empty")
-                .hint("give at least one url at which the agent listens"));
+            return Err(refused("`spec.interfaces`", "is missing or empty").hint(NO_ENDPOINT));
         }
         Some(program) if program.command.first().is_none_or(String::is_empty) => {
             return Err(refused("`spec.program.command`", "names no program"));
@@ -297,5 +316,6 @@ fn check(resource: &AgentCard) -> Result<(), Failure> {
         DESCRIPTION_CHARS_MAX,
         LINES,
     )?;
-    spec.credentials.as_ref().map_or(Ok(()), credentials::check)
+    let all = spec.credentials.as_ref();
+    all.map_or(Ok(()), |all| credentials::check_all(all.as_slice()))
 }

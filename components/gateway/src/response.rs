@@ -99,8 +99,14 @@ fn not_json(content_type: Option<&str>, detail: &str) -> Failure {
 /// An answer as A2A 1.0 has it. `text` is a slice of `body`.
 fn checked(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure> {
     if expect.dialect == Dialect::Json {
-        facts::check(text, expect.shape).map_err(invalid)?;
-        return Ok(Payload::trusted(body.slice_ref(text.as_bytes())));
+        if let Err(why) = facts::check(text, expect.shape) {
+            let repaired = crate::repair::camel_case_answer(text);
+            facts::check(&repaired, expect.shape).map_err(|_| invalid(why))?;
+            let answer = Payload::trusted(Bytes::from(repaired.clone()));
+            return Ok(crate::zoneless::with_zones(answer, &repaired));
+        }
+        let answer = Payload::trusted(body.slice_ref(text.as_bytes()));
+        return Ok(crate::zoneless::with_zones(answer, text));
     }
     let payload = translate::read(expect.dialect, expect.object, body, text).map_err(ambiguous)?;
     // What was translated is UTF-8.
@@ -146,9 +152,9 @@ fn rpc_answer(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Fail
     }
 }
 
-/// Agents that keep ids in a protobuf Value answer 7.0 for 7.
+/// Agents that keep ids in a protobuf Value answer 7.0 for 7, and some answer "7".
 fn is_id(raw: &RawValue, rpc_id: u64) -> bool {
-    let text = raw.get();
+    let text = raw.get().trim_matches('"');
     text.strip_suffix(".0").unwrap_or(text).parse() == Ok(rpc_id)
 }
 
@@ -221,6 +227,12 @@ impl Events {
                 "an event of the agent is above {EVENT_BYTES_MAX} bytes"
             )));
         }
+    }
+
+    /// The number of keep-alive comments so far.
+    #[must_use]
+    pub const fn keep_alives(&self) -> u64 {
+        self.decoder.keep_alives()
     }
 
     /// To be called when the stream ends; an event cut off by it is a failure.

@@ -116,6 +116,9 @@ fn registration(registration: Registration) -> Result<Registration, Failure> {
     if given.into_iter().filter(|is_given| *is_given).count() != 1 {
         return Err(invalid("give one of `url`, `card` and `mcp`"));
     }
+    if registration.endpoint.is_some() && url.is_none() {
+        return Err(invalid("`endpoint` needs `url`"));
+    }
     match &registration.name {
         Some(name) if !is_label(name) => Err(invalid(format!(
             "`name` is no RFC 1123 label: `{}`",

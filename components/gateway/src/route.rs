@@ -27,6 +27,8 @@ pub enum What<'a> {
     CardKeys,
     /// `GET /.well-known/notifications-jwks.json`, of the mesh itself.
     NotificationKeys,
+    /// `GET /.well-known/svid-jwks.json`, of the mesh itself.
+    SvidKeys,
     /// JSON-RPC: `POST /`.
     JsonRpc,
     /// `POST /message:send`.
@@ -118,9 +120,11 @@ impl Route<'_> {
             });
         }
         match self.what {
-            What::Card | What::CardKeys | What::NotificationKeys | What::OpenApi => {
-                ReplyShape::new(ReplyBinding::Card { known: None })
-            }
+            What::Card
+            | What::CardKeys
+            | What::NotificationKeys
+            | What::SvidKeys
+            | What::OpenApi => ReplyShape::new(ReplyBinding::Card { known: None }),
             What::JsonRpc => ReplyShape::rpc_without_id(),
             What::Stream | What::Subscribe(_) => ReplyShape {
                 binding: ReplyBinding::HttpJson,

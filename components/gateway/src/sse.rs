@@ -31,6 +31,7 @@ pub struct Decoder {
     id: Option<String>,
     /// For who reconnects.
     resume: Resume,
+    keep_alives: u64,
 }
 
 /// Where a stream can be taken up again that broke off.
@@ -56,7 +57,14 @@ impl Decoder {
             at_start: true,
             id: None,
             resume: Resume::default(),
+            keep_alives: 0,
         }
+    }
+
+    /// The number of comments so far, which servers send to show that they are alive.
+    #[must_use]
+    pub const fn keep_alives(&self) -> u64 {
+        self.keep_alives
     }
 
     /// Where the stream can be taken up again.
@@ -130,6 +138,7 @@ impl Decoder {
                 self.resume.retry_ms = text.parse().ok().or(self.resume.retry_ms);
             }
             // Comments have an empty field.
+            b"" if colon.is_some() => self.keep_alives += 1,
             _ => {}
         }
         line.clear();

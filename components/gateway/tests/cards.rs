@@ -91,7 +91,7 @@ fn a_card_is_read_for_what_the_mesh_needs() {
         ]
     );
     assert_eq!(card.skills[0].examples, ["hi"]);
-    assert_eq!(card.credentials, None);
+    assert_eq!(card.credentials, []);
     assert_eq!(value(card.raw()), self::card());
 }
 
@@ -325,10 +325,7 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
             without_any(json!([])),
             "`supportedInterfaces` is missing or empty",
         ),
-        (
-            without_any(json!(null)),
-            "`supportedInterfaces` is missing or empty",
-        ),
+        (without_any(json!(null)), "`url` is missing or empty"),
         (
             member("supportedInterfaces", json!("x")),
             "`supportedInterfaces` must be an array",
@@ -438,7 +435,7 @@ fn a_resource_is_the_same_card_with_labels_and_credentials() {
         (card.skills[0].name.as_str(), card.labels["region"].as_str()),
         ("translate", "eu")
     );
-    assert_eq!(card.credentials, Some(Credentials::Svid));
+    assert_eq!(card.credentials, [Credentials::Svid]);
     assert_eq!(value(card.raw()), resource());
     assert_eq!(card.original(), None, "it may name secrets");
     let rewritten = value(&card.rewrite("http://mesh/agents/translator"));
@@ -448,7 +445,7 @@ fn a_resource_is_the_same_card_with_labels_and_credentials() {
         "HTTP+JSON"
     );
     let again = Card::parse(card.rewrite("http://mesh/agents/translator")).unwrap();
-    assert_eq!((again.credentials, again.labels.len()), (None, 0));
+    assert_eq!((again.credentials, again.labels.len()), (Vec::new(), 0));
     assert!(!rewritten.to_string().contains("svid\""));
 }
 
@@ -483,6 +480,7 @@ fn credentials_are_written_in_five_ways() {
         (
             json!({"header": {"name": "x-api-key", "env": "KEY"}}),
             Credentials::Header(HeaderCredential {
+                value: None,
                 name: "x-api-key".into(),
                 file: None,
                 env: Some("KEY".into()),
@@ -493,6 +491,7 @@ fn credentials_are_written_in_five_ways() {
                 "tokenUrl": "https://login.example/token", "clientId": "mesh", "secretFile": "/run/secret",
             }}),
             Credentials::ClientCredentials(ClientCredentials {
+                audience: None,
                 token_url: "https://login.example/token".into(),
                 client_id: "mesh".into(),
                 secret_file: Some("/run/secret".into()),
@@ -506,7 +505,7 @@ fn credentials_are_written_in_five_ways() {
         resource["spec"]["credentials"] = given.clone();
         assert_eq!(
             parse(&resource).unwrap().credentials,
-            Some(expected.clone())
+            std::slice::from_ref(&expected)
         );
         assert_eq!(serde_json::to_value(expected).unwrap(), given);
     }
@@ -623,7 +622,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/spec", "credentials", json!({"header": {"name": "x-k"}})),
-            "`spec.credentials.header` needs either",
+            "`spec.credentials.header` needs one of",
         ),
         (
             with(
@@ -631,7 +630,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
                 "credentials",
                 json!({"header": {"name": "x-k", "env": "A", "file": "b"}}),
             ),
-            "`spec.credentials.header` needs either",
+            "`spec.credentials.header` needs one of",
         ),
     ] {
         let (message, _) = parse(&resource).unwrap_err();

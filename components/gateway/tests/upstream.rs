@@ -200,6 +200,7 @@ fn a_json_rpc_answer_is_checked_before_it_is_believed() {
     let ok = |id: &str, result: &str| format!(r#"{{"jsonrpc":"2.0","id":{id},"result":{result}}}"#);
     assert_eq!(rpc(&send, 200, &ok("42", &one)).unwrap(), one);
     assert_eq!(rpc(&send, 200, &ok("42.0", &one)).unwrap(), one);
+    assert_eq!(rpc(&send, 200, &ok("\"42\"", &one)).unwrap(), one);
     assert_eq!(
         rpc(&send, 200, &format!(" {}\n", ok("42", &one))).unwrap(),
         one
@@ -210,7 +211,7 @@ fn a_json_rpc_answer_is_checked_before_it_is_believed() {
     let deep = ok("42", &format!("{}1{}", "[".repeat(200), "]".repeat(200)));
     for (body, word) in [
         (ok("41", &one), "another request"),
-        (ok("\"42\"", &one), "another request"),
+        (ok("\"41\"", &one), "another request"),
         (ok("null", &one), "another request"),
         (
             format!(r#"{{"jsonrpc":"2.0","result":{one}}}"#),

@@ -2,13 +2,18 @@
 //! the JSON Schema that the type publishes, so that an editor, the check and the
 //! type cannot disagree, and every mistake is told at once with its place.
 //!
-//! Reading order: [`node`] (a document as a tree that knows its places), [`shape`]
+//! Reading order: [`encoding`] (bytes to text), [`stream`] (a file's documents), [`node`]
+//! (a document as a tree that knows its places), [`kubernetes`] (resources), [`shape`]
 //! (the tree against a schema), [`read`] (from text to type).
 
+pub mod encoding;
+pub mod kubernetes;
 pub mod node;
 pub mod read;
 pub mod shape;
+pub mod stream;
 
+pub use encoding::decode;
 pub use node::{Key, Mistake, Node, Value};
 pub use read::{parse, parse_node, schema_of};
 pub use shape::{Formats, distance};

@@ -473,6 +473,7 @@ mod reflexes {
             least: Least::NOTHING,
             pause: None,
             reads_words: true,
+            reads_skill: false,
             cost: 1,
         }
     }

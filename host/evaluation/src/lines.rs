@@ -105,7 +105,7 @@ pub fn clipped(text: &str) -> String {
 /// must be.
 pub fn labelled(file: &Path) -> Result<Vec<Labelled>, FileError> {
     read(file, LABELLED, |line, members| {
-        let fields = Fields::new(members, &["query", "route"])?;
+        let fields = Fields(members);
         let route = match fields.0.get("route") {
             None => {
                 return Err("`route` is missing".to_owned());
@@ -135,7 +135,7 @@ pub fn labelled(file: &Path) -> Result<Vec<Labelled>, FileError> {
 /// be, and a name given twice.
 pub fn described(file: &Path) -> Result<Vec<Described>, FileError> {
     let agents = read(file, DESCRIBED, |line, members| {
-        let fields = Fields::new(members, &["name", "description", "skills"])?;
+        let fields = Fields(members);
         let name = fields.text("name")?;
         if name.trim().is_empty() {
             return Err("`name` is empty".to_owned());
@@ -166,19 +166,10 @@ pub fn described(file: &Path) -> Result<Vec<Described>, FileError> {
     Ok(agents)
 }
 
+/// The fields of a line. Unknown ones, such as a column of notes, are ignored.
 struct Fields(Map<String, Value>);
 
 impl Fields {
-    fn new(members: Map<String, Value>, known: &[&str]) -> Result<Self, String> {
-        match members.keys().find(|key| !known.contains(&key.as_str())) {
-            Some(key) => Err(format!(
-                "`{}` is no field of such a line",
-                clipped(key).escape_debug()
-            )),
-            None => Ok(Self(members)),
-        }
-    }
-
     fn text(&self, field: &str) -> Result<String, String> {
         match self.0.get(field) {
             Some(Value::String(text)) => Ok(text.clone()),
@@ -195,7 +186,7 @@ fn read<T>(
     take: impl Fn(usize, Map<String, Value>) -> Result<T, String>,
 ) -> Result<Vec<T>, FileError> {
     let text = text_of(file)?;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+
     let fix = || format!("each line must be {form}");
     let mut read = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {
@@ -243,30 +234,21 @@ fn text_of(file: &Path) -> Result<String, FileError> {
         let problem = format!("is above {FILE_BYTES_MAX} bytes, the most that is read");
         return Err(whole(problem, "draw a sample of its lines"));
     }
-    if is_utf16(&bytes) {
+    if is_unmarked_utf16(&bytes) {
         let fix = "convert the file: iconv -f UTF-16 -t UTF-8";
         return Err(whole("is UTF-16, and must be UTF-8".to_owned(), fix));
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let good = error.utf8_error().valid_up_to();
-        let before = error.as_bytes().iter().take(good);
-        let line = before.filter(|byte| **byte == b'\n').count() + 1;
-        FileError::at(
-            file,
-            line,
-            "is not UTF-8".to_owned(),
-            "convert the file: iconv -f ISO-8859-1 -t UTF-8",
-        )
-    })
+    let text = kgents_document::decode(&bytes).map_err(|mistake| {
+        let line = usize::try_from(mistake.line).unwrap_or(usize::MAX);
+        let fix = "convert the file: iconv -f ISO-8859-1 -t UTF-8";
+        FileError::at(file, line, "is not UTF-8".to_owned(), fix)
+    })?;
+    Ok(text.into_owned())
 }
 
-/// By its byte order mark; without one by a first letter of two bytes, one of them NUL,
-/// which no line of JSON has.
-fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(
-        bytes,
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..]
-    )
+/// UTF-16 without a byte order mark has a NUL in its first character, which no JSON has.
+fn is_unmarked_utf16(bytes: &[u8]) -> bool {
+    matches!(bytes, [0, _, ..] | [_, 0, ..])
 }
 
 fn kind(value: &Value) -> &'static str {
@@ -330,10 +312,7 @@ mod tests {
             ("{\"query\": \"a\"}", "`route` is missing"),
             ("{\"query\": \"a\", \"route\": 7}", "`route` is a number"),
             ("{\"query\": \"a\", \"route\": \" \"}", "`route` is empty"),
-            (
-                "{\"query\": \"a\", \"route\": null, \"label\": 1}",
-                "`label` is no field",
-            ),
+            ("{\"query\": \"a\", \"label\": 1}", "`route` is missing"),
         ] {
             let (line, told) = refused(format!("{good}{bad}\n").as_bytes(), labelled);
             assert_eq!(line, Some(2), "{bad}");
@@ -348,7 +327,13 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_is_told_with_how_to_convert_it() {
+    fn extra_fields_are_ignored() {
+        let (_dir, path) = file(br#"{"query": "a", "route": "b", "remarks": "checked"}"#);
+        assert_eq!(labelled(&path).unwrap()[0].route.as_deref(), Some("b"));
+    }
+
+    #[test]
+    fn utf_16_is_read_only_with_a_byte_order_mark() {
         let line = "{\"query\": \"a\", \"route\": null}\n";
         let little: fn(u16) -> [u8; 2] = u16::to_le_bytes;
         let big: fn(u16) -> [u8; 2] = u16::to_be_bytes;
@@ -361,6 +346,10 @@ mod tests {
             let text = format!("{mark}{line}");
             let content: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
             let (_dir, path) = file(&content);
+            if !mark.is_empty() {
+                assert_eq!(labelled(&path).unwrap()[0].query, "a");
+                continue;
+            }
             let error = labelled(&path).unwrap_err();
             assert_eq!(error.problem, "is UTF-16, and must be UTF-8");
             assert!(error.fix.contains("iconv -f UTF-16"), "{}", error.fix);

@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use kgents_gateway::resource::AgentCard;
+
 use crate::config::MESH_FILE;
 
 /// mesh.yaml; every key shown is at its default.
@@ -14,7 +16,8 @@ const AGENTS_README: &str = include_str!("templates/agents.md");
 const GITIGNORE: &str =
     "# Secrets that cards point to, and editors' leftovers.\nsecrets/\n*.swp\n*~\n";
 const ALLOW_CEDAR: &str = include_str!("templates/allow.cedar");
-const PROGRAM_YAML: &str = include_str!("templates/program.yaml");
+const CARD_COMMENT: &str =
+    "# Written by `kgents agents add`. Delete this file to remove the agent.\n";
 
 /// The folder cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -66,13 +69,16 @@ pub fn allow_policy_id(agent: &str) -> String {
     format!("allow-{agent}")
 }
 
-/// The card of a server of tools that the mesh starts by `command`. `agent` is an RFC 1123
-/// label, so it needs no escaping; the command is written as JSON, which YAML reads.
-pub fn program(agent: &str, command: &[&str]) -> String {
-    let command = serde_json::Value::from(command).to_string();
-    PROGRAM_YAML
-        .replace("{agent}", agent)
-        .replace("{command}", &command)
+/// Writes a card like [`put`], for its owner alone: arguments, URLs and variables may hold secrets.
+///
+/// # Errors
+/// When the disk says no.
+pub fn put_card(path: &Path, card: &AgentCard) -> Result<(), Error> {
+    put_with_mode(
+        path,
+        &format!("{CARD_COMMENT}{}", crate::output::yaml(card)),
+        0o600,
+    )
 }
 
 /// Writes a mesh folder and tells which files, relative to it.
@@ -98,7 +104,9 @@ pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Er
         ),
         (PathBuf::from(".gitignore"), GITIGNORE.to_owned()),
     ];
-    if !force && let Some((file, _)) = files.iter().find(|(file, _)| dir.join(file).exists()) {
+    let paths = files.iter().map(|(file, _)| file.clone());
+    let mut paths = paths.chain(crate::config::folder::mesh_file(dir));
+    if !force && let Some(file) = paths.find(|file| dir.join(file).exists()) {
         return Err(Error::Exists(dir.join(file)));
     }
     for (file, text) in &files {
@@ -112,6 +120,14 @@ pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Er
 /// # Errors
 /// When the disk says no.
 pub fn put(path: &Path, text: &str) -> Result<(), Error> {
+    put_with_mode(path, text, 0o666)
+}
+
+/// The same for a new file with these Unix permissions.
+///
+/// # Errors
+/// When the disk says no.
+pub fn put_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     let fail = |source| Error::Io {
         path: path.to_owned(),
         source,
@@ -121,7 +137,17 @@ pub fn put(path: &Path, text: &str) -> Result<(), Error> {
     }
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
-    std::fs::write(&fresh, text).map_err(fail)?;
+    // One that an interrupted write has left would keep its permissions.
+    let _ = std::fs::remove_file(&fresh);
+    let mut options = std::fs::File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .open(&fresh)
+        .map_err(fail)?;
+    std::io::Write::write_all(&mut file, text.as_bytes()).map_err(fail)?;
     std::fs::rename(&fresh, path).map_err(fail)
 }
 
@@ -184,7 +210,18 @@ mod tests {
     #[test]
     fn a_program_keeps_its_name_and_arguments_whatever_is_in_them() {
         let command = ["npx", "-y", "a: \"b\" # {agent}", "ü\\"];
-        let json = crate::config::resources::card_json(&program("off", &command)).unwrap();
+        let spec = serde_json::json!({"description": "", "program": {"command": command, "env": {"A": "no"}}});
+        let card = serde_json::json!({"apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": "off"}, "spec": spec});
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("off.yaml");
+        put_card(&path, &serde_json::from_value(card).unwrap()).unwrap();
+        #[cfg(unix)]
+        assert_eq!(
+            std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap()) & 0o077,
+            0
+        );
+        let json =
+            crate::config::resources::card_json(&std::fs::read_to_string(path).unwrap()).unwrap();
         let card: serde_json::Value = serde_json::from_str(&json).unwrap();
         assert_eq!(
             card["spec"]["program"]["command"],

@@ -257,7 +257,7 @@ fn an_agent_is_added_with_a_policy_that_is_seen_to_be_in_force() {
             && text.contains(r#"resource == Agent::"planner""#)
     );
     let seen = mesh.seen();
-    assert_eq!(seen[0].body, json!({"url": url}));
+    assert_eq!(seen[0].body, json!({"url": url, "probe": true}));
     assert_eq!(seen[0].subject, "spiffe://mesh.test/users/ada");
     assert_eq!(seen.len(), 3, "{seen:?}");
     assert_eq!(seen[1].subject, "", "/policies is told to anybody");
@@ -574,7 +574,7 @@ fn a_rule_that_is_no_text_hides_no_other() {
     std::fs::create_dir(&rules).unwrap();
     std::fs::write(rules.join("a.yaml"), b"kind: R\xe9flex\n").unwrap();
     std::fs::write(rules.join("b.yaml"), "knd: Reflex\n").unwrap();
-    std::fs::create_dir(rules.join("c.yaml")).unwrap();
+    std::os::unix::fs::symlink("/dev/null", rules.join("c.yaml")).unwrap();
     std::fs::write(rules.join("d.yaml"), b"\0asm\x0d\0\x01\0\xff").unwrap();
     let pipe = rules.join("e.yaml");
     assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());

@@ -360,10 +360,6 @@ fn what_is_wrong_with_a_file_is_told_with_file_line_and_field() {
         &["line 2", "`route` is a number"],
     );
     check(
-        b"{\"query\": \"a\", \"route\": null, \"x\": 1}",
-        &["line 1", "`x`"],
-    );
-    check(
         b"{\"query\": \"\xff\", \"route\": null}",
         &["line 1", "UTF-8"],
     );

@@ -27,8 +27,10 @@ pub mod mirror;
 pub mod modern;
 pub mod object;
 pub mod offer;
+mod parameter;
 pub mod remote;
 pub mod reply;
+mod schema;
 pub mod talk;
 pub mod version;
 

@@ -1,6 +1,7 @@
 //! A server as an agent that is talked to: a message becomes the call of a tool, and its
 //! result a message. Nobody here understands words: a tool that wants more than one text gets
-//! its arguments as data, and whoever sends none is told which.
+//! its arguments as data, and whoever sends none is told which. A routed question runs
+//! only a tool that is marked read-only.
 
 use futures_util::stream::StreamExt;
 use kgents_gateway::call::{Failure, FailureKind, Message, Payload};
@@ -12,11 +13,22 @@ use crate::fault::{self, Fault};
 use crate::mirror;
 use crate::object::{Object, Raw};
 use crate::offer::Offer;
+use crate::parameter::Takes;
 
 /// Tools that are named to who has to choose.
 const NAMED_MAX: usize = 32;
 
-/// Answers a message as A2A wants it. `session` tells the caller from others.
+/// The circumstances of a message to a server.
+pub struct Context<'a> {
+    /// The server's name in the mesh.
+    pub server: &'a str,
+    /// Tells the caller from others.
+    pub session: String,
+    /// Whether the router chose the server, not the caller.
+    pub is_routed: bool,
+}
+
+/// Answers a message as A2A wants it.
 ///
 /// # Errors
 /// `InvalidParams` where it does not tell the tool or its arguments, and what the server
@@ -25,7 +37,7 @@ pub async fn answer(
     service: &dyn Service,
     offer: &Payload,
     message: &Message,
-    session: String,
+    context: Context<'_>,
 ) -> Result<Payload, Failure> {
     let offer: Offer = serde_json::from_slice(offer.as_bytes()).unwrap_or_default();
     let data: Option<Object> = message
@@ -36,13 +48,18 @@ pub async fn answer(
     let name = tool.text("name").unwrap_or_default();
     let mut params = Object::default();
     params.set("name", &name);
-    let arguments = arguments(tool, message, data)?;
+    let is_read_only = tool.object("annotations").read("readOnlyHint") == Some(true);
+    let arguments = match context.is_routed && !is_read_only {
+        true => Err("is not marked read-only, so a routed question does not run it".to_owned()),
+        false => arguments(tool, message, data, context.is_routed),
+    };
+    let arguments = arguments.map_err(|why| not_run(tool, context.server, &why))?;
     params.set("arguments", &arguments);
     let mut events = service.answer(Ask {
         method: "tools/call".to_owned(),
         params,
         client: Client {
-            session,
+            session: context.session,
             ..Client::default()
         },
         mirrored: mirror::arguments(&tool.object("inputSchema"), &arguments),
@@ -60,6 +77,17 @@ pub async fn answer(
 
 fn invalid(message: String) -> Failure {
     Failure::new(FailureKind::InvalidParams, message)
+}
+
+/// Names a tool that was not run, and how to run it.
+fn not_run(tool: &Object, server: &str, why: &str) -> Failure {
+    let name = tool.text("name").unwrap_or_default();
+    let schema = serde_json::to_string(&tool.object("inputSchema")).unwrap_or_default();
+    // The name stands inside single quotes of a command that may be pasted into a shell.
+    let quoted = json!(name).to_string().replace('\'', "\\u0027");
+    invalid(format!("the tool `{name}` of `{server}` {why}")).hint(format!(
+    "send its arguments as data: kgents call {server} run --json '{{\"tool\": {quoted}, \"arguments\": {{…}}}}'; their schema is {schema}"
+))
 }
 
 /// The tool that is wanted: the one that is named, or the only one.
@@ -92,8 +120,13 @@ fn choice(tools: &[Object]) -> String {
     )
 }
 
-/// Its arguments: those that came as data, or the words where it wants one text.
-fn arguments(tool: &Object, message: &Message, data: Option<Object>) -> Result<Object, Failure> {
+/// Its arguments: those that came as data, or the words where it wants one text that they can be.
+fn arguments(
+    tool: &Object,
+    message: &Message,
+    data: Option<Object>,
+    is_routed: bool,
+) -> Result<Object, String> {
     if let Some(mut data) = data {
         return Ok(if data.has("arguments") {
             data.object("arguments")
@@ -119,16 +152,18 @@ fn arguments(tool: &Object, message: &Message, data: Option<Object>) -> Result<O
         ([one], _, _) if is_text(one) => Some(one.as_str()),
         _ => None,
     };
-    let mut arguments = Object::default();
-    match wanted {
-        Some(name) => arguments.set(name, &message.text),
-        None => {
-            let name = tool.text("name").unwrap_or_default();
-            let schema = serde_json::to_string(&schema).unwrap_or_default();
-            let what = format!("the tool `{name}` wants arguments that are not one text");
-            return Err(invalid(what).hint(format!("send them as data; their schema is {schema}")));
-        }
+    let name = wanted.ok_or("wants arguments that are not one text")?;
+    let is_sentence = message.text.trim().contains(char::is_whitespace);
+    let fits = match Takes::of(name, &properties.object(name)) {
+        Takes::FreeText => true,
+        Takes::Unknown => !is_routed,
+        Takes::Identifier => !is_routed && !is_sentence,
+    };
+    if !fits {
+        return Err(format!("wants a value for `{name}`, not a sentence"));
     }
+    let mut arguments = Object::default();
+    arguments.set(name, &message.text);
     Ok(arguments)
 }
 
@@ -233,7 +268,12 @@ mod tests {
 
     async fn check(tools: serde_json::Value, message: Message, expected: Result<&str, &str>) {
         let offer = Payload::of(&json!({ "tools": tools }));
-        let answered = answer(&Mirror, &offer, &message, String::new()).await;
+        let context = Context {
+            server: "mirror",
+            session: String::new(),
+            is_routed: false,
+        };
+        let answered = answer(&Mirror, &offer, &message, context).await;
         match (answered, expected) {
             (Ok(answer), Ok(expected)) => {
                 let answer: serde_json::Value = serde_json::from_slice(answer.as_bytes()).unwrap();

@@ -179,6 +179,12 @@ impl Health {
         self.marked.notified().await;
     }
 
+    /// Whether anything answers at an agent's endpoint now. Its health does not change by this.
+    pub async fn is_reachable(&self, agent: &Agent) -> bool {
+        let outcome = self.probe.probe(agent).await;
+        matches!(outcome, Outcome::Answered(_) | Outcome::Status(_))
+    }
+
     /// Probes all agents once. True when the state of any changed.
     pub async fn round(&self) -> bool {
         let directory = self.registry.directory();

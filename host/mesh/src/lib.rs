@@ -11,6 +11,7 @@
 //! `openapi` (what of all this callers reach by REST); and `nucleus`, which puts it all
 //! together.
 
+pub mod activity;
 pub mod cards;
 pub mod clock;
 pub mod decisions;

@@ -252,7 +252,7 @@ fn key<'a>(generation: u64, who: &'a Principal, ask: &Ask<'a>) -> Option<AnswerK
     };
     Some(AnswerKey {
         generation,
-        who: who.svid(),
+        who: who.policy_key(),
         action: *action,
         resource,
         revision,

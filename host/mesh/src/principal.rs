@@ -34,13 +34,16 @@ const ANONYMOUS: &str = "anonymous";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal(Arc<Facts>);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Facts {
     kind: PrincipalKind,
     name: String,
     svid: String,
     entity: String,
     trust_domain: String,
+    groups: Vec<String>,
+    /// `None` without groups.
+    policy_key: Option<String>,
 }
 
 /// A SPIFFE ID that the mesh cannot use. Source: SPIFFE-ID, section 2.
@@ -113,6 +116,8 @@ impl Principal {
             svid: svid.to_owned(),
             entity: entity.to_owned(),
             trust_domain: trust_domain.to_owned(),
+            groups: Vec::new(),
+            policy_key: None,
         })))
     }
 
@@ -125,7 +130,41 @@ impl Principal {
             svid: String::new(),
             entity: ANONYMOUS.to_owned(),
             trust_domain: home.to_owned(),
+            groups: Vec::new(),
+            policy_key: None,
         }))
+    }
+
+    /// The same caller as a member of these Cedar groups.
+    #[must_use]
+    pub fn in_groups(self, mut groups: Vec<String>) -> Self {
+        if groups.is_empty() {
+            return self;
+        }
+        groups.sort();
+        groups.dedup();
+        let listed = serde_json::Value::from(groups.as_slice()).to_string();
+        let digest = ring::digest::digest(&ring::digest::SHA256, listed.as_bytes());
+        let policy_key = Some(format!(
+            "{} {}",
+            self.svid(),
+            kgents_audit::to_hex(digest.as_ref())
+        ));
+        Self(Arc::new(Facts {
+            groups,
+            policy_key,
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// The groups that its token names, sorted.
+    pub fn groups(&self) -> &[String] {
+        &self.0.groups
+    }
+
+    /// The cache key for whatever depends on policies: one user's tokens may name different groups.
+    pub fn policy_key(&self) -> &str {
+        self.0.policy_key.as_deref().unwrap_or(&self.0.svid)
     }
 
     /// What it is.

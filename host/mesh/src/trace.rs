@@ -1,6 +1,8 @@
 //! W3C trace context: continues a caller's trace or starts one.
 //! Source: W3C Trace Context, Level 1, section 3.2.
 
+use kgents_gateway::head::{PROPAGATED, PROPAGATED_BYTES_MAX};
+
 /// Where one interaction stands in its trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceContext {
@@ -12,6 +14,8 @@ pub struct TraceContext {
     pub parent_id: Option<String>,
     /// The caller's wish that this be recorded; true for a new trace.
     pub sampled: bool,
+    /// The caller's `tracestate` and `baggage`, which the agent gets unchanged.
+    pub propagated: Vec<(String, String)>,
 }
 
 impl TraceContext {
@@ -26,14 +30,29 @@ impl TraceContext {
                 span_id,
                 parent_id: Some(parent.to_owned()),
                 sampled,
+                propagated: Vec::new(),
             },
             None => Self {
                 trace_id: hex_nonzero(trace_random),
                 span_id,
                 parent_id: None,
                 sampled: true,
+                propagated: Vec::new(),
             },
         }
+    }
+
+    /// Adds the caller's `tracestate` and `baggage`. The first belongs to the caller's trace, and is
+    /// dropped when a new one has started.
+    #[must_use]
+    pub fn propagating(mut self, headers: &[(String, String)]) -> Self {
+        let is_passed = |(name, value): &&(String, String)| {
+            let is_valid =
+                PROPAGATED.contains(&name.as_str()) && value.len() <= PROPAGATED_BYTES_MAX;
+            is_valid && (name != "tracestate" || self.parent_id.is_some())
+        };
+        self.propagated = headers.iter().filter(is_passed).cloned().collect();
+        self
     }
 
     /// The header for whom we call.

@@ -176,6 +176,8 @@ impl World {
             activated: None,
             who: None,
             deadline: Instant::now() + within,
+            activity: None,
+            is_routed: false,
         };
         self.dialler.dial(&self.agent, operation, &about).await
     }
@@ -409,7 +411,7 @@ async fn a_card_is_asked_for_in_a2a_1_0_and_then_in_no_version() {
 
 #[tokio::test]
 async fn a_card_that_is_known_comes_again_only_if_it_has_changed() {
-    let tagged = "HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: 2\r\n\r\n{}";
+    let tagged = "HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: 22\r\n\r\n{\"name\":\"a\",\"url\":\"/\"}";
     let (first, same) = (
         server(tagged, true).await,
         server("HTTP/1.1 304 Not Modified\r\n\r\n", true).await,

@@ -103,6 +103,7 @@ async fn say(nucleus: &Nucleus, who: &str, agent: &str, text: &str) -> Result<Pa
         operation: Operation::SendMessage(message),
         tenant: None,
         traceparent: None,
+        propagated: Vec::new(),
         extensions: None,
         headers: Vec::new(),
     };

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use kgents_engine::reflexes::Trigger;
+
 use crate::program::{Expr, Field, Function, Kind, Literal, Program};
 
 /// Headers that a rule reads without ever asking whether they are there, sorted.
@@ -13,6 +15,45 @@ pub fn headers(program: &Program) -> Vec<&str> {
         look(value, &mut read, &mut asked);
     }
     read.difference(&asked).copied().collect()
+}
+
+/// The optional fields that a rule reads without ever asking `has(…)`.
+pub fn fields(program: &Program) -> Vec<&'static str> {
+    let optional = [
+        ("request.target", Field::RequestTarget),
+        ("request.skill", Field::RequestSkill),
+    ];
+    // A rule with `to` sees only requests that have a target.
+    let has_target = matches!(program.trigger, Trigger::Request { to: Some(_), .. });
+    let is_assumed = |field: Field| {
+        let is_asked = any(
+            program,
+            &|kind| matches!(kind, Kind::HasField(_, of) if *of == field),
+        );
+        reads(program, field) && !is_asked && !(field == Field::RequestTarget && has_target)
+    };
+    let assumed = optional.into_iter().filter(|(_, field)| is_assumed(*field));
+    assumed.map(|(name, _)| name).collect()
+}
+
+/// Whether a rule reads the value of a field.
+pub fn reads(program: &Program, field: Field) -> bool {
+    any(
+        program,
+        &|kind| matches!(kind, Kind::Field(_, of) if *of == field),
+    )
+}
+
+fn any(program: &Program, is_it: &dyn Fn(&Kind) -> bool) -> bool {
+    let values = program.then.iter().flat_map(|step| step.action.values());
+    let mut pending: Vec<&Expr> = values.chain([&program.when]).collect();
+    while let Some(expr) = pending.pop() {
+        if is_it(&expr.kind) {
+            return true;
+        }
+        pending.extend(expr.parts());
+    }
+    false
 }
 
 fn look<'a>(of: &'a Expr, read: &mut BTreeSet<&'a str>, asked: &mut BTreeSet<&'a str>) {

@@ -155,7 +155,9 @@ impl<'p> Costs<'p> {
         use Function as F;
         let is_text = |of: &Type| matches!(of, Type::String | Type::Bytes);
         match (function, operands) {
-            (F::Contains | F::LowerAscii | F::UpperAscii | F::Trim, _) => self.search(operands),
+            (F::Contains | F::Hash | F::LowerAscii | F::UpperAscii | F::Trim, _) => {
+                self.search(operands)
+            }
             (F::Size, [of]) if of.of == Type::String => self.search([of]),
             (F::Convert, _) if *gives == Type::String => self.written(operands),
             (F::Convert, [from]) if is_text(&from.of) => self.search([from]),

@@ -73,6 +73,7 @@ pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
     if document.value == Value::Null {
         document.value = Value::Map(Vec::new());
     }
+    kgents_document::kubernetes::strip_server_fields(&mut document);
     refused::complete(&mut document);
     let wrong = shape::check(&document, schema(), formats::check);
     let mut reader = Reader::new(text, wrong.into_iter().map(refused::said).collect());
@@ -92,6 +93,16 @@ pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
             Err(mistakes)
         }
     }
+}
+
+/// The reflexes of a YAML file, each as a text with the file's line numbers. `None` for a file
+/// that cannot be decoded, is too large or has no document: [`text`] and [`check`] say why.
+pub fn split(file: &[u8]) -> Option<Vec<String>> {
+    let text = kgents_document::decode(file).ok();
+    let text = text.filter(|text| text.len() <= TEXT_BYTES_MAX)?;
+    let documents = kgents_document::stream::documents(&text).ok()?;
+    let texts: Vec<String> = documents.iter().map(|one| one.padded()).collect();
+    (!texts.is_empty()).then_some(texts)
 }
 
 /// The name that a text gives its reflex, also where the rest has mistakes.
@@ -272,6 +283,7 @@ fn manifest(program: &Program) -> Manifest {
         least: sight::least(program),
         pause: sight::pause(program),
         reads_words: sight::reads_words(program),
+        reads_skill: assumed::reads(program, program::Field::RequestSkill),
         cost: program.cost,
     }
 }

@@ -73,6 +73,7 @@ async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
         operation: Operation::Card,
         tenant: None,
         traceparent: None,
+        propagated: Vec::new(),
         extensions: None,
         headers: Vec::new(),
     };

@@ -143,6 +143,7 @@ pub fn decode(head: &RequestHead<'_>, method: &Method, message: &Bytes) -> Resul
         tenant,
         operation,
         traceparent: head.traceparent(),
+        propagated: head.propagated(),
         extensions: head.extensions(),
         headers: head.kept()?,
     })

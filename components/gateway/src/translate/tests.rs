@@ -77,6 +77,13 @@ fn a_message_and_all_its_parts_are_the_same_in_both_versions() {
 
 #[test]
 fn who_waits_for_the_task_says_so_in_the_older_version() {
+    let in_dialect = |dialect, old: &Value| {
+        let mut old = old.clone();
+        if dialect == Dialect::Json03 {
+            old["configuration"]["acceptedOutputModes"] = json!([]);
+        }
+        old
+    };
     for (told, blocking) in [
         (json!(null), true),
         (json!(false), true),
@@ -85,7 +92,10 @@ fn who_waits_for_the_task_says_so_in_the_older_version() {
         let new = json!({"configuration": {"returnImmediately": told}});
         let old = json!({"configuration": {"blocking": blocking}});
         for dialect in [Dialect::Json03, Dialect::Rest03] {
-            assert_eq!(down(dialect, Object::Send, &new), (old.clone(), vec![]));
+            assert_eq!(
+                down(dialect, Object::Send, &new),
+                (in_dialect(dialect, &old), vec![])
+            );
         }
     }
     let waits = json!({"configuration": {"blocking": true}});
@@ -96,7 +106,7 @@ fn who_waits_for_the_task_says_so_in_the_older_version() {
     ] {
         for dialect in [Dialect::Json03, Dialect::Rest03] {
             let written = down(dialect, Object::Send, &none);
-            assert_eq!(written, (waits.clone(), vec![]), "{none}");
+            assert_eq!(written, (in_dialect(dialect, &waits), vec![]), "{none}");
         }
     }
 }
@@ -452,8 +462,8 @@ proptest! {
     /// There and back again, foreign members included.
     #[test]
     fn json_of_0_3_loses_nothing(new in outcome(), sent in message()) {
-        let sent = json!({"message": sent, "configuration": {"returnImmediately": false}});
-        for (object, new) in [(Object::Outcome, new), (Object::Send, sent)] {
+        let sent = json!({"message": sent, "configuration": {"returnImmediately": false, "acceptedOutputModes": []}});
+            for (object, new) in [(Object::Outcome, new), (Object::Send, sent)] {
             let (old, lost) = down(Dialect::Json03, object, &new);
             prop_assert!(lost.is_empty(), "{:?}", lost);
             prop_assert_eq!(up(Dialect::Json03, object, &old), Ok(new));

@@ -110,13 +110,17 @@ static CONFIGURATION: Form = Form {
         renamed("blocking", "returnImmediately", Value::Not),
     ],
     // The official JavaScript server waits only where a configuration says so.
-    required: &[("blocking", "true")],
+    // Servers of 0.2 reject a configuration without output modes; an empty list accepts any.
+    required: &[("blocking", "true"), ("acceptedOutputModes", "[]")],
     whole: Some(whole_history),
     ..PLAIN
 };
 /// In 1.0 who gives no configuration waits for the task. Official servers of 0.3 take that
 /// for who does not.
-pub(super) const WAITS: (&str, &str) = ("configuration", "{\"blocking\":true}");
+const WAITS: (&str, &str) = (
+    "configuration",
+    r#"{"blocking":true,"acceptedOutputModes":[]}"#,
+);
 
 static SEND: Form = Form {
     members: &[

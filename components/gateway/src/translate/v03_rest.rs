@@ -8,7 +8,7 @@ use super::Object;
 use super::form::{Form, PLAIN, Record, Translation, Value, Way, inside, renamed};
 use super::part::PART_REST;
 use super::push::{CREATE_REST, PUSH, TASK_PUSH_REST};
-use super::v03::{WAITS, is_final, whole_history};
+use super::v03::{is_final, whole_history};
 
 const ROLES: Value = Value::Word(&[
     ("ROLE_UNSPECIFIED", "ROLE_UNSPECIFIED"),
@@ -154,7 +154,7 @@ static SEND: Form = Form {
         inside("configuration", Value::One(&CONFIGURATION)),
     ],
     only: Some(&["message", "configuration", "metadata"]),
-    required: &[WAITS],
+    required: &[("configuration", r#"{"blocking":true}"#)],
     ..PLAIN
 };
 static CONFIGS: Form = Form {

@@ -52,6 +52,9 @@ pub struct Manifest {
     /// not need not be shown them.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
     pub reads_words: bool,
+    /// Whether it reads `request.skill`, which is known only after routing unless the caller names it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_skill: bool,
     /// Most that one run can cost, in steps.
     pub cost: u64,
 }
@@ -357,6 +360,7 @@ mod tests {
                 lasts: 1,
             }),
             reads_words: false,
+            reads_skill: false,
             cost: 7,
         }
     }

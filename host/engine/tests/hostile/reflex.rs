@@ -23,6 +23,7 @@ fn manifest(version: u32) -> Manifest {
         least: Least::NOTHING,
         pause: None,
         reads_words: true,
+        reads_skill: false,
         cost: 1,
     }
 }

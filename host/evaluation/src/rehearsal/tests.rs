@@ -80,6 +80,7 @@ fn rule(trigger: Trigger, denies: fn(&Stimulus, i64) -> Option<String>) -> Arc<d
             least: Least::NOTHING,
             pause: None,
             reads_words: false,
+            reads_skill: false,
             cost: 1,
         },
         denies,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::SpinArgs;
-use crate::config::values::{Address, HttpUrl, Label};
+use super::{AddArgs, SpinArgs};
+use crate::config::values::{Address, Label};
 
 /// `kgents init`
 #[derive(Debug, Args)]
@@ -69,14 +69,16 @@ pub struct DemoArgs {
 /// `kgents agents …`
 #[derive(Debug, Subcommand)]
 pub enum AgentsCommand {
-    /// Register an agent by the URL or file of its card
+    /// Register an agent by its URL, a card file, or an MCP client's settings
     ///
-    /// A card file is an A2A card (JSON), or an a2a.kgents.io/v1 AgentCard
-    /// (YAML or JSON).
+    /// A card file holds A2A cards or a2a.kgents.io/v1 AgentCards, in YAML or
+    /// JSON. The MCP settings of Claude Desktop, Cursor and VS Code are imported
+    /// server by server. An agent with credentials, and a program, become a file
+    /// in agents/ of the mesh folder.
     #[command(
-        after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999/.well-known/agent-card.json --allow everyone\n  kgents agents add planner.yaml --name planner\n  kgents agents add --mcp https://tools.example/mcp\n  kgents agents add --mcp --name files -- npx -y @modelcontextprotocol/server-filesystem /data"
+        after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999 --allow everyone\n  kgents agents add planner.yaml --url http://127.0.0.1:9999/\n  kgents agents add https://planner.example --bearer-file planner.token\n  kgents agents add .vscode/mcp.json\n  kgents agents add --mcp https://tools.example/mcp\n  kgents agents add --mcp --name files -- npx -y @modelcontextprotocol/server-filesystem /data"
     )]
-    Add(AddArgs),
+    Add(Box<AddArgs>),
     /// List the agents that you may see
     #[command(after_help = "Examples:\n  kgents agents list --output json")]
     List,
@@ -86,56 +88,6 @@ pub enum AgentsCommand {
     /// Take an agent out of the mesh
     #[command(after_help = "Examples:\n  kgents agents remove planner")]
     Remove(NameArgs),
-}
-
-/// `kgents agents add`
-#[derive(Debug, Args)]
-pub struct AddArgs {
-    /// URL of an agent card, or a card file (.json, .yaml); with --mcp URL of a server, or a
-    /// program that the mesh is to start
-    #[arg(value_name = "URL|FILE|PROGRAM")]
-    pub source: Source,
-    /// Arguments of the program; those that begin with `-` after `--`
-    #[arg(value_name = "ARG", requires = "mcp")]
-    pub arguments: Vec<String>,
-    /// Name in this mesh [default: the card's name, or what it comes to in a-z, 0-9 and -]
-    #[arg(long)]
-    pub name: Option<Label>,
-    /// It is a server of the Model Context Protocol: its tools become skills
-    #[arg(long)]
-    pub mcp: bool,
-    /// Write a policy that lets others use it
-    #[arg(long, value_enum, value_name = "WHOM")]
-    pub allow: Option<Allow>,
-}
-
-/// Where a card is.
-#[derive(Clone, Debug)]
-pub enum Source {
-    /// Fetched by the mesh.
-    Url(HttpUrl),
-    /// A server of tools, asked by the mesh what it has.
-    Server(HttpUrl),
-    /// Read here.
-    File(PathBuf),
-}
-
-impl std::str::FromStr for Source {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        if text.contains("://") {
-            return text.parse().map(Self::Url);
-        }
-        Ok(Self::File(PathBuf::from(text)))
-    }
-}
-
-/// Whom a new agent's policy lets use it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Allow {
-    /// Every identified principal.
-    Everyone,
 }
 
 /// An agent by name.
@@ -148,8 +100,9 @@ pub struct NameArgs {
 /// `kgents route`
 #[derive(Debug, Args)]
 pub struct RouteArgs {
-    /// The question; `-` reads it from stdin
-    pub text: String,
+    /// The question, with or without quotes; `-` reads it from stdin
+    #[arg(required = true)]
+    pub text: Vec<String>,
     /// The conversation it belongs to (A2A's contextId): whoever answered there
     /// is preferred
     #[arg(long, value_name = "ID")]
@@ -163,11 +116,15 @@ pub struct RouteArgs {
 /// `kgents ask`
 #[derive(Debug, Args)]
 pub struct AskArgs {
-    /// The question; `-` reads it from stdin
-    pub text: String,
+    /// The question, with or without quotes; `-` reads it from stdin
+    #[arg(required = true)]
+    pub text: Vec<String>,
     /// Print the answer as it comes
     #[arg(long)]
     pub stream: bool,
+    /// Print the id of a task that is still running instead of waiting for it
+    #[arg(long)]
+    pub no_wait: bool,
 }
 
 /// `kgents call`
@@ -175,14 +132,18 @@ pub struct AskArgs {
 pub struct CallArgs {
     /// The agent's name in this mesh
     pub agent: Label,
-    /// The message; `-` reads it from stdin
-    pub text: String,
+    /// The message, with or without quotes; `-` reads it from stdin
+    #[arg(required = true)]
+    pub text: Vec<String>,
     /// Send this JSON along as a data part
     #[arg(long, value_name = "JSON", value_parser = json)]
     pub json: Option<Box<serde_json::value::RawValue>>,
     /// Print the answer as it comes
     #[arg(long)]
     pub stream: bool,
+    /// Print the id of a task that is still running instead of waiting for it
+    #[arg(long)]
+    pub no_wait: bool,
 }
 
 /// `kgents audit …`

@@ -1,21 +1,25 @@
 //! The command line: every command, its arguments and help. What they do is in
 //! `commands`.
 
+mod add;
 mod args;
 mod card;
 mod reflex;
 mod router;
 mod spin;
+mod tasks;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 
+pub use add::*;
 pub use args::*;
 pub use card::*;
 pub use reflex::*;
 pub use router::*;
 pub use spin::*;
+pub use tasks::*;
 
 use crate::output::{Colour, Format};
 
@@ -164,6 +168,12 @@ pub enum Command {
         after_help = "Examples:\n  kgents call b-gent \"allocate 2000 tokens to translation\"\n  kgents call b-gent allocate --json '{\"operation\": \"allocate\", \"account\": \"translation\", \"tokens\": 2000}'"
     )]
     Call(CallArgs),
+    /// List, show, cancel and wait for your tasks
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents tasks list\n  kgents tasks watch 7f3a"
+    )]
+    Tasks(TasksCommand),
     /// Read and verify the audit trail; works while no mesh runs
     #[command(
         subcommand,

@@ -84,6 +84,8 @@ pub struct Refusal {
     pub message: String,
     /// What to do about it, if the mesh says.
     pub hint: Option<String>,
+    /// Where routing found nobody: the nearest agents, as `NAME CONFIDENCE, …`.
+    pub nearest: Option<String>,
     /// How the command ends.
     pub exit: Exit,
     /// The HTTP status it came with.
@@ -119,6 +121,7 @@ impl Refusal {
             message: text(error.get("message"))
                 .unwrap_or_else(|| format!("it failed with {status}")),
             hint: text(info.and_then(|info| info.pointer("/metadata/hint"))),
+            nearest: text(info.and_then(|info| info.pointer("/metadata/nearest"))),
             reason: reason.unwrap_or_else(code),
             exit,
             status: status.as_u16(),
@@ -131,6 +134,7 @@ impl Refusal {
             reason: status.as_u16().to_string(),
             message: format!("the mesh answered {status}"),
             hint: None,
+            nearest: None,
             exit: exit_of_status(status),
             status: status.as_u16(),
         }
@@ -270,6 +274,7 @@ mod tests {
                         reason: reason.into(),
                         message: "no".into(),
                         hint: Some("do this".into()),
+                        nearest: None,
                         exit,
                         status: status.as_u16(),
                     })

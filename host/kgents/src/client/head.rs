@@ -25,6 +25,9 @@ pub struct Head {
     /// The deprecated agent that it was for: the one that answered, or its predecessor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deprecated: Option<String>,
+    /// Agents that did not answer, where the answer is made of several agents' answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing: Option<String>,
     /// Name of the audit event.
     pub event: Option<String>,
 }
@@ -47,6 +50,7 @@ impl Head {
             encoder: text("kgents-encoder"),
             degraded: text("kgents-degraded"),
             deprecated: text("kgents-deprecated"),
+            missing: text("kgents-missing"),
             event: text("kgents-event"),
         }
     }

@@ -199,9 +199,27 @@ impl Mesh {
     /// # Errors
     /// Everything an [`Error`] can be.
     pub async fn send(&self, agent: Option<&str>, message: &Message<'_>) -> Result<Answer, Error> {
-        let path = path_of(agent);
+        self.post_rpc(agent, message.to_json()).await
+    }
+
+    /// Sends another A2A request: to `agent`, or to the mesh.
+    ///
+    /// # Errors
+    /// Everything an [`Error`] can be.
+    pub async fn rpc(
+        &self,
+        agent: Option<&str>,
+        method: &str,
+        params: &Value,
+    ) -> Result<Answer, Error> {
+        let request =
+            serde_json::json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        self.post_rpc(agent, request.to_string().into_bytes()).await
+    }
+
+    async fn post_rpc(&self, agent: Option<&str>, body: Vec<u8>) -> Result<Answer, Error> {
         let response = self
-            .request(Method::POST, &path, message.to_json(), "application/json")
+            .request(Method::POST, &path_of(agent), body, "application/json")
             .await?;
         let head = Head::read(response.headers());
         let (status, body) = self.whole(response).await?;

@@ -1,17 +1,16 @@
 //! `kgents agents`: register, list, show, remove.
 
-use std::path::Path;
+use std::collections::BTreeMap;
 
-use kgents_document::Mistake;
+use kgents_mesh::ports::ServerStatus;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Context, allow, program};
-use crate::cli::{AddArgs, AgentsCommand, Allow, NameArgs, Source};
-use crate::client::Mesh;
-use crate::config::resources::card_json;
+use super::{Context, add};
+use crate::cli::{AgentsCommand, NameArgs};
+use crate::client::{Error, Mesh};
 use crate::exit::{Exit, Failure};
-use crate::output::{Style, safe, table};
+use crate::output::{Style, one_line, safe, table};
 
 /// What the mesh answers to a registration.
 #[derive(Debug, Deserialize)]
@@ -24,6 +23,9 @@ pub struct Registered {
     /// Whether there was none of that name.
     #[serde(default)]
     pub created: bool,
+    /// Why calls to it may fail.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// The same for a program, with what became of the policy.
@@ -39,6 +41,9 @@ pub struct Added {
     /// Whether the mesh has taken that policy up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_force: Option<bool>,
+    /// Why calls to it may fail.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl From<Registered> for Added {
@@ -49,6 +54,7 @@ impl From<Registered> for Added {
             created: registered.created,
             policy: None,
             in_force: None,
+            warnings: registered.warnings,
         }
     }
 }
@@ -56,112 +62,20 @@ impl From<Registered> for Added {
 pub async fn run(command: AgentsCommand, context: &Context) -> Result<Exit, Failure> {
     let mesh = context.mesh()?;
     match command {
-        AgentsCommand::Add(args) => add(&args, &mesh, context).await,
+        AgentsCommand::Add(args) => add::run(&args, &mesh, context).await,
         AgentsCommand::List => list(&mesh, context).await,
         AgentsCommand::Show(args) => show(&args, &mesh, context).await,
         AgentsCommand::Remove(args) => remove(&args, &mesh, context).await,
     }
 }
 
-async fn add(args: &AddArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
-    let policies = match args.allow {
-        Some(Allow::Everyone) => Some(allow::policies_of(mesh)?),
-        None => None,
-    };
-    let name = args.name.as_ref().map(|name| name.get());
-    let dir = &context.environment.current_dir;
-    let registered = match (&args.source, args.mcp) {
-        (Source::File(file), true) => program::add(file, args, mesh, dir).await?,
-        (Source::Url(url), true) => register(&Source::Server(url.clone()), name, mesh, dir).await?,
-        (source, _) => register(source, name, mesh, dir).await?,
-    };
-    let mut added = Added::from(registered);
-    if let Some(policies) = policies {
-        let path = allow::write(&policies, &added.name)?;
-        added.policy = Some(path.display().to_string());
-        added.in_force = Some(allow::is_in_force(mesh, &added.name).await?);
-    }
-    context
-        .output
-        .show(&added, |style| added_text(&added, style));
-    if added.in_force == Some(false) {
-        context.output.note(
-            "the mesh has not taken the policy up yet; `kgents check` tells whether it loads",
-        );
-    }
-    Ok(Exit::Done)
-}
-
-/// Registers the card at `source`; a file is looked for in `dir`.
-///
-/// # Errors
-/// When the file is no card, or the mesh refuses it.
-pub async fn register(
-    source: &Source,
-    name: Option<&str>,
-    mesh: &Mesh,
-    dir: &Path,
-) -> Result<Registered, Failure> {
-    let body = registration(source, name, dir)?;
-    Ok(mesh.post("/v1/agents", body).await?)
-}
-
-/// The body of a registration: the card as it is, or where it is.
-fn registration(source: &Source, name: Option<&str>, dir: &Path) -> Result<Vec<u8>, Failure> {
-    #[derive(Serialize)]
-    struct Registration<'a> {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        name: Option<&'a str>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        url: Option<&'a str>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        mcp: Option<&'a str>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        card: Option<Box<serde_json::value::RawValue>>,
-    }
-    let bad = |message: String| Failure::new(Exit::Failed, "CARD", message);
-    let registration = match source {
-        Source::Url(url) => Registration {
-            name,
-            url: Some(url.get()),
-            mcp: None,
-            card: None,
-        },
-        Source::Server(url) => Registration {
-            name,
-            url: None,
-            mcp: Some(url.get()),
-            card: None,
-        },
-        Source::File(file) => {
-            let shown = file.display();
-            let text = std::fs::read_to_string(dir.join(file)).map_err(|error| {
-                bad(format!("`{shown}` cannot be read: {error}"))
-                    .hint("give a URL that starts with http:// or https://, or a card file")
-            })?;
-            let json = card_json(&text).map_err(|mistakes| {
-                bad(format!("`{shown}` is not a card: {}", listed(&mistakes)))
-                    .hint("`kgents schema agent-card` prints what is allowed")
-            })?;
-            let card = serde_json::value::RawValue::from_string(json)
-                .map_err(|error| bad(error.to_string()))?;
-            Registration {
-                name,
-                url: None,
-                mcp: None,
-                card: Some(card),
-            }
-        }
-    };
-    serde_json::to_vec(&registration).map_err(|error| bad(error.to_string()))
-}
-
-fn listed(mistakes: &[Mistake]) -> String {
-    let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-    match lines.as_slice() {
-        [one] => one.clone(),
-        many => format!("\n  {}", many.join("\n  ")),
-    }
+/// How listing an MCP server's tools went; empty for any other agent. It comes from the admin
+/// listener, since a program's output is not for every caller.
+pub async fn server_status(mesh: &Mesh, name: &str) -> Result<ServerStatus, Error> {
+    let servers = serde_json::from_str(&mesh.admin("/servers").await?);
+    let mut servers: BTreeMap<String, ServerStatus> =
+        servers.map_err(|error| Error::Malformed(format!("/servers: {error}")))?;
+    Ok(servers.remove(name).unwrap_or_default())
 }
 
 /// What a person is told of it.
@@ -246,7 +160,13 @@ pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> Stri
 }
 
 async fn show(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
-    let agent: Value = mesh.get(&format!("/v1/agents/{}", args.name)).await?;
+    let mut agent: Value = mesh.get(&format!("/v1/agents/{}", args.name)).await?;
+    if items(&agent, "interfaces").any(|interface| text(interface, "binding") == "MCP")
+        && let Ok(status) = server_status(mesh, args.name.get()).await
+        && let Some(fields) = agent.as_object_mut()
+    {
+        fields.insert("server".to_owned(), json!(status));
+    }
     context
         .output
         .show(&agent, |style| agent_text(&agent, style));
@@ -271,6 +191,13 @@ fn agent_text(agent: &Value, style: &Style) -> String {
         format!(" ({reason})")
     };
     fact("health", format!("{}{why}", painted(&health(agent), style)));
+    let server = agent.get("server").unwrap_or(&Value::Null);
+    let error = text(server, "error");
+    let lines_of = |name| items(server, name).filter_map(Value::as_str).map(one_line);
+    let output = lines_of("output").filter(|_| !error.is_empty());
+    fact("error", error.clone());
+    output.for_each(|line| fact("stderr", line));
+    lines_of("left_out").for_each(|item| fact("left out", item));
     fact("cluster", text(agent, "cluster"));
     fact("version", text(agent, "version"));
     fact("source", text(agent, "source"));
@@ -339,7 +266,7 @@ fn signer(agent: &Value) -> String {
 fn why_unsigned(agent: &Value) -> String {
     let signature = agent.get("signature").unwrap_or(&Value::Null);
     let members = items(signature, "not_covered").filter_map(Value::as_str);
-    let members: Vec<String> = members.map(safe).collect();
+    let members: Vec<String> = members.map(one_line).collect();
     match text(signature, "reason") {
         reason if reason.is_empty() => members.join(", "),
         reason => reason,
@@ -359,7 +286,7 @@ fn text(value: &Value, name: &str) -> String {
     value
         .get(name)
         .and_then(Value::as_str)
-        .map(safe)
+        .map(one_line)
         .unwrap_or_default()
 }
 
@@ -374,7 +301,6 @@ fn items<'a>(value: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::resources::raw_card;
 
     fn agents() -> Value {
         json!({"revision": 2, "agents": [
@@ -404,6 +330,7 @@ mod tests {
     fn what_became_of_the_policy_is_told_with_its_file() {
         let check = |in_force, expected: &str| {
             let added = Added {
+                warnings: Vec::new(),
                 name: "calc".into(),
                 revision: json!(3),
                 created: true,
@@ -432,32 +359,6 @@ mod tests {
              signed by   acme\nnot signed  x-price\n\
              interface   JSONRPC  http://127.0.0.1:8420/agents/b-gent\n\
              skill       balance  What is left"
-        );
-    }
-
-    #[test]
-    fn a_card_file_travels_as_it_is_and_a_url_as_a_url() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("a.json"), raw_card("x")).unwrap();
-        let body = |source: &str, name: Option<&str>| {
-            registration(&source.parse().unwrap(), name, dir.path())
-                .map(|body| String::from_utf8(body).unwrap())
-        };
-        assert_eq!(
-            body("a.json", Some("y")).unwrap(),
-            format!(r#"{{"name":"y","card":{}}}"#, raw_card("x"))
-        );
-        assert_eq!(
-            body("http://a.example/c", None).unwrap(),
-            r#"{"url":"http://a.example/c"}"#
-        );
-        assert_eq!(body("gone.json", None).unwrap_err().code, "CARD");
-        std::fs::write(dir.path().join("b.yaml"), "kind: AgentCard\n").unwrap();
-        let failure = body("b.yaml", None).unwrap_err();
-        assert!(
-            failure.message.contains("`apiVersion` is missing"),
-            "{}",
-            failure.message
         );
     }
 }

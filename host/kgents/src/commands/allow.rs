@@ -19,7 +19,7 @@ pub const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Where policies are written.
 ///
 /// # Errors
-/// When the running mesh has no folder.
+/// When the running mesh has no folder, or no policy can be written there.
 pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
     let dir = mesh.run().mesh_dir.as_deref().ok_or_else(|| {
         Failure::new(
@@ -29,7 +29,22 @@ pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
         )
         .hint("run it from one: kgents init my-mesh && kgents up my-mesh")
     })?;
-    Ok(dir.join(POLICIES))
+    let policies = dir.join(POLICIES);
+    // Found out first, so that no agent is registered without its policy.
+    let probe = policies.join(format!(".write-test-{}", std::process::id()));
+    if let Err(error) = templates::put(&probe, "") {
+        let cause = std::error::Error::source(&error)
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let message = format!(
+            "--allow writes a policy, but `{}` cannot be written: {cause}",
+            policies.display()
+        );
+        return Err(Failure::new(Exit::Failed, "POLICY_FILE", message)
+            .hint("nothing was registered; make the folder writable, or leave --allow out"));
+    }
+    let _ = std::fs::remove_file(probe);
+    Ok(policies)
 }
 
 /// Writes the policy that lets every identified principal use `agent`.

@@ -4,12 +4,15 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{Context, words};
+use super::{Context, tasks, words};
 use crate::cli::{AskArgs, CallArgs};
-use crate::client::{Answer, Head, Message, MessageId, Stream};
+use crate::client::{Answer, Error, Head, Message, MessageId, Stream};
 use crate::clock;
 use crate::exit::{Exit, Failure};
-use crate::output::{Said, attribution, said};
+use crate::output::{Said, attribution, one_line, said, shell_word};
+
+/// A longer question is not repeated in a suggested command.
+const REPEATED_BYTES_MAX: usize = 200;
 
 /// An answer for a program.
 #[derive(Serialize)]
@@ -20,18 +23,18 @@ struct Report<'a> {
 }
 
 pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
-    let text = words(&args.text)?;
+    let text = words(&args.text.join(" "))?;
     let message = Message {
         text: &text,
         data: None,
         id: new_id(),
         stream: args.stream,
     };
-    deliver(None, &message, context).await
+    deliver(None, &message, !args.no_wait, context).await
 }
 
 pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
-    let text = words(&args.text)?;
+    let text = words(&args.text.join(" "))?;
     let data = args.json.as_deref();
     let message = Message {
         text: &text,
@@ -39,7 +42,7 @@ pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
         id: new_id(),
         stream: args.stream,
     };
-    deliver(Some(args.agent.get()), &message, context).await
+    deliver(Some(args.agent.get()), &message, !args.no_wait, context).await
 }
 
 fn new_id() -> MessageId {
@@ -50,56 +53,143 @@ fn new_id() -> MessageId {
 async fn deliver(
     agent: Option<&str>,
     message: &Message<'_>,
+    waits: bool,
     context: &Context,
 ) -> Result<Exit, Failure> {
     let mesh = context.mesh()?;
+    let failed = |error| with_candidates(error, message.text);
     if message.stream {
-        return show_stream(mesh.stream(agent, message).await?, context).await;
+        let stream = mesh.stream(agent, message).await.map_err(failed)?;
+        return show_stream(stream, waits, context).await;
     }
-    let Answer { head, result } = mesh.send(agent, message).await?;
-    let said = said(&result);
-    context.output.show(
-        &Report {
-            head: &head,
-            result: &result,
-        },
-        |style| {
-            let line = attribution(&head, &said, style);
-            if said.text.is_empty() {
-                line
-            } else {
-                format!("{}\n{line}", said.text.trim_end())
-            }
-        },
-    );
-    Ok(exit(&head, &said))
+    let mut answer = mesh.send(agent, message).await.map_err(failed)?;
+    let first = said(&answer.result);
+    if let Some(id) = first
+        .task
+        .as_deref()
+        .filter(|_| waits && first.is_running())
+    {
+        answer.result = finished(&answer.head, id, context).await?;
+    }
+    show(&answer, context);
+    Ok(exit(&answer.head, &said(&answer.result)))
 }
 
-async fn show_stream(mut stream: Stream, context: &Context) -> Result<Exit, Failure> {
+/// Waits for a task that an agent has begun.
+async fn finished(head: &Head, id: &str, context: &Context) -> Result<Value, Failure> {
+    let answer = tasks::wait(head.agent.as_deref(), id, context).await;
+    Ok(answer
+        .map_err(|failure| failure.hint(may_go_on(id)))?
+        .result)
+}
+
+fn may_go_on(id: &str) -> String {
+    format!(
+        "the task may go on: kgents tasks watch {}",
+        shell_word(&one_line(id))
+    )
+}
+
+/// Where routing was not sure enough, lists the candidates with the command to call each.
+fn with_candidates(error: Error, question: &str) -> Failure {
+    let nearest = match &error {
+        Error::Refused(refusal) => refusal.nearest.clone(),
+        _ => None,
+    };
+    let Some(nearest) = nearest else {
+        return error.into();
+    };
+    let is_short = question.len() <= REPEATED_BYTES_MAX && !question.contains('\n');
+    let question = if is_short {
+        shell_word(question)
+    } else {
+        "QUESTION".to_owned()
+    };
+    let candidates = nearest.split(", ").filter_map(|one| one.split_once(' '));
+    let commands = candidates.map(|(agent, confidence)| {
+        format!("\n  kgents call {agent} {question}    # confidence {confidence}")
+    });
+    Failure::from(error).hint(format!(
+        "say it with other words, or call one of the nearest agents:{}",
+        commands.collect::<String>()
+    ))
+}
+
+/// Prints a whole answer.
+pub fn show(Answer { head, result }: &Answer, context: &Context) {
+    let said = said(result);
+    context.output.show(&Report { head, result }, |style| {
+        let line = attribution(head, &said, style);
+        if said.text.is_empty() {
+            line
+        } else {
+            format!("{}\n{line}", said.text.trim_end())
+        }
+    });
+}
+
+async fn show_stream(mut stream: Stream, waits: bool, context: &Context) -> Result<Exit, Failure> {
     let head = stream.head.clone();
     let mut printed = Printed::default();
     let mut last = Said::default();
-    while let Some(result) = stream.next().await? {
-        let said = said(&result);
-        let piece = printed.piece(&result, &said.text);
+    let mut print = |result: &Value, last: &mut Said| {
+        let said = said(result);
+        let piece = printed.piece(result, &said.text);
         match context.output.format {
             crate::output::Format::Text => context.output.write_part(&piece),
             _ => context.output.show_next(
                 &Report {
                     head: &head,
-                    result: &result,
+                    result,
                 },
                 |_| String::new(),
             ),
         }
-        last.state = said.state.or(last.state);
-        last.task = said.task.or(last.task);
+        last.state = said.state.or(last.state.take());
+        last.task = said.task.or(last.task.take());
+        if !said.text.is_empty() {
+            last.text = said.text;
+        }
+    };
+    let mut ends_in_message = false;
+    while let Some(result) = stream.next().await? {
+        ends_in_message = result.get("message").is_some();
+        print(&result, &mut last);
+    }
+    let mut cut = None;
+    if let Some(id) = last.task.clone().filter(|_| last.is_running()) {
+        if ends_in_message {
+            // Only the task's state tells whether that message was the whole answer.
+            let task = tasks::request("GetTask", head.agent.as_deref(), &id, context).await;
+            last.state = task
+                .ok()
+                .and_then(|task| said(&task.result).state)
+                .or(last.state);
+            cut = last.is_running().then_some(id);
+        } else if waits {
+            print(&finished(&head, &id, context).await?, &mut last);
+        }
+    } else if let Some(id) = last
+        .task
+        .clone()
+        .filter(|_| last.text.is_empty() && last.remark().is_none())
+    {
+        // Some frameworks stream only a task's states, and keep its answer for GetTask.
+        let task = tasks::request("GetTask", head.agent.as_deref(), &id, context).await;
+        print(
+            &task.map_err(|failure| failure.hint(may_go_on(&id)))?.result,
+            &mut last,
+        );
     }
     if context.output.format == crate::output::Format::Text {
         let line = attribution(&head, &last, &context.output.style);
         context.output.write(&format!("{}{line}", printed.gap()));
     }
-    Ok(exit(&head, &last))
+    let Some(id) = cut else {
+        return Ok(exit(&head, &last));
+    };
+    let message = "the stream ended before its task did, so the answer may be incomplete";
+    Err(Failure::new(Exit::Failed, "STREAM_CUT", message).hint(may_go_on(&id)))
 }
 
 /// What is on the terminal already, so that pieces of one artifact are joined
@@ -142,7 +232,8 @@ impl Printed {
     }
 }
 
-fn exit(head: &Head, said: &Said) -> Exit {
+/// The exit code for an answer.
+pub fn exit(head: &Head, said: &Said) -> Exit {
     if said.is_failed() {
         Exit::Failed
     } else if head.fallback {

@@ -1,5 +1,6 @@
 //! What each command does: arguments in, a result shown, an exit code out.
 
+mod add;
 mod agents;
 mod allow;
 pub mod app;
@@ -12,12 +13,13 @@ mod init;
 mod mcp;
 mod model;
 mod pheromones;
-mod program;
+
 mod progress;
 mod reflex;
 mod route;
 mod router;
 mod schema;
+mod tasks;
 mod terminate;
 mod token;
 
@@ -66,6 +68,7 @@ pub async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
         Command::Router(command) => router::run(command, context).await,
         Command::Ask(args) => ask::ask(&args, context).await,
         Command::Call(args) => ask::call(&args, context).await,
+        Command::Tasks(command) => tasks::run(command, context).await,
         Command::Audit(command) => audit::run(command, context).await,
         Command::Token(args) => token::run(&args, context),
         Command::Pheromones(command) => pheromones::run(command, context).await,

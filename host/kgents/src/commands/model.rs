@@ -94,7 +94,11 @@ async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Fail
     };
     let before = status(Some(target.clone()));
     if !before.installed || before.problem.is_some() {
-        let hub = context.environment.model_hub.as_deref();
+        let environment = &context.environment;
+        let hub = (
+            environment.model_hub.as_deref(),
+            environment.model_hub_token.as_ref(),
+        );
         tokio::select! {
             made = make(from.as_deref(), hub, &target) => made?,
             () = told_to_stop() => {
@@ -113,7 +117,7 @@ async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Fail
 
 /// Makes the packed model from the files in a folder or at the hub, and leaves it
 /// whole or not at all.
-async fn make(from: Option<&Path>, hub: Option<&str>, target: &Path) -> Result<(), Failure> {
+async fn make(from: Option<&Path>, hub: hub::Access<'_>, target: &Path) -> Result<(), Failure> {
     let unwritable = |error: std::io::Error| {
         let target = target.display();
         failed(format!("`{target}` cannot be written: {error}"))
@@ -132,7 +136,7 @@ async fn make(from: Option<&Path>, hub: Option<&str>, target: &Path) -> Result<(
     };
     let source = match from {
         Some(dir) => format!("`{}`", dir.display()),
-        None => hub::address(hub).to_owned(),
+        None => hub::address(hub.0).to_owned(),
     };
     let packing = tokio::task::spawn_blocking(move || {
         let other = |why: &str| failed(format!("what {source} has is not the model: {why}"));
@@ -257,7 +261,9 @@ mod tests {
     async fn a_folder_without_the_weights_is_refused_with_what_is_needed() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("made/model");
-        let failure = make(Some(dir.path()), None, &target).await.unwrap_err();
+        let failure = make(Some(dir.path()), (None, None), &target)
+            .await
+            .unwrap_err();
         assert!(failure.message.contains("model.safetensors"));
         assert!(!target.exists());
     }
@@ -268,7 +274,9 @@ mod tests {
         std::fs::write(dir.path().join(WEIGHTS), "other weights").unwrap();
         std::fs::write(dir.path().join(VOCABULARY), "other words").unwrap();
         let target = dir.path().join("made/model");
-        let failure = make(Some(dir.path()), None, &target).await.unwrap_err();
+        let failure = make(Some(dir.path()), (None, None), &target)
+            .await
+            .unwrap_err();
         assert!(failure.message.contains("sha256"), "{}", failure.message);
         assert!(!target.exists());
     }
@@ -278,7 +286,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let target = file.path().join("model");
         let nowhere = Some("http://127.0.0.1:1");
-        let failure = make(None, nowhere, &target).await.unwrap_err();
+        let failure = make(None, (nowhere, None), &target).await.unwrap_err();
         assert!(
             failure.message.contains("cannot be written"),
             "{}",

@@ -90,7 +90,7 @@ struct Policy {
 
 pub async fn run(args: &RouteArgs, context: &Context) -> Result<Exit, Failure> {
     let question = Question {
-        text: words(&args.text)?,
+        text: words(&args.text.join(" "))?,
         context_id: args.context.as_deref(),
         explain: args.explain,
     };

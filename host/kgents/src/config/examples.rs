@@ -61,12 +61,21 @@ pub struct ExamplesSpec {
     pub counter_examples: Vec<Example>,
 }
 
-/// Reads one file; `file` is its name in the mesh folder.
+/// Reads a file with one resource.
 ///
 /// # Errors
 /// Every mistake, in the order of the file.
 pub fn taught(file: &str, text: &str) -> Result<Taught, Vec<Mistake>> {
-    let node = Node::parse(text).map_err(|mistake| vec![mistake])?;
+    let mut node = Node::parse(text).map_err(|mistake| vec![mistake])?;
+    kgents_document::kubernetes::strip_server_fields(&mut node);
+    taught_by(file, node)
+}
+
+/// Reads one resource; `file` is the name of its file in the mesh folder.
+///
+/// # Errors
+/// Every mistake, in the order of the file.
+pub fn taught_by(file: &str, node: Node) -> Result<Taught, Vec<Mistake>> {
     let lines = node.clone();
     let read = parse_node::<RoutingExamples>(node)?;
     let mistakes = mistakes(&lines);

@@ -1,11 +1,13 @@
 //! Files of a folder that people write: read whole, up to a size, and mistakes in them with
 //! the file's name.
 
-use std::fs::{DirEntry, File};
+use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use kgents_document::Mistake;
+
+use super::walk::{files_below, has_extension};
 
 /// Largest file that is read, in bytes: more than the policy decider takes, or
 /// than a card may have where it is fetched.
@@ -50,32 +52,24 @@ pub(super) fn each<T>(
     }
 }
 
-/// The files of a subfolder with one of these endings, by name.
+/// The files at any depth of a subfolder with one of these endings, by path.
 pub(super) fn files(
     dir: &Path,
     subfolder: &str,
     endings: &[&str],
 ) -> Result<Vec<PathBuf>, Vec<FileMistake>> {
-    let read = std::fs::read_dir(dir.join(subfolder));
-    let listed: std::io::Result<Vec<DirEntry>> = read.and_then(Iterator::collect);
-    let entries = match listed {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(unreadable(Path::new(subfolder), &error)),
-    };
-    let mut files: Vec<PathBuf> = entries
-        .into_iter()
-        .map(|entry| Path::new(subfolder).join(entry.file_name()))
-        .filter(|file| {
-            let ending = file.extension().unwrap_or_default();
-            let hidden = file
-                .file_name()
-                .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
-            !hidden && endings.iter().any(|known| ending == *known)
-        })
-        .collect();
-    files.sort();
-    Ok(files)
+    let root = dir.join(subfolder);
+    if root
+        .symlink_metadata()
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+    {
+        return Ok(Vec::new());
+    }
+    let in_subfolder = |file: &Path| Path::new(subfolder).iter().chain(file).collect::<PathBuf>();
+    let files = files_below(&root, |_| true)
+        .map_err(|(folder, error)| unreadable(&in_subfolder(&folder), &error))?;
+    let read = files.iter().filter(|file| has_extension(file, endings));
+    Ok(read.map(|file| in_subfolder(file)).collect())
 }
 
 /// What a regular file of a size that is read holds.
@@ -102,9 +96,14 @@ pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileMistake>> {
     Ok(bytes)
 }
 
-pub(super) fn text_of(dir: &Path, file: &Path) -> Result<String, Vec<FileMistake>> {
+/// The text of a file that a user wrote; see [`kgents_document::decode`].
+///
+/// # Errors
+/// Why it cannot be read or decoded.
+pub fn text_of(dir: &Path, file: &Path) -> Result<String, Vec<FileMistake>> {
     let bytes = bytes_of(dir, file)?;
-    String::from_utf8(bytes).map_err(|_| whole(file, "cannot be read: it is not UTF-8".to_owned()))
+    let text = kgents_document::decode(&bytes).map_err(|mistake| placed(file, vec![mistake]))?;
+    Ok(text.into_owned())
 }
 
 fn unreadable(file: &Path, error: &std::io::Error) -> Vec<FileMistake> {

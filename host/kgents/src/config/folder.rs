@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::examples::taught;
+use super::examples::taught_by;
 use super::files::{FileMistake, bytes_of, each, files, keep, placed, text_of};
 use super::mesh_file::MeshFile;
-use super::read::parse;
-use super::resources::{Budget, card_json};
+use super::read::{parse, parse_node, resources};
+use super::resources::{Budget, cards_json};
 use super::secrets;
 use super::values::CardSource;
+use super::walk::has_extension;
 use crate::templates;
 use kgents_document::Mistake;
 use kgents_mesh::learning::Taught;
@@ -28,6 +29,35 @@ pub const ROUTING: &str = "routing";
 /// Where reflexes lie: specifications, and compiled ones.
 pub const REFLEXES: &str = "reflexes";
 
+/// The kinds of resources, each with the subfolder that holds them.
+pub const KINDS: [(&str, &str); 4] = [
+    ("AgentCard", AGENTS),
+    ("Budget", BUDGETS),
+    ("RoutingExamples", ROUTING),
+    ("Reflex", REFLEXES),
+];
+
+/// Whether a file name is `mesh.yaml` or `mesh.yml`, in upper or lower case.
+pub fn is_mesh_file(name: &str) -> bool {
+    name.eq_ignore_ascii_case(MESH_FILE) || name.eq_ignore_ascii_case("mesh.yml")
+}
+
+/// The name of a folder's settings file, `mesh.yaml` if there are several; `None` if it is
+/// not a mesh folder.
+pub fn mesh_file(dir: &Path) -> Option<PathBuf> {
+    if dir.join(MESH_FILE).is_file() {
+        return Some(MESH_FILE.into());
+    }
+    let names = dir
+        .read_dir()
+        .ok()?
+        .flatten()
+        .map(|entry| entry.file_name());
+    let is_it =
+        |name: &PathBuf| name.to_str().is_some_and(is_mesh_file) && dir.join(name).is_file();
+    names.map(PathBuf::from).filter(is_it).min()
+}
+
 /// How the files end that are read in a subfolder; none of one that is not read.
 pub fn endings(subfolder: &str) -> &'static [&'static str] {
     match subfolder {
@@ -42,7 +72,7 @@ pub fn endings(subfolder: &str) -> &'static [&'static str] {
 /// One policy file; its text is judged by the policy decider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyFile {
-    /// File name, for example `operator.cedar`.
+    /// Path below policies/, for example `team/deny.cedar`.
     pub name: String,
     /// Cedar text.
     pub text: String,
@@ -51,7 +81,7 @@ pub struct PolicyFile {
 /// A file of a reflex; judged where it is compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleFile {
-    /// Relative to the mesh folder.
+    /// Relative to the mesh folder; `FILE#2` for the second reflex of a file.
     pub path: PathBuf,
     /// Whether it is compiled already (`.wasm`), and no specification.
     pub is_component: bool,
@@ -187,8 +217,8 @@ pub fn built_in(operator: &str) -> Result<Content, Problems> {
 /// # Errors
 /// Every mistake in it.
 pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileMistake>> {
-    let text = text_of(dir, Path::new(MESH_FILE))?;
-    parse(&text).map_err(|found| placed(Path::new(MESH_FILE), found))
+    let file = mesh_file(dir).unwrap_or_else(|| MESH_FILE.into());
+    parse(&text_of(dir, &file)?).map_err(|found| placed(&file, found))
 }
 
 /// Reads policies/*.cedar; none is no mistake, and denies everything.
@@ -209,7 +239,7 @@ pub fn readable_policies(dir: &Path) -> Vec<PolicyFile> {
 }
 
 fn policy_file(file: &Path, text: String) -> PolicyFile {
-    let name = file.file_name().unwrap_or_default();
+    let name = file.strip_prefix(POLICIES).unwrap_or(file);
     PolicyFile {
         name: name.to_string_lossy().into_owned(),
         text,
@@ -222,8 +252,8 @@ fn policy_file(file: &Path, text: String) -> PolicyFile {
 /// Every mistake in every file; two budgets for one account are one.
 pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileMistake>> {
     let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
-    each(dir, BUDGETS, endings(BUDGETS), |file, text| {
-        let budget = parse::<Budget>(&text)?;
+    let mut read = |file: &Path, node| {
+        let budget = parse_node::<Budget>(node)?;
         let account = budget.spec.account.get().to_owned();
         match accounts.insert(account.clone(), file.to_owned()) {
             Some(first) => {
@@ -232,7 +262,11 @@ pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileMistake>> {
             }
             None => Ok(budget),
         }
-    })
+    };
+    let files = each(dir, BUDGETS, endings(BUDGETS), |file, text| {
+        resources(&text, "Budget", |node| read(file, node))
+    });
+    files.map(|budgets| budgets.concat())
 }
 
 /// Reads reflexes/*.yaml and *.wasm. One that cannot be read is no hindrance to the
@@ -243,14 +277,38 @@ pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileMistake>> {
 pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, String> {
     let files = files(dir, REFLEXES, endings(REFLEXES)).map_err(|mistakes| listed(&mistakes))?;
     let read = |path: PathBuf| RuleFile {
-        is_component: path.extension().is_some_and(|ending| ending == "wasm"),
+        is_component: has_extension(&path, &["wasm"]),
         read: bytes_of(dir, &path).map_err(|mistakes| {
             let messages = mistakes.iter().map(|one| one.mistake.to_string());
             messages.collect::<Vec<_>>().join("; ")
         }),
         path,
     };
-    Ok(files.into_iter().map(read).collect())
+    Ok(files
+        .into_iter()
+        .map(read)
+        .flat_map(RuleFile::split)
+        .collect())
+}
+
+impl RuleFile {
+    /// One entry for each reflex of a YAML file, in UTF-8 and with the file's line numbers.
+    /// A file that cannot be split stays whole, and checking it reports why.
+    pub fn split(self) -> Vec<Self> {
+        let bytes = self.read.as_ref().ok().filter(|_| !self.is_component);
+        let Some(texts) = bytes.and_then(|bytes| kgents_reflex::split(bytes)) else {
+            return vec![self];
+        };
+        let entry = |(number, text): (usize, String)| Self {
+            path: match number {
+                1 => self.path.clone(),
+                _ => format!("{}#{number}", self.path.display()).into(),
+            },
+            is_component: false,
+            read: Ok(text.into_bytes()),
+        };
+        (1..).zip(texts).map(entry).collect()
+    }
 }
 
 /// Reads routing/*.yaml.
@@ -258,9 +316,11 @@ pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, String> {
 /// # Errors
 /// Every mistake in every file.
 pub fn read_taught(dir: &Path) -> Result<Vec<Taught>, Vec<FileMistake>> {
-    each(dir, ROUTING, endings(ROUTING), |file, text| {
-        taught(&file.display().to_string(), &text)
-    })
+    let files = each(dir, ROUTING, endings(ROUTING), |file, text| {
+        let file = file.display().to_string();
+        resources(&text, "RoutingExamples", |node| taught_by(&file, node))
+    });
+    files.map(|examples| examples.concat())
 }
 
 /// Reads agents/* and the files and servers that mesh.yaml lists.
@@ -269,13 +329,17 @@ pub fn read_taught(dir: &Path) -> Result<Vec<Taught>, Vec<FileMistake>> {
 /// Every mistake in every file.
 pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileMistake>> {
     let card = |path: &Path, text: String| {
-        Ok(Card::File {
+        let card = |json| Card::File {
             path: path.to_owned(),
-            json: secrets::placed(card_json(&text)?, dir),
-        })
+            json: secrets::placed(json, dir),
+        };
+        Ok(cards_json(&text, None)?
+            .into_iter()
+            .map(card)
+            .collect::<Vec<_>>())
     };
     let mut mistakes = Vec::new();
-    let mut cards = keep(each(dir, AGENTS, endings(AGENTS), card), &mut mistakes);
+    let mut cards = keep(each(dir, AGENTS, endings(AGENTS), card), &mut mistakes).concat();
     for (name, server) in &mesh.mcp {
         let path = PathBuf::from(MESH_FILE);
         match super::servers::card(name, server) {
@@ -293,10 +357,14 @@ pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileMist
             }
             CardSource::File(file) => {
                 let file = Path::new(file);
+                let is_read = |card: &Card| matches!(card, Card::File { path, .. } if dir.join(path) == dir.join(file));
+                if cards.iter().any(is_read) {
+                    continue;
+                }
                 let read = text_of(dir, file)
                     .and_then(|text| card(file, text).map_err(|found| placed(file, found)));
                 match read {
-                    Ok(card) => cards.push(card),
+                    Ok(more) => cards.extend(more),
                     Err(found) => mistakes.extend(found),
                 }
             }
@@ -307,6 +375,15 @@ pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileMist
     } else {
         Err(mistakes)
     }
+}
+
+/// What is wrong in a folder although it loads: files that are not read, and contradictions.
+pub fn warnings(dir: &Path, mesh: &MeshFile, cards: &[Card]) -> Vec<String> {
+    [
+        super::ignored::files(dir, mesh),
+        super::ambiguous::cards(cards),
+    ]
+    .concat()
 }
 
 #[cfg(test)]
@@ -409,10 +486,10 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn pipes_devices_and_folders_are_named_and_not_read() {
+    fn pipes_and_devices_are_named_and_not_read() {
         let dir = folder(&[
             ("mesh.yaml", ""),
-            ("policies/folder.cedar/a", ""),
+            ("policies/folder.cedar/a.cedar", ""),
             ("budgets/real", BUDGET),
             ("agents/b.json", &raw_card("b")),
         ]);
@@ -433,7 +510,6 @@ mod tests {
         assert_eq!(
             told,
             [
-                "policies/folder.cedar: is not a regular file",
                 "policies/pipe.cedar: is not a regular file",
                 "budgets/z.yaml: is not a regular file",
                 "agents/z.yaml: is not a regular file",

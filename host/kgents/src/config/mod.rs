@@ -3,8 +3,10 @@
 //! Reading order: `mesh_file` with `encoder`, `servers` and `oauth`, `resources` and `examples` (what may be written, which is
 //! also what the schemas publish) · `values` (durations, addresses, names) ·
 //! `read` (text to type, every mistake with its line) ·
-//! `files` and `folder` with `secrets` (a whole mesh folder) · `candidate` (what is tried on the past) · `place` and `run` (this machine).
+//! `walk`, `files` and `folder` with `secrets` and `ignored` (a whole mesh folder) ·
+//! `candidate` (what is tried on the past) · `place` and `run` (this machine).
 
+pub mod ambiguous;
 pub mod candidate;
 #[cfg(test)]
 mod documented;
@@ -12,6 +14,8 @@ pub mod encoder;
 pub mod examples;
 pub mod files;
 pub mod folder;
+pub mod ignored;
+pub mod mcp_settings;
 pub mod mesh_file;
 pub mod oauth;
 pub mod place;
@@ -21,6 +25,7 @@ pub mod run;
 pub mod secrets;
 pub mod servers;
 pub mod values;
+pub mod walk;
 
 use std::path::{Path, PathBuf};
 
@@ -100,15 +105,19 @@ impl Config {
 /// When one was given that is not a mesh folder.
 pub fn mesh_dir(current: &Path, given: Option<PathBuf>) -> Result<Option<PathBuf>, Problems> {
     let Some(given) = given else {
-        return Ok(current
-            .join(MESH_FILE)
-            .is_file()
-            .then(|| current.to_owned()));
+        return Ok(folder::mesh_file(current).map(|_| current.to_owned()));
     };
     let dir = current.join(&given);
-    if dir.join(MESH_FILE).is_file() {
+    if folder::mesh_file(&dir).is_some() {
         // `/a/./b` and `/a/b` are one folder; the watcher and run.json see one name.
-        return Ok(Some(dir.canonicalize().unwrap_or(dir)));
+        // Symbolic links stay in it, since git-sync points one at each new revision.
+        if dir
+            .components()
+            .any(|part| part == std::path::Component::ParentDir)
+        {
+            return Ok(Some(dir.canonicalize().unwrap_or(dir)));
+        }
+        return Ok(Some(dir.components().collect()));
     }
     Err(Problems::NotAMeshFolder(given))
 }

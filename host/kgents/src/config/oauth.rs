@@ -19,6 +19,16 @@ pub struct OAuth {
     /// Its public keys (JWKS): their URL, at an address that `upstreams.allow` permits, or a
     /// file relative to this folder.
     pub keys: KeySource,
+    /// A PEM file with the CA of the server at `keys`, where the system does not trust it.
+    #[serde(default)]
+    pub keys_ca_file: Option<String>,
+    /// A file with a bearer token to fetch `keys` with, as the Kubernetes API server wants one.
+    #[serde(default)]
+    pub keys_token_file: Option<String>,
+    /// The claims whose values become Cedar groups, each after `prefix`. By default `groups`,
+    /// `roles` and `realm_access.roles`.
+    #[serde(default)]
+    pub groups: Option<Vec<String>>,
     /// What its tokens for this mesh have in `aud`, where that is not the address that callers
     /// see.
     #[serde(default)]

@@ -33,6 +33,8 @@ pub struct Environment {
     pub login: Option<String>,
     /// `HF_ENDPOINT`: a mirror of the Hugging Face hub, which the language model comes from.
     pub model_hub: Option<String>,
+    /// `HF_TOKEN` as an `Authorization` value, marked sensitive so that it is never printed.
+    pub model_hub_token: Option<http::HeaderValue>,
     /// Whether `NO_COLOR` is set to something. Source: no-color.org.
     pub no_color: bool,
     /// Where the command was started.
@@ -60,6 +62,12 @@ impl Environment {
             home: std::env::var_os("HOME"),
             login: text("USER").or_else(|| text("LOGNAME")).or_else(ask_id),
             model_hub: text("HF_ENDPOINT"),
+            model_hub_token: text("HF_TOKEN").and_then(|token| {
+                let mut value =
+                    http::HeaderValue::try_from(format!("Bearer {}", token.trim())).ok()?;
+                value.set_sensitive(true);
+                Some(value)
+            }),
             no_color: text("NO_COLOR").is_some(),
             current_dir: std::env::current_dir().unwrap_or_else(|_| PathBuf::from(".")),
             search_path: std::env::var_os("PATH")

@@ -4,6 +4,7 @@ use kgents_document::{Mistake, Node};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
+use super::folder::KINDS;
 use super::values::check_format;
 
 /// Reads a document as a `T`. An empty document is an empty mapping.
@@ -20,4 +21,45 @@ pub fn parse<T: JsonSchema + DeserializeOwned>(text: &str) -> Result<T, Vec<Mist
 /// Every mistake, in the order of the file.
 pub fn parse_node<T: JsonSchema + DeserializeOwned>(node: Node) -> Result<T, Vec<Mistake>> {
     kgents_document::parse_node(node, check_format)
+}
+
+/// Reads every resource of a file with `read`; each must be of this `kind`.
+///
+/// # Errors
+/// Every mistake of every resource, in the order of the file.
+pub fn resources<T>(
+    text: &str,
+    kind: &str,
+    mut read: impl FnMut(Node) -> Result<T, Vec<Mistake>>,
+) -> Result<Vec<T>, Vec<Mistake>> {
+    let (mut values, mut mistakes) = (Vec::new(), Vec::new());
+    for node in kgents_document::kubernetes::resources(text) {
+        let node = node.and_then(|node| check_kind(&node, kind).map(|()| node));
+        match node.map_err(|mistake| vec![mistake]).and_then(&mut read) {
+            Ok(value) => values.push(value),
+            Err(found) => mistakes.extend(found),
+        }
+    }
+    if mistakes.is_empty() {
+        Ok(values)
+    } else {
+        Err(mistakes)
+    }
+}
+
+/// Reports a resource of another kind once, instead of once for each of its fields.
+fn check_kind(node: &Node, wanted: &str) -> Result<(), Mistake> {
+    let Some(kind) = node.get("kind") else {
+        return Ok(());
+    };
+    let given = kind.text().unwrap_or(wanted);
+    if kgents_document::distance(given, wanted) <= 2 {
+        return Ok(());
+    }
+    let fix = match KINDS.iter().find(|(known, _)| *known == given) {
+        Some((_, folder)) => format!("move it to {folder}/"),
+        None => "move it to a file outside the mesh folder".to_owned(),
+    };
+    let message = format!("expected `{wanted}`, found `{given}`; {fix}");
+    Err(Mistake::at(kind, "kind", message))
 }

@@ -2,7 +2,9 @@
 //! codecs own, and Budgets. The doc comments are what editors show, by way of
 //! the schemas.
 
-use kgents_document::{Mistake, Node, Value};
+use std::collections::BTreeMap;
+
+use kgents_document::{Mistake, Value};
 use kgents_gateway::call::Payload;
 use kgents_gateway::card::Card;
 pub use kgents_gateway::resource::AgentCard;
@@ -10,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::read::parse_node;
+use super::read::{parse_node, resources};
 use super::values::Label;
 
 /// Tokens that an account may use in a window of time.
@@ -34,6 +36,15 @@ pub struct Budget {
 pub struct Metadata {
     /// Unique among resources of its kind.
     pub name: Label,
+    /// Its Kubernetes namespace; the mesh does not read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// Kubernetes labels; the mesh does not read them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// Kubernetes annotations; the mesh does not read them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// The version of the Budget resource.
@@ -78,40 +89,63 @@ pub enum Window {
     Total,
 }
 
-/// Reads a card, which is an AgentCard resource or a raw A2A card, and gives it
-/// as JSON text, unknown members of a raw card and all. The codecs judge it, as
-/// they do when the mesh is sent one; only the network rules are left to it.
+/// As [`cards_json`], for a text that must hold one card.
+///
+/// # Errors
+/// Its mistakes, or that it holds none or several.
+pub fn card_json(text: &str) -> Result<String, Vec<Mistake>> {
+    match <[String; 1]>::try_from(cards_json(text, None)?) {
+        Ok([only]) => Ok(only),
+        Err(cards) => Err(vec![Mistake::whole(
+            "",
+            format!("has {} cards, and must have one", cards.len()),
+        )]),
+    }
+}
+
+/// Reads the cards of a file, AgentCard resources or A2A cards, each as JSON text with its
+/// unknown members kept. `endpoint` replaces their endpoints. The cards are validated as the
+/// mesh validates them, except against its egress rules.
 ///
 /// # Errors
 /// Every mistake against the schema, in the order of the file; else the first
-/// that the codecs find.
-pub fn card_json(text: &str) -> Result<String, Vec<Mistake>> {
-    let node = Node::parse(text).map_err(|mistake| vec![mistake])?;
-    let (line, column) = (node.line, node.column);
-    let whole = |message: String| {
-        vec![Mistake {
-            line,
-            column,
-            path: String::new(),
-            message,
-        }]
-    };
-    if !matches!(node.value, Value::Map(_)) {
-        return Err(whole(
-            "a card is a mapping: an A2A card, or an a2a.kgents.io/v1 AgentCard".to_owned(),
-        ));
-    }
-    // What is JSON stays as it was written, for whoever asks for the agent's own card.
-    let json = match serde_json::from_str::<&RawValue>(text) {
-        Ok(written) => written.get().to_owned(),
-        Err(_) => node.to_json(),
-    };
-    if node.get("apiVersion").is_some() || node.get("kind").is_some() {
-        parse_node::<AgentCard>(node)?;
-    }
-    let payload = Payload::parse(json.clone().into()).map_err(|error| whole(error.to_string()))?;
-    Card::parse(payload).map_err(|failure| whole(failure.message))?;
-    Ok(json)
+/// that the codecs find in each card.
+pub fn cards_json(text: &str, endpoint: Option<&str>) -> Result<Vec<String>, Vec<Mistake>> {
+    resources(text, "AgentCard", |node| {
+        let at = Mistake::at(&node, "", "");
+        let invalid = |message: String| {
+            vec![Mistake {
+                message,
+                ..at.clone()
+            }]
+        };
+        if !matches!(node.value, Value::Map(_)) {
+            let forms = "a card is a mapping: an A2A card, or an a2a.kgents.io/v1 AgentCard";
+            return Err(invalid(forms.to_owned()));
+        }
+        if node.get("name").is_none() && node.get("mcpServers").or(node.get("servers")).is_some() {
+            let fix = "this is a list of MCP servers; import it with `kgents agents add FILE`";
+            return Err(invalid(fix.to_owned()));
+        }
+        let is_resource = node.get("apiVersion").or(node.get("kind")).is_some();
+        // An A2A card in JSON stays as it was written, for whoever asks for the original.
+        let json = match serde_json::from_str::<&RawValue>(text) {
+            Ok(written) if !is_resource => written.get().to_owned(),
+            _ => node.to_json(),
+        };
+        if is_resource {
+            parse_node::<AgentCard>(node)?;
+        }
+        let raw = Payload::parse(json.into()).map_err(|error| invalid(error.to_string()))?;
+        let raw = kgents_mesh::cards::endpoint::resolve(raw, None, endpoint);
+        let card = Card::parse(raw).map_err(|failure| {
+            invalid(match failure.hint {
+                Some(hint) => format!("{}; {hint}", failure.message),
+                None => failure.message,
+            })
+        })?;
+        Ok(String::from_utf8_lossy(card.raw().as_bytes()).into_owned())
+    })
 }
 
 /// A raw A2A card with a member that nobody here knows.

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use kgents_document::Mistake;
 use kgents_gateway::Binding;
 use kgents_gateway::resource::{
-    AgentCard, ApiVersion, Credentials, Kind, Metadata, Program, Spec, SpecInterface,
+    AgentCard, ApiVersion, CredentialList, Credentials, EnvValue, HeaderCredential, Kind, Metadata,
+    Program, Spec, SpecInterface,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,13 +23,38 @@ pub struct Server {
     pub url: Option<HttpUrl>,
     /// The program and its arguments; the mesh starts it, speaks with it over its standard
     /// streams, and starts it again when it has ended.
-    pub command: Vec<String>,
+    pub command: Command,
+    /// More arguments, after those in `command`.
+    pub args: Vec<String>,
     /// Variables of the program; of the mesh's own it gets PATH, HOME and the like alone.
-    pub env: BTreeMap<String, String>,
+    pub env: BTreeMap<String, EnvValue>,
+    /// The program's working directory, relative to this folder; by default this folder.
+    pub cwd: Option<String>,
+    /// The transport, as MCP clients' settings name it. The mesh detects it, whatever this says.
+    #[serde(rename = "type")]
+    pub transport: Option<String>,
+    /// Headers to send to `url`; `${NAME}` in a value stands for a variable of the mesh.
+    pub headers: BTreeMap<String, String>,
     /// What it is for, in words that questions may use.
     pub description: String,
     /// What the mesh shows it; nothing by default.
-    pub credentials: Option<Credentials>,
+    pub credentials: Option<CredentialList>,
+}
+
+/// A program, alone or with its arguments.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Command {
+    /// The program and its arguments.
+    List(Vec<String>),
+    /// The program alone.
+    Program(String),
+}
+
+impl Default for Command {
+    fn default() -> Self {
+        Self::List(Vec::new())
+    }
 }
 
 /// The card of a server, as JSON text.
@@ -36,7 +62,19 @@ pub struct Server {
 /// # Errors
 /// The mistake, where it has not one place.
 pub fn card(name: &Label, server: &Server) -> Result<String, Mistake> {
-    let (interface, program) = match (&server.url, server.command.is_empty()) {
+    Ok(serde_json::to_string(&resource(name, server)?).unwrap_or_default())
+}
+
+/// The card of a server.
+///
+/// # Errors
+/// The mistake, where it has not one place.
+pub fn resource(name: &Label, server: &Server) -> Result<AgentCard, Mistake> {
+    let command = match &server.command {
+        Command::List(command) => command.as_slice(),
+        Command::Program(program) => std::slice::from_ref(program),
+    };
+    let (interface, program) = match (&server.url, command.is_empty()) {
         (Some(url), true) => {
             let interface = SpecInterface {
                 url: url.get().to_owned(),
@@ -47,7 +85,8 @@ pub fn card(name: &Label, server: &Server) -> Result<String, Mistake> {
         }
         (None, false) => {
             let program = Program {
-                command: server.command.clone(),
+                command: [command, &server.args].concat(),
+                cwd: server.cwd.clone(),
                 env: server.env.clone(),
             };
             (None, Some(program))
@@ -64,7 +103,7 @@ pub fn card(name: &Label, server: &Server) -> Result<String, Mistake> {
         "" => format!("Tools of {}", name.get()),
         text => text.to_owned(),
     };
-    let card = AgentCard {
+    Ok(AgentCard {
         api_version: ApiVersion::V1,
         kind: Kind::AgentCard,
         metadata: Metadata {
@@ -76,9 +115,28 @@ pub fn card(name: &Label, server: &Server) -> Result<String, Mistake> {
             version: "1".to_owned(),
             interfaces: interface.into_iter().collect(),
             program,
-            credentials: server.credentials.clone(),
+            credentials: credentials(server),
             ..Spec::default()
         },
-    };
-    Ok(serde_json::to_string(&card).unwrap_or_default())
+    })
+}
+
+/// `credentials` and `headers` together.
+fn credentials(server: &Server) -> Option<CredentialList> {
+    if server.headers.is_empty() {
+        return server.credentials.clone();
+    }
+    let headers = server.headers.iter().map(|(name, value)| {
+        Credentials::Header(HeaderCredential {
+            name: name.clone(),
+            value: Some(value.clone()),
+            ..HeaderCredential::default()
+        })
+    });
+    let others = server
+        .credentials
+        .iter()
+        .flat_map(CredentialList::as_slice)
+        .cloned();
+    Some(CredentialList::Many(others.chain(headers).collect()))
 }

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::style::{Style, safe};
+use super::style::{Style, one_line, safe};
 use crate::client::Head;
 
 /// The words of an answer.
@@ -28,6 +28,14 @@ impl Said {
         self.state
             .as_deref()
             .is_some_and(|state| failed.contains(&state))
+    }
+
+    /// Whether the task goes on without the caller.
+    pub fn is_running(&self) -> bool {
+        matches!(
+            self.state.as_deref(),
+            Some("TASK_STATE_SUBMITTED" | "TASK_STATE_WORKING")
+        )
     }
 
     /// The state in plain words, unless it is the usual one.
@@ -65,6 +73,16 @@ pub fn said(response: &Value) -> Said {
                 .into_iter()
                 .flat_map(parts_of),
         );
+        // Some frameworks leave the answer in the history only.
+        if parts.is_empty() && !said.is_running() {
+            let last = task
+                .get("history")
+                .and_then(Value::as_array)
+                .and_then(|all| all.last());
+            let reply =
+                last.filter(|message| text_at(message, "role").as_deref() == Some("ROLE_AGENT"));
+            parts.extend(reply.into_iter().flat_map(parts_of));
+        }
     }
     if let Some(update) = response.get("statusUpdate") {
         said.task = text_at(update, "taskId");
@@ -154,9 +172,17 @@ pub fn attribution(head: &Head, said: &Said, style: &Style) -> String {
                 false => format!("in place of {old}, which is deprecated"),
             }),
     );
-    facts.extend(said.remark());
+    if let Some(remark) = said.remark() {
+        facts.push(remark);
+        facts.extend(
+            said.task
+                .iter()
+                .filter(|_| !said.is_failed())
+                .map(|id| format!("task {id}")),
+        );
+    }
     facts.extend(head.event.clone());
-    style.dim(&safe(&format!("— {}", facts.join(" · "))))
+    style.dim(&one_line(&format!("— {}", facts.join(" · "))))
 }
 
 /// A probability as whole percent, rounded down as in the router's reasons, so

@@ -14,7 +14,7 @@ use crate::exit::{Exit, Failure};
 
 pub use answer::{Said, attribution, percent, said};
 pub use moment::{ago, parse_rfc3339};
-pub use style::{Style, safe};
+pub use style::{Style, one_line, safe, shell_word};
 pub use table::{cut, table};
 
 /// How a result is written.
@@ -128,7 +128,7 @@ fn pretty<T: Serialize>(value: &T) -> String {
     serde_json::to_string_pretty(value).unwrap_or_default()
 }
 
-fn yaml<T: Serialize>(value: &T) -> String {
+pub fn yaml<T: Serialize>(value: &T) -> String {
     serde_saphyr::to_string(value).unwrap_or_default()
 }
 

@@ -75,6 +75,21 @@ pub fn safe(text: &str) -> String {
         .collect()
 }
 
+/// As [`safe`], on one line, so that a value cannot pose as the next field of the output.
+pub fn one_line(text: &str) -> String {
+    let is_break = |c: char| matches!(c, '\n' | '\r' | '\u{2028}' | '\u{2029}');
+    let lines = text.split(is_break).map(|line| safe(line.trim()));
+    lines
+        .filter(|line| !line.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+/// A word that a shell takes as it is.
+pub fn shell_word(value: &str) -> String {
+    format!("'{}'", value.replace('\'', r"'\''"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 
 use super::elsewhere::Problems;
 use super::front::{self, Body};
+use super::problems::Inspector;
 use super::reflexes::Rules;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -23,6 +24,7 @@ pub(super) struct Admin {
     pub rules: Arc<Rules>,
     /// Of the applications that `reflexes.elsewhere` names.
     pub elsewhere: Problems,
+    pub inspector: Inspector,
 }
 
 impl Admin {
@@ -32,12 +34,16 @@ impl Admin {
             "/metrics" => self.measured(),
             "/model" => front::json(&self.model()),
             "/policies" => front::json(&self.policies()),
+            "/problems" => front::json(&json!(tokio::task::block_in_place(|| self
+                .inspector
+                .problems()))),
+            "/servers" => front::json(&json!(self.inspector.servers())),
             "/reflexes" => front::json(&self.reflexes()),
             "/routing" => front::json(&self.routing()),
             "/healthz" => front::text(StatusCode::OK, "ok\n"),
             _ => front::text(
                 StatusCode::NOT_FOUND,
-                "only /metrics, /model, /policies, /reflexes, /routing and /healthz are here\n",
+                "only /metrics, /model, /policies, /problems, /reflexes, /routing, /servers and /healthz are here\n",
             ),
         }
     }

@@ -1,13 +1,16 @@
 //! A mesh beside Spin: it serves gateways only, and tells the variables that the
-//! gateway of `spin.toml` is started with, ready to be pasted into a shell.
+//! gateway of `spin.toml` is started with, ready to be pasted into a shell. Output that
+//! is not a terminal may be a log, so there the token is read from a file instead.
 
 use crate::config::Config;
 use crate::config::run::Run;
-use crate::output::Output;
-use kgents_mesh::identity::{Authority, Error, Grant, TTL_MAX};
+use crate::output::{Output, shell_word as quoted};
+use kgents_mesh::identity::{Authority, Grant, TTL_MAX};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The gateway that a token is made for.
@@ -22,6 +25,8 @@ pub struct Beside {
     variables: BTreeMap<String, String>,
     /// Until when the gateway's token is good, RFC 3339.
     token_expires_at: String,
+    /// A file with the token, for its owner alone.
+    token_file: PathBuf,
 }
 
 /// What a program is told.
@@ -37,13 +42,13 @@ impl Beside {
     /// The variables of a gateway that reaches the mesh at `listen`.
     ///
     /// # Errors
-    /// When no token can be made.
+    /// When no token can be made, or its file cannot be written.
     pub fn new(
         config: &Config,
         listen: SocketAddr,
         authority: &Authority,
         now_ms: u64,
-    ) -> Result<Self, Error> {
+    ) -> anyhow::Result<Self> {
         let grant = Grant {
             path: format!("/gateways/{GATEWAY}"),
             audience: config.mesh.trust_domain.get().to_owned(),
@@ -51,6 +56,8 @@ impl Beside {
             ttl: TTL_MAX,
         };
         let token = authority.issue(&grant, now_ms)?;
+        let token_file = config.data_dir.join("gateway.token");
+        crate::templates::put_with_mode(&token_file, &token, 0o600)?;
         let expires = UNIX_EPOCH + Duration::from_millis(now_ms) + TTL_MAX;
         let mut variables = vec![
             ("NUCLEUS_URL", format!("http://{}", reachable(listen))),
@@ -63,6 +70,7 @@ impl Beside {
         let named = |(name, value): (&str, String)| (format!("{PREFIX}{name}"), value);
         Ok(Self {
             variables: variables.into_iter().map(named).collect(),
+            token_file,
             token_expires_at: humantime::format_rfc3339_seconds(expires).to_string(),
         })
     }
@@ -70,7 +78,9 @@ impl Beside {
     /// Says them: the lines alone on stdout, the words around them on stderr.
     pub fn announce(&self, run: &Run, output: Output, invocation: &str) {
         let beside = self;
-        output.show_next(&Told { run, beside }, |_| self.lines());
+        output.show_next(&Told { run, beside }, |_| {
+            self.lines(std::io::stdout().is_terminal())
+        });
         output.note(&format!(
             "kgents {} serves gateways at {}, and nobody else\n  metrics   {}/metrics\n\
              paste the lines above into the shell that starts Spin\n\
@@ -80,15 +90,17 @@ impl Beside {
         ));
     }
 
-    fn lines(&self) -> String {
-        let line = |(name, value): (&String, &String)| format!("export {name}={}\n", quoted(value));
+    fn lines(&self, shows_token: bool) -> String {
+        let line =
+            |(name, value): (&String, &String)| match name.ends_with("_TOKEN") && !shows_token {
+                true => format!(
+                    "export {name}=\"$(cat {})\"\n",
+                    quoted(&self.token_file.to_string_lossy())
+                ),
+                false => format!("export {name}={}\n", quoted(value)),
+            };
         self.variables.iter().map(line).collect()
     }
-}
-
-/// A word that a shell takes as it is.
-fn quoted(value: &str) -> String {
-    format!("'{}'", value.replace('\'', r"'\''"))
 }
 
 /// An address that can be connected to: whoever listens on all of them is
@@ -123,14 +135,23 @@ mod tests {
         let authority = Authority::open(dir.path(), "mesh.local").unwrap();
         let listen = "0.0.0.0:8420".parse().unwrap();
         let mut config = config();
+        let data = tempfile::tempdir().unwrap();
+        config.data_dir = data.path().join("it's data");
         let beside = Beside::new(&config, listen, &authority, 1_000).unwrap();
-        let lines = beside.lines();
+        let lines = beside.lines(true);
         let lines: Vec<&str> = lines.lines().collect();
         assert_eq!(lines[0], "export SPIN_VARIABLE_BODY_MAX='4194304'");
         let token = lines[1].strip_prefix("export SPIN_VARIABLE_GATEWAY_TOKEN='");
         let token = token.unwrap().trim_end_matches('\'');
         let who = authority.verify(token, 2_000).unwrap();
         assert_eq!(who.name(), "spin");
+        let for_a_log = beside.lines(false);
+        assert!(!for_a_log.contains(token));
+        let script = for_a_log + "printf %s \"$SPIN_VARIABLE_GATEWAY_TOKEN\"";
+        let shell = std::process::Command::new("sh")
+            .args(["-c", &script])
+            .output();
+        assert_eq!(shell.unwrap().stdout, token.as_bytes());
         assert_eq!(who.kind(), kgents_mesh::principal::PrincipalKind::Gateway);
         assert_eq!(
             lines[2],
@@ -142,7 +163,7 @@ mod tests {
         config.mesh.public_url = Some("https://m.example".parse().unwrap());
         let beside = Beside::new(&config, listen, &authority, 1_000).unwrap();
         let url = "export SPIN_VARIABLE_PUBLIC_URL='https://m.example";
-        assert!(beside.lines().contains(url), "the token aside");
+        assert!(beside.lines(true).contains(url), "the token aside");
     }
 
     #[test]

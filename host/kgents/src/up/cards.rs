@@ -54,11 +54,11 @@ pub fn trusted(cards: &Cards, mesh_dir: Option<&Path>) -> Result<Vec<Signer>, Fa
             KeySource::File(file) => {
                 let path = mesh_dir.unwrap_or(Path::new(".")).join(file);
                 let shown = path.display();
-                let bytes = std::fs::read(&path).map_err(|error| {
+                let text = kgents_mesh::dial::secret_file(&path).map_err(|error| {
                     refused(format!("`{shown}` cannot be read: {error}"))
                         .hint("name a file with their public key, or the URL of their JWKS")
                 })?;
-                let keys = KeySet::read(&bytes).map_err(|error| {
+                let keys = KeySet::read(text.as_bytes()).map_err(|error| {
                     refused(format!("`{shown}` holds no public key: {error}"))
                         .hint("a JWK, a JWKS or a PEM for ES256, EdDSA or RS256")
                 })?;

@@ -19,6 +19,8 @@ mod heartbeat;
 mod logs;
 mod mcp;
 mod oauth;
+mod poll;
+mod problems;
 mod reflexes;
 mod serve;
 mod watch;
@@ -27,6 +29,7 @@ pub use cards::trusted;
 pub use deciders::{OverHttp, pheromones, policy, router, router_of, sources, validate_policies};
 pub use encoder::open_endpoint;
 pub use oauth::settings as issuer;
+pub use problems::{Problem, Subject};
 pub use reflexes::in_force;
 pub use serve::serve;
 
@@ -159,6 +162,7 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
         policies: Arc::clone(&nucleus.policies),
         rules,
         elsewhere,
+        inspector: problems::Inspector::new(&nucleus, config.mesh_dir.as_deref()),
     });
     tokio::spawn(serve::serve(admin, stopping.clone(), move |request, _| {
         let told = Arc::clone(&told);

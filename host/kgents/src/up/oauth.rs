@@ -5,7 +5,7 @@ use crate::config::oauth::OAuth;
 use crate::config::values::KeySource;
 use crate::config::{Config, MESH_FILE};
 use crate::exit::{Exit, Failure};
-use kgents_mesh::identity::{IssuerKeys, IssuerSettings, key_set};
+use kgents_mesh::identity::{IssuerKeys, IssuerSettings, KeyEndpoint, key_set};
 use kgents_mesh::principal::is_segment;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,7 +20,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSett
     };
     let OAuth {
         issuer,
-        keys,
+        groups,
         audience,
         subject,
         prefix,
@@ -34,7 +34,8 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSett
     }
     Ok(Some(IssuerSettings {
         issuer: issuer.get().to_owned(),
-        keys: read(&keys, config.mesh_dir.as_deref())?,
+        keys: read(oauth, config.mesh_dir.as_deref().unwrap_or(Path::new(".")))?,
+        groups,
         audience,
         addresses: own(config, listen),
         subject,
@@ -42,17 +43,29 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSett
     }))
 }
 
-fn read(keys: &KeySource, mesh_dir: Option<&Path>) -> Result<IssuerKeys, Failure> {
-    let file = match keys {
+fn read(oauth: &OAuth, mesh_dir: &Path) -> Result<IssuerKeys, Failure> {
+    let placed = |file: &Option<String>| file.as_ref().map(|file| mesh_dir.join(file));
+    let (ca_file, token_file) = (placed(&oauth.keys_ca_file), placed(&oauth.keys_token_file));
+    let is_protected = ca_file.is_some() || token_file.is_some();
+    let file = match &oauth.keys {
+        KeySource::Url(url) if is_protected => {
+            let endpoint = KeyEndpoint {
+                url: url.get().to_owned(),
+                ca_file,
+                token_file,
+            };
+            endpoint.client().map_err(|why| refused("keys", why))?;
+            return Ok(IssuerKeys::Protected(endpoint));
+        }
         KeySource::Url(url) => return Ok(IssuerKeys::At(url.get().to_owned())),
-        KeySource::File(file) => mesh_dir.unwrap_or(Path::new(".")).join(file),
+        KeySource::File(file) => mesh_dir.join(file),
     };
     let shown = file.display();
-    let bytes = std::fs::read(&file).map_err(|error| {
+    let text = kgents_mesh::dial::secret_file(&file).map_err(|error| {
         refused("keys", format!("`{shown}` cannot be read: {error}"))
             .hint("name a file with the public keys of the authorization server, or their URL")
     })?;
-    let keys = key_set(&bytes).map_err(|why| {
+    let keys = key_set(text.as_bytes()).map_err(|why| {
         refused("keys", format!("`{shown}` is {why}"))
             .hint("the `jwks_uri` in its metadata tells where they are")
     })?;
@@ -71,7 +84,10 @@ mod tests {
     #[test]
     fn keys_that_cannot_be_used_are_refused_by_their_field() {
         let dir = tempfile::tempdir().unwrap();
-        let read = |file: &str| read(&KeySource::File(file.into()), Some(dir.path()));
+        let read = |file: &str| {
+            let oauth = serde_json::json!({"issuer": "https://a.example", "keys": file});
+            read(&serde_json::from_value(oauth).unwrap(), dir.path())
+        };
         std::fs::write(dir.path().join("none.json"), r#"{"keys":[]}"#).unwrap();
         std::fs::write(dir.path().join("a.pem"), "-----BEGIN").unwrap();
         for (file, message) in [

@@ -62,6 +62,8 @@ where
         .timer(TokioTimer::new())
         .keep_alive_interval(ALIVE_EVERY)
         .keep_alive_timeout(HEAD_TIMEOUT)
+        // Room for an access token of 32 KiB beside the headers that reflexes see.
+        .max_header_list_size(64 * 1024)
         .max_concurrent_streams(1024);
     let server = Arc::new(server);
     let room = Arc::new(Semaphore::new(connections_max()));

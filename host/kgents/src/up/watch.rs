@@ -5,12 +5,14 @@ use super::deciders::sources;
 use super::reflexes::Rules;
 use crate::config::folder;
 use crate::config::values::CardSource;
+use crate::config::walk::has_extension;
 use crate::config::{Card, FileMistake, MeshFile};
-use kgents_gateway::call::Payload;
+use kgents_gateway::call::{Failure, FailureKind};
 use kgents_mesh::ledger::{self, Budget};
 use kgents_mesh::nucleus::Nucleus;
 use kgents_mesh::reflexes::Reflexes;
-use kgents_mesh::registry::Entry;
+use kgents_mesh::registry::{Entry, OWN_AGENTS};
+use notify::event::{EventKind, ModifyKind};
 use notify::{RecursiveMode, Watcher as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,6 +35,7 @@ pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Re
     // As events name it.
     let root = std::path::absolute(dir)?;
     let read = Read::of(&root, &mesh);
+    tokio::spawn(super::poll::run(root.clone(), changed.clone()));
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
         if event.is_ok_and(|event| read.is_changed(&event)) {
             let _ = changed.send(());
@@ -41,6 +44,11 @@ pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Re
     watcher.watch(&root, RecursiveMode::Recursive)?;
     let dir = dir.to_owned();
     nucleus.registry.set_listed(urls(&mesh));
+    warn_of(
+        &dir,
+        &mesh,
+        &folder::read_cards(&dir, &mesh).unwrap_or_default(),
+    );
     let (reloaded, reloads) = watch::channel(());
     let reflexes = Arc::clone(&nucleus.reflexes);
     tokio::spawn(reload_rules(dir.clone(), rules, reflexes, reloads));
@@ -82,8 +90,21 @@ impl Read {
 
     /// Whether an event may have changed it; one that names no file may.
     fn is_changed(&self, event: &notify::Event) -> bool {
-        let mut paths = event.paths.iter();
-        !event.kind.is_access() && (event.paths.is_empty() || paths.any(|path| self.has(path)))
+        let moves = matches!(
+            event.kind,
+            EventKind::Create(_) | EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(_))
+        );
+        let matters = |path: &PathBuf| self.has(path) || (moves && self.may_hold_rules(path));
+        !event.kind.is_access() && (event.paths.is_empty() || event.paths.iter().any(matters))
+    }
+
+    /// Whether a path that came or went may be a subfolder, or a misplaced file to warn of.
+    fn may_hold_rules(&self, path: &Path) -> bool {
+        let inside = path.strip_prefix(&self.root).unwrap_or(path);
+        let top = inside.iter().next().unwrap_or_default().to_string_lossy();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_temporary = name.starts_with('.') || name.ends_with('~') || name.ends_with(".new");
+        !is_temporary && (!folder::endings(&top).is_empty() || name.contains(".cedar"))
     }
 
     fn has(&self, path: &Path) -> bool {
@@ -95,11 +116,8 @@ impl Read {
             (None, _) => true,
             // Kubernetes replaces all files of a volume at once, by a link of such a name.
             (Some(name), _) | (_, Some(name)) if name.starts_with("..") => true,
-            (Some(part), None) => part == folder::MESH_FILE || !folder::endings(&part).is_empty(),
-            (Some(part), Some(_)) => {
-                let ending = path.extension().unwrap_or_default();
-                folder::endings(&part).iter().any(|read| ending == *read)
-            }
+            (Some(part), None) => folder::is_mesh_file(&part) || !folder::endings(&part).is_empty(),
+            (Some(part), Some(_)) => has_extension(path, folder::endings(&part)),
         };
         is_read || self.cards.iter().any(|card| card.starts_with(path))
     }
@@ -152,7 +170,10 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
         }
     }
     match folder::read_cards(dir, mesh) {
-        Ok(cards) => register(nucleus, &cards),
+        Ok(cards) => {
+            warn_of(dir, mesh, &cards);
+            register(nucleus, &cards);
+        }
         Err(mistakes) => tracing::error!(mistakes = listed(&mistakes), "the cards in force stay"),
     }
     match folder::read_taught(dir) {
@@ -170,6 +191,12 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
             }
         }
         Err(mistakes) => tracing::error!(mistakes = listed(&mistakes), "mesh.yaml"),
+    }
+}
+
+fn warn_of(dir: &Path, mesh: &MeshFile, cards: &[Card]) {
+    for warning in folder::warnings(dir, mesh, cards) {
+        tracing::warn!("{warning}");
     }
 }
 
@@ -193,11 +220,18 @@ fn listed(mistakes: &[FileMistake]) -> String {
 /// Registers the cards that lie in files, and takes out those whose file is
 /// gone.
 pub fn register(nucleus: &Nucleus, cards: &[Card]) {
-    let entries: Vec<Entry> = cards
-        .iter()
-        .filter_map(entry)
-        .filter(|entry| is_admitted(nucleus, entry))
-        .collect();
+    // Of two cards with one name the last is used.
+    let mut by_name = std::collections::BTreeMap::new();
+    for card in cards {
+        let Card::File { path, json } = card else {
+            continue;
+        };
+        match entry(nucleus, path, json) {
+            Ok(entry) => drop(by_name.insert(entry.name.clone(), entry)),
+            Err(failure) => log_left_out(&path.display().to_string(), &failure),
+        }
+    }
+    let entries: Vec<Entry> = by_name.into_values().collect();
     let directory = nucleus.registry.directory();
     for agent in directory.agents() {
         let is_filed = agent.origin.file().is_some();
@@ -217,18 +251,9 @@ pub fn register(nucleus: &Nucleus, cards: &[Card]) {
     }
 }
 
-/// Whether the mesh may call where a card says; if not, that is logged.
-fn is_admitted(nucleus: &Nucleus, entry: &Entry) -> bool {
-    let dial = &nucleus.exchange.dial;
-    let mut interfaces = entry.card.interfaces.iter();
-    match interfaces.find_map(|interface| dial.admits(&interface.url).err()) {
-        None => true,
-        Some(failure) => {
-            let (source, message, hint) = (&entry.source, failure.message, failure.hint);
-            tracing::error!(source, message, hint, "a card is left out");
-            false
-        }
-    }
+fn log_left_out(source: &str, failure: &Failure) {
+    let (message, hint) = (&failure.message, &failure.hint);
+    tracing::error!(source, message, hint, "a card is left out");
 }
 
 /// Fetches the cards that mesh.yaml lists as URLs, until all have come.
@@ -255,46 +280,51 @@ pub async fn fetch(nucleus: Arc<Nucleus>, cards: Vec<Card>) {
     }
 }
 
-async fn fetch_one(nucleus: &Arc<Nucleus>, url: &str) -> Result<(), kgents_gateway::call::Failure> {
-    let raw = nucleus.exchange.dial.fetch_card(url).await?;
+async fn fetch_one(nucleus: &Arc<Nucleus>, url: &str) -> Result<(), Failure> {
+    let raw = nucleus.exchange.fetch_card(url, None).await?;
     let card = kgents_gateway::Card::parse(raw)?;
     nucleus.exchange.cards.admit(&card).await?;
-    let Some(name) = card.label() else {
-        tracing::error!(url, "the card's name gives no RFC 1123 label");
-        return Ok(());
+    // A fetched resource may not name programs or credentials either.
+    let card = nucleus.exchange.foreign_card(card.raw().clone());
+    let entry = match card.and_then(|card| admitted(nucleus, card, url.to_owned())) {
+        Ok(entry) => entry,
+        Err(failure) => {
+            log_left_out(url, &failure);
+            return Ok(());
+        }
     };
-    let entry = Entry {
-        name,
-        card,
-        source: url.to_owned(),
-    };
-    if !is_admitted(nucleus, &entry) {
-        return Ok(());
-    }
     let nucleus = Arc::clone(nucleus);
     let registering = tokio::task::spawn_blocking(move || nucleus.register(vec![entry]));
     registering.await.unwrap_or(Ok(()))
 }
 
-fn entry(card: &Card) -> Option<Entry> {
-    let Card::File { path, json } = card else {
-        return None;
+/// The registry's entry for a card in a file of the mesh folder.
+///
+/// # Errors
+/// Why the card is left out.
+pub fn entry(nucleus: &Nucleus, path: &Path, json: &str) -> Result<Entry, Failure> {
+    let card = kgents_gateway::Card::try_from(bytes::Bytes::from(json.to_owned()))?;
+    admitted(nucleus, card, format!("file:{}", path.display()))
+}
+
+fn admitted(
+    nucleus: &Nucleus,
+    card: kgents_gateway::Card,
+    source: String,
+) -> Result<Entry, Failure> {
+    let refused = |message: String| {
+        Failure::new(FailureKind::Refused, message).hint("give the card another name")
     };
-    let source = format!("file:{}", path.display());
-    let parsed = Payload::parse(json.clone().into())
-        .map_err(|error| error.to_string())
-        .and_then(|raw| kgents_gateway::Card::parse(raw).map_err(|failure| failure.message));
-    match parsed.map(|card| (card.label(), card)) {
-        Ok((Some(name), card)) => Some(Entry { name, card, source }),
-        Ok((None, _)) => {
-            tracing::error!(source, "the card's name gives no RFC 1123 label");
-            None
-        }
-        Err(problem) => {
-            tracing::error!(source, problem, "a card is refused");
-            None
-        }
+    let name = card
+        .label()
+        .ok_or_else(|| refused("the card's name gives no RFC 1123 label".to_owned()))?;
+    if OWN_AGENTS.contains(&name.as_str()) {
+        return Err(refused(format!("`{name}` is one of the mesh's own agents")));
     }
+    for interface in &card.interfaces {
+        nucleus.exchange.dial.admits(&interface.url)?;
+    }
+    Ok(Entry { name, card, source })
 }
 
 /// Budgets as the ledger takes them.

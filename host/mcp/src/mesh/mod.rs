@@ -248,6 +248,7 @@ fn call(target: Target, operation: Operation) -> Call {
         operation,
         tenant: None,
         traceparent: None,
+        propagated: Vec::new(),
         extensions: None,
         headers: Vec::new(),
     }

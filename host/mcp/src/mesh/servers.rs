@@ -12,7 +12,7 @@ use super::skills::{agent_part, may_be_digest, name, split};
 use super::speech::signed;
 use super::watched::UPDATED;
 use super::{Exchange, Known, Passed, Replied};
-use crate::ask::{Ask, Event, Events};
+use crate::ask::{Ask, Event, Events, META};
 use crate::carried;
 use crate::fault;
 use crate::object::Object;
@@ -20,6 +20,8 @@ use crate::offer::Offer;
 
 /// What URIs of resources elsewhere begin with.
 const ELSEWHERE: &str = "kgents+";
+/// The scheme of an MCP App's page. Hosts render no other, so it stays in front.
+const UI: &str = "ui://";
 
 /// What servers have that the caller may call: lists by the names of the protocol.
 pub(super) fn list(rights: &Rights, what: &str) -> Vec<Object> {
@@ -44,7 +46,7 @@ pub(super) fn list(rights: &Rights, what: &str) -> Vec<Object> {
                     _ => uri(&agent.name, &own),
                 },
             );
-            all.push(item);
+            all.push(with_app_page(item, &agent.name));
         }
     }
     all
@@ -52,7 +54,33 @@ pub(super) fn list(rights: &Rights, what: &str) -> Vec<Object> {
 
 /// What a resource of a server is called here.
 pub(super) fn uri(agent: &str, own: &str) -> String {
-    format!("{ELSEWHERE}{agent}+{own}")
+    match own.strip_prefix(UI) {
+        Some(page) => format!("{UI}{ELSEWHERE}{agent}+{page}"),
+        None => format!("{ELSEWHERE}{agent}+{own}"),
+    }
+}
+
+/// A tool or a result whose `_meta` names its MCP App's page by the URI that it has here.
+fn with_app_page(mut item: Object, agent: &str) -> Object {
+    let rename = |holder: &mut Object, member: &str| {
+        let page = holder.text(member).filter(|page| page.starts_with(UI));
+        page.map(|page| holder.set(member, &uri(agent, &page)))
+            .is_some()
+    };
+    let mut meta = item.object(META);
+    let mut ui = meta.object("ui");
+    let mut is_renamed = rename(&mut ui, "resourceUri");
+    if is_renamed {
+        meta.set("ui", &ui);
+    }
+    // The extension's earlier form, and that of OpenAI's Apps SDK.
+    for member in ["ui/resourceUri", "openai/outputTemplate"] {
+        is_renamed |= rename(&mut meta, member);
+    }
+    if is_renamed {
+        item.set(META, &meta);
+    }
+    item
 }
 
 /// A request for something that a server has, as that server knows it.
@@ -100,8 +128,9 @@ pub(super) fn asked(exchange: &dyn Exchange, ask: &Ask) -> Option<(String, Ask)>
 }
 
 fn of_uri(uri: &str) -> Option<(String, String)> {
+    let (scheme, uri) = uri.strip_prefix(UI).map_or(("", uri), |page| (UI, page));
     let (agent, own) = uri.strip_prefix(ELSEWHERE)?.split_once('+')?;
-    Some((agent.to_owned(), own.to_owned()))
+    Some((agent.to_owned(), format!("{scheme}{own}")))
 }
 
 /// Whose a task is, and what it is called there; nothing where it is an agent's of A2A.
@@ -216,7 +245,7 @@ fn renamed(mut result: Object, agent: &str) -> Object {
     if has_resource {
         result.set("messages", &messages);
     }
-    result
+    with_app_page(result, agent)
 }
 
 fn is_resource(block: &Object) -> bool {

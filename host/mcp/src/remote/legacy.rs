@@ -109,8 +109,14 @@ async fn begun(server: &Server, client: &Client) -> Result<Arc<Session>, Fault> 
     let introduced = match outcome(received.messages).await {
         Ok(introduced) => introduced,
         Err(fault) => {
-            // Another one may be there by now, which speaks otherwise.
-            server.forget().await;
+            // Another one may be there by now, which speaks otherwise. But a slow program that
+            // exited on `server/discover` would do so again.
+            let was_slow = server
+                .is_slow
+                .swap(false, std::sync::atomic::Ordering::SeqCst);
+            if !(was_slow && fault.is_unreached()) {
+                server.forget().await;
+            }
             return Err(fault);
         }
     };

@@ -16,7 +16,7 @@ mod work;
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join};
@@ -32,7 +32,7 @@ use crate::object::Object;
 pub use wire::{Http, HttpWire, Sending};
 
 /// How long a server may take to say what it speaks, and to take what wants no answer.
-const PROBE: Duration = Duration::from_secs(10);
+pub const PROBE: Duration = Duration::from_secs(10);
 /// How long one that is used no more may take to hear that its sessions have ended.
 const FAREWELL: Duration = Duration::from_secs(1);
 
@@ -99,6 +99,8 @@ struct Server {
     era: Mutex<Option<Era>>,
     /// How often it did not say that within `patience`.
     silences: AtomicU64,
+    /// Whether a program's era was assumed since it did not say it in time.
+    is_slow: AtomicBool,
     patience: Duration,
     sessions: session::Sessions,
     /// Held while a session begins, so that nobody begins a second one for a client.
@@ -119,6 +121,7 @@ impl Remote {
             wire,
             era: Mutex::default(),
             silences: AtomicU64::new(0),
+            is_slow: AtomicBool::new(false),
             patience,
             sessions: session::Sessions::default(),
             beginning: Mutex::default(),
@@ -148,8 +151,10 @@ impl Service for Remote {
     fn answer(&self, mut ask: Ask) -> Events {
         let server = Arc::clone(&self.0);
         let answering = async move {
+            let era = server.era().await;
+            // Which transport the server speaks is known only now.
             let is_shared = server.wire.is_shared();
-            match server.era().await {
+            match era {
                 Ok(Era::Modern(sessions)) => {
                     // So that nothing is lost which one era has and the other has not, such as
                     // questions in the midst of work.
@@ -203,7 +208,10 @@ impl Server {
         let era = match tokio::time::timeout(self.patience, modern::spoken(self)).await {
             Ok(era) => era?,
             // Over standard streams some say nothing to what they do not know.
-            Err(_) if self.wire.is_shared() => Era::Legacy,
+            Err(_) if self.wire.is_shared() => {
+                self.is_slow.store(true, Ordering::SeqCst);
+                Era::Legacy
+            }
             Err(_) => {
                 self.silences.fetch_add(1, Ordering::SeqCst);
                 return Err(silent());

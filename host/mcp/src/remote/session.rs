@@ -87,7 +87,13 @@ impl Session {
 
     /// What tells the server that it has ended; nothing where that was told.
     fn end(&self) -> Option<Outgoing> {
-        let is_untold = self.is_named() && !self.has_ended.swap(true, Ordering::Relaxed);
+        // A server on the Python SDK 1.8 or 1.9, which gives the SDK's version as its own, stops
+        // serving everybody when one session is ended.
+        let version = self.introduced.object("serverInfo").text("version");
+        let is_fragile = version
+            .is_some_and(|version| version.starts_with("1.8.") || version.starts_with("1.9."));
+        let is_untold =
+            self.is_named() && !is_fragile && !self.has_ended.swap(true, Ordering::Relaxed);
         is_untold.then(|| Outgoing {
             headers: self.headers(),
             ends: true,

@@ -9,6 +9,7 @@
 //! `Host` of a request is anybody's word: who could have it signed would have a genuine
 //! card that leads callers, and their tokens, elsewhere.
 
+pub mod endpoint;
 mod trust;
 
 pub use trust::{MESH, Signature, Signer, SignerKeys, Standing, Trust, Wanted};

@@ -2,26 +2,25 @@
 //! its standard streams, started with the first request and again when it has ended. It gets
 //! the variables that it was given and no others of the mesh's.
 
-use super::desk::{AHEAD, Desk, received};
+use super::desk::{AHEAD, Desk, begins};
 use super::group::Group;
+use super::launch::{self, LastOutput};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kgents_gateway::resource::Program;
 use kgents_mcp::message::Message;
 use kgents_mcp::remote::{Outgoing, Received, Wire};
-use kgents_mcp::reply::one_line;
+
 use kgents_mcp::{Fault, fault};
-use std::process::Stdio;
+
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
-use tokio::process::{ChildStderr, ChildStdin, Command};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{ChildStderr, ChildStdin};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-/// Variables of the mesh's own that a process needs to find programs and its place.
-const INHERITED: [&str; 6] = ["PATH", "HOME", "LANG", "TMPDIR", "SYSTEMROOT", "TZ"];
 /// Longest message that is read,
 const LINE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// and so much of a line that is for people.
@@ -42,6 +41,7 @@ struct Keeper {
     state: tokio::sync::Mutex<State>,
     /// Told of each process.
     started: watch::Sender<()>,
+    output: Arc<LastOutput>,
 }
 
 #[derive(Default)]
@@ -91,12 +91,18 @@ impl Drop for Running {
 
 impl ChildWire {
     /// Tells `started` of each process.
-    pub fn new(name: String, program: Program, started: watch::Sender<()>) -> Self {
+    pub fn new(
+        name: String,
+        program: Program,
+        started: watch::Sender<()>,
+        output: Arc<LastOutput>,
+    ) -> Self {
         Self(Arc::new(Keeper {
             name,
             program,
             state: tokio::sync::Mutex::default(),
             started,
+            output,
         }))
     }
 }
@@ -126,23 +132,7 @@ impl Keeper {
     async fn send(&self, out: Outgoing) -> Result<Received, Fault> {
         let begins = out.body.as_deref().is_some_and(begins);
         let (lines, desk) = self.running(begins).await?;
-        let (to, from) = mpsc::channel(AHEAD);
-        let (body, asked) = match (out.body, out.id) {
-            (None, _) => {
-                let listens = desk.listen(to);
-                let received = received(from, None);
-                return listens.then_some(received).ok_or_else(|| self.absent());
-            }
-            (Some(body), None) => (body, None),
-            (Some(body), Some(id)) => {
-                let waiting = desk.wait((id, out.caller), body, to, lines.clone());
-                let (body, asked) = waiting.ok_or_else(|| self.absent())?;
-                (body, Some(asked))
-            }
-        };
-        let sent = lines.send(one_line(&body)).await;
-        sent.map_err(|_| self.absent())?;
-        Ok(received(from, asked))
+        desk.send(out, lines).await.ok_or_else(|| self.absent())
     }
 
     /// Nothing of a request has reached it, so that it can be sent to the next.
@@ -187,26 +177,14 @@ impl Keeper {
     fn start(&self) -> Result<Running, Fault> {
         let failed = |why: &dyn std::fmt::Display| {
             tracing::error!(server = self.name, %why, "it cannot be started");
+            self.output.push(why.to_string(), true);
             gone(&self.name)
         };
-        let (program, arguments) = self
-            .program
-            .command
-            .split_first()
-            .ok_or_else(|| failed(&"no command"))?;
-        let mut command = Command::new(program);
-        command.args(arguments).env_clear();
-        command.envs(
-            INHERITED
-                .iter()
-                .filter_map(|name| Some((*name, std::env::var_os(name)?))),
-        );
-        command
-            .envs(&self.program.env)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut process = Group::start(&mut command).map_err(|error| failed(&error))?;
+        let (mut command, secrets) = launch::command(&self.program).map_err(|why| failed(&why))?;
+        let mut process = Group::start(&mut command).map_err(|error| {
+            let program = command.as_std().get_program().display();
+            failed(&format!("`{program}` cannot be started: {error}"))
+        })?;
         let child = process.first();
         let (Some(input), Some(output), Some(errors)) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take())
@@ -220,7 +198,12 @@ impl Keeper {
         let input = streams.spawn(write(input, to_write));
         let heard = (Arc::clone(&desk), lines.clone());
         streams.spawn(read(self.name.clone(), output, heard));
-        streams.spawn(heed(self.name.clone(), errors));
+        streams.spawn(heed(
+            self.name.clone(),
+            errors,
+            secrets,
+            Arc::clone(&self.output),
+        ));
         Ok(Running {
             lines,
             desk,
@@ -229,15 +212,6 @@ impl Keeper {
             process: Some(process),
         })
     }
-}
-
-/// Whether a message is one that a server is begun with.
-fn begins(body: &[u8]) -> bool {
-    let method = match Message::read(body) {
-        Ok(Message::Request { method, .. }) => method,
-        _ => return false,
-    };
-    matches!(method.as_str(), "initialize" | "server/discover")
 }
 
 async fn write(mut input: ChildStdin, mut lines: mpsc::Receiver<Bytes>) {
@@ -277,12 +251,15 @@ async fn read(
     }
 }
 
-/// Logs what it says to people.
-async fn heed(name: String, errors: ChildStderr) {
-    let mut errors = BufReader::new(errors);
+/// Logs what it says to people, and keeps the last lines, with `secrets` masked.
+async fn heed(name: String, errors: ChildStderr, secrets: Vec<String>, output: Arc<LastOutput>) {
+    // The last line of a program that exits may have no line end.
+    let mut errors = BufReader::new(errors.chain(b"\n".as_slice()));
+    let mut is_first = true;
     while let Some(line) = next_line(&mut errors, WORDS_BYTES_MAX).await {
-        let line = String::from_utf8_lossy(&line);
+        let line = launch::masked(&String::from_utf8_lossy(&line), &secrets);
         tracing::debug!(server = name, %line, "it says");
+        output.push(line, std::mem::take(&mut is_first));
     }
 }
 
@@ -320,6 +297,7 @@ fn gone(name: &str) -> Fault {
 mod tests {
     use super::*;
     use futures_util::StreamExt;
+    use kgents_gateway::resource::EnvValue;
     use kgents_mcp::Object;
     use kgents_mcp::message::{self, Id};
     use std::collections::BTreeMap;
@@ -332,10 +310,16 @@ mod tests {
     #[tokio::test]
     async fn a_process_that_has_ended_leaves_nobody_waiting() {
         let program = Program {
+            cwd: None,
             command: ["sh", "-c", ONCE].map(str::to_owned).to_vec(),
             env: BTreeMap::new(),
         };
-        let wire = ChildWire::new("once".to_owned(), program, watch::Sender::default());
+        let wire = ChildWire::new(
+            "once".to_owned(),
+            program,
+            watch::Sender::default(),
+            Arc::default(),
+        );
         let send = |number, method| {
             let id = Id::number(number).unwrap();
             wire.send(Outgoing {
@@ -367,8 +351,12 @@ mod tests {
         let mut made = std::process::Command::new("mkfifo");
         assert!(made.arg(&pipe).status().unwrap().success());
         let program = Program {
+            cwd: None,
             command: ["sh", "-c", LEAVES].map(str::to_owned).to_vec(),
-            env: BTreeMap::from([("PIPE".to_owned(), pipe.display().to_string())]),
+            env: BTreeMap::from([(
+                "PIPE".to_owned(),
+                EnvValue::Text(pipe.display().to_string()),
+            )]),
         };
         // The pipe ends when nobody is left who has it open.
         let (tell, mut told) = mpsc::channel(1);
@@ -378,7 +366,12 @@ mod tests {
             tell.blocking_send(()).unwrap();
             pipe.read_to_end(&mut Vec::new()).unwrap();
         });
-        let wire = ChildWire::new("leaves".to_owned(), program, watch::Sender::default());
+        let wire = ChildWire::new(
+            "leaves".to_owned(),
+            program,
+            watch::Sender::default(),
+            Arc::default(),
+        );
         let id = Id::number(1);
         let asked = wire.send(Outgoing {
             body: Some(message::request(
@@ -437,8 +430,9 @@ mod tests {
     #[test]
     fn what_is_shown_of_a_program_holds_no_secret() {
         let program = Program {
+            cwd: None,
             command: vec!["server".to_owned(), "--key=hush".to_owned()],
-            env: BTreeMap::from([("KEY".to_owned(), "hush".to_owned())]),
+            env: BTreeMap::from([("KEY".to_owned(), EnvValue::Text("hush".to_owned()))]),
         };
         assert!(!format!("{program:?}").contains("hush"));
     }

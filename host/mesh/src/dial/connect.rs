@@ -50,6 +50,16 @@ pub(super) fn connector(
     connect: Duration,
     speaks: Speaks,
 ) -> io::Result<Connector> {
+    connector_with_roots(allow, connect, speaks, None)
+}
+
+/// The same, trusting `roots` instead of the system's certificate authorities.
+pub(super) fn connector_with_roots(
+    allow: Arc<Allow>,
+    connect: Duration,
+    speaks: Speaks,
+    roots: Option<RootCertStore>,
+) -> io::Result<Connector> {
     let mut http = HttpConnector::new_with_resolver(Judged {
         resolver: GaiResolver::new(),
         allow,
@@ -59,7 +69,13 @@ pub(super) fn connector(
     http.set_connect_timeout(Some(connect));
     // The provider is named, since a process may hold more than one.
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let rooted = HttpsConnectorBuilder::new().with_provider_and_native_roots(Arc::clone(&provider));
+    let rooted = match roots {
+        Some(roots) => {
+            Ok(HttpsConnectorBuilder::new()
+                .with_tls_config(trusting(Arc::clone(&provider), roots)?))
+        }
+        None => HttpsConnectorBuilder::new().with_provider_and_native_roots(Arc::clone(&provider)),
+    };
     let tls = match rooted {
         Ok(rooted) => rooted,
         Err(error) => {
@@ -67,7 +83,8 @@ pub(super) fn connector(
                 %error,
                 "no certificate roots: agents at https addresses cannot be called; install ca-certificates"
             );
-            HttpsConnectorBuilder::new().with_tls_config(trusting_nobody(provider)?)
+            HttpsConnectorBuilder::new()
+                .with_tls_config(trusting(provider, RootCertStore::empty())?)
         }
     };
     let tls = tls.https_or_http();
@@ -77,11 +94,11 @@ pub(super) fn connector(
     })
 }
 
-fn trusting_nobody(provider: Arc<CryptoProvider>) -> io::Result<ClientConfig> {
+fn trusting(provider: Arc<CryptoProvider>, roots: RootCertStore) -> io::Result<ClientConfig> {
     Ok(ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
-        .with_root_certificates(RootCertStore::empty())
+        .with_root_certificates(roots)
         .with_no_client_auth())
 }
 

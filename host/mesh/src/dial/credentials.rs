@@ -5,7 +5,7 @@ use super::oauth::Tokens;
 use super::pool::{Error, Outgoing, Pool, Reply};
 use crate::identity::{Authority, Grant};
 use crate::registry::Agent;
-use http::{HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use kgents_gateway::call::{Failure, FailureKind};
 use kgents_gateway::resource::{ClientCredentials, Credentials};
 use parking_lot::Mutex;
@@ -35,7 +35,7 @@ pub(super) struct Whom<'a> {
     /// Its name.
     pub name: &'a str,
     /// What it wants to see.
-    pub credentials: Option<&'a Credentials>,
+    pub credentials: &'a [Credentials],
     /// Its URL, where it is a server of tools.
     pub server: Option<&'a str>,
 }
@@ -45,7 +45,7 @@ impl<'a> Whom<'a> {
     pub fn agent(agent: &'a Agent) -> Self {
         Self {
             name: &agent.name,
-            credentials: agent.card.credentials.as_ref(),
+            credentials: &agent.card.credentials,
             server: None,
         }
     }
@@ -61,40 +61,38 @@ impl Secrets {
         }
     }
 
-    /// The header that the operator configured for it. Files are read each time,
+    /// Adds the headers that the operator configured for it. Files are read each time,
     /// since secrets are renewed in place.
     ///
     /// # Errors
     /// `Unreachable` when the secret is not there or is no header.
-    pub async fn header(
+    pub async fn add(
         &self,
+        headers: &mut HeaderMap,
         whom: Whom<'_>,
         now_ms: u64,
-    ) -> Result<Option<(HeaderName, HeaderValue)>, Failure> {
-        let Whom {
-            name,
-            credentials,
-            server,
-        } = whom;
-        let Some(credentials) = credentials else {
-            return Ok(None);
-        };
-        let made = match credentials {
-            Credentials::ClientCredentials(client) => {
-                let client = meant_for(client, server);
-                let token = self.tokens.of(name, &client, now_ms).await;
-                token.map(|token| (header::AUTHORIZATION, token))
-            }
-            credentials => self.made(credentials, name, now_ms),
-        };
-        made.map(Some).map_err(|what| {
-            let message = format!("agent `{name}`: {what}");
-            Failure::new(FailureKind::Unreachable, message)
-                .hint("mend `spec.credentials` of its card")
-        })
+    ) -> Result<(), Failure> {
+        let name = whom.name;
+        for credentials in whom.credentials {
+            let made = match credentials {
+                Credentials::ClientCredentials(client) => {
+                    let client = meant_for(client, whom.server);
+                    let token = self.tokens.of(name, &client, now_ms).await;
+                    token.map(|token| (header::AUTHORIZATION, token))
+                }
+                credentials => self.made(credentials, name, now_ms),
+            };
+            let (header, value) = made.map_err(|what| {
+                let message = format!("agent `{name}`: {what}");
+                Failure::new(FailureKind::Unreachable, message)
+                    .hint("mend `spec.credentials` of its card")
+            })?;
+            headers.insert(header, value);
+        }
+        Ok(())
     }
 
-    /// Asks with that header. A token may be refused long before it expires, since it was
+    /// Asks with those headers. A token may be refused long before it expires, since it was
     /// revoked or its issuer has other keys: then once more with a new one, as who refuses a
     /// caller has done nothing for it.
     ///
@@ -107,22 +105,22 @@ impl Secrets {
         url: String,
         outgoing: Outgoing,
     ) -> Result<Reply, Error> {
-        if !matches!(whom.credentials, Some(Credentials::ClientCredentials(_))) {
-            return pool.ask(url, outgoing).await;
+        let is_fetched = |one: &Credentials| matches!(one, Credentials::ClientCredentials(_));
+        if !whom.credentials.iter().any(is_fetched) {
+            return pool.follow(url, outgoing).await;
         }
         let mut again = outgoing.clone();
-        let reply = pool.ask(url.clone(), outgoing).await?;
+        let reply = pool.follow(url.clone(), outgoing).await?;
         if reply.status != StatusCode::UNAUTHORIZED {
             return Ok(reply);
         }
         let refused = again.headers.get(header::AUTHORIZATION);
         self.forget(whom.name, refused).await;
-        let Ok(Some((name, value))) = self.header(whom, now_ms).await else {
+        if self.add(&mut again.headers, whom, now_ms).await.is_err() {
             return Ok(reply);
-        };
+        }
         reply.let_go();
-        again.headers.insert(name, value);
-        pool.ask(url, again).await
+        pool.follow(url, again).await
     }
 
     /// Has the next call show another token than this `Authorization`, where it was fetched.
@@ -137,16 +135,8 @@ impl Secrets {
         now_ms: u64,
     ) -> Result<(HeaderName, HeaderValue), String> {
         match credentials {
-            Credentials::BearerFile(path) => bearer(&read_secret(path)?),
-            Credentials::BearerEnv(name) => bearer(&env_secret(name)?),
-            Credentials::Header(header) => {
-                let name = HeaderName::try_from(header.name.as_str())
-                    .map_err(|_| format!("`{}` is not the name of a header", header.name))?;
-                let secret = secret(header.file.as_deref(), header.env.as_deref())?;
-                Ok((name, sensitive(&secret)?))
-            }
             Credentials::Svid => Ok((header::AUTHORIZATION, self.svid(agent, now_ms)?)),
-            Credentials::ClientCredentials(_) => Err("its token has to be fetched".to_owned()),
+            stored => stored_header(stored),
         }
     }
 
@@ -180,14 +170,54 @@ impl Secrets {
     }
 }
 
-/// What a token is asked for: that for a server of tools has to name it.
+/// The header for a credential that is kept in a file, a variable or the card.
+///
+/// # Errors
+/// Why there is none, as a phrase without secrets.
+pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderValue), String> {
+    match credentials {
+        Credentials::BearerFile(path) => bearer(&read_secret(path)?),
+        Credentials::BearerEnv(name) => bearer(&env_secret(name)?),
+        Credentials::Header(header) => {
+            let name = HeaderName::try_from(header.name.as_str())
+                .map_err(|_| format!("`{}` is not the name of a header", header.name))?;
+            let secret = match &header.value {
+                Some(value) => super::variables::from_environment(value)?,
+                None => secret(header.file.as_deref(), header.env.as_deref())?,
+            };
+            Ok((name, sensitive(&secret)?))
+        }
+        Credentials::Svid | Credentials::ClientCredentials(_) => {
+            Err("its token has to be issued".to_owned())
+        }
+    }
+}
+
+/// What a token is asked for: that for a server of tools has to name it, unless `audience`
+/// (Auth0) or a `/.default` scope (Microsoft Entra, which rejects `resource`) does so.
 /// Source: MCP 2026-07-28, "Resource Parameter Implementation".
 fn meant_for(client: &ClientCredentials, server: Option<&str>) -> ClientCredentials {
+    let is_entra = client
+        .scope
+        .as_ref()
+        .is_some_and(|scope| scope.contains("/.default"));
+    let server = server.filter(|_| !is_entra && client.audience.is_none());
     let resource = client.resource.clone();
     ClientCredentials {
         resource: resource.or_else(|| server.map(str::to_owned)),
         ..client.clone()
     }
+}
+
+/// The secret in a file, without a byte order mark or surrounding white space.
+///
+/// # Errors
+/// When the file cannot be read as text.
+pub fn secret_file(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
+    let bytes = std::fs::read(path)?;
+    let text = kgents_document::decode(&bytes);
+    let text = text.map_err(|mistake| std::io::Error::other(mistake.message))?;
+    Ok(text.trim().to_owned())
 }
 
 pub(super) fn bearer(secret: &str) -> Result<(HeaderName, HeaderValue), String> {
@@ -205,12 +235,12 @@ fn sensitive(secret: &str) -> Result<HeaderValue, String> {
 }
 
 fn read_secret(path: &str) -> Result<String, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = secret_file(path).map_err(|error| {
         // Where secrets lie is for the operator's log, not for callers.
         tracing::error!(path, %error, "a secret cannot be read");
         "its secret cannot be read".to_owned()
     })?;
-    filled(text.trim())
+    filled(&text)
 }
 
 fn env_secret(name: &str) -> Result<String, String> {

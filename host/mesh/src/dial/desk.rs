@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
 use kgents_mcp::message::{self, Id, Message};
-use kgents_mcp::remote::Received;
+use kgents_mcp::remote::{Outgoing, Received};
 use kgents_mcp::{Fault, Object, Raw, fault};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -109,6 +109,26 @@ impl Desk {
         waiting.insert(id.as_str().to_owned(), Waiting { to, call, token });
         let desk = Arc::clone(self);
         Some((body, Asked { id, lines, desk }))
+    }
+
+    /// Sends a message over `lines` and returns what comes for it; `None` if the server is gone and
+    /// has not received it.
+    pub async fn send(
+        self: &Arc<Self>,
+        out: Outgoing,
+        lines: mpsc::Sender<Bytes>,
+    ) -> Option<Received> {
+        let (to, from) = mpsc::channel(AHEAD);
+        let (body, asked) = match (out.body, out.id) {
+            (None, _) => return self.listen(to).then(|| received(from, None)),
+            (Some(body), None) => (body, None),
+            (Some(body), Some(id)) => {
+                let (body, asked) = self.wait((id, out.caller), body, to, lines.clone())?;
+                (body, Some(asked))
+            }
+        };
+        lines.send(kgents_mcp::reply::one_line(&body)).await.ok()?;
+        Some(received(from, asked))
     }
 
     /// Gives a message to whom it belongs.
@@ -254,6 +274,15 @@ fn own_token(id: &Id, body: Bytes) -> (Bytes, Option<Raw>) {
     meta.set("progressToken", id);
     params.set("_meta", &meta);
     (message::request(Some(id), &method, &params), token)
+}
+
+/// Whether a message is one that a server is begun with.
+pub(super) fn begins(body: &[u8]) -> bool {
+    let method = match Message::read(body) {
+        Ok(Message::Request { method, .. }) => method,
+        _ => return false,
+    };
+    matches!(method.as_str(), "initialize" | "server/discover")
 }
 
 #[cfg(test)]

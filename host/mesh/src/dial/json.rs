@@ -1,25 +1,81 @@
-//! Calls to agents that speak JSON, by JSON-RPC or as REST; and agents' cards.
+//! Calls to agents that speak JSON, by JSON-RPC or as REST.
 
 use super::credentials::Whom;
-use super::pool::{Error, Outgoing, Reply};
-use super::{ANSWER_BYTES_MAX, Dialler, EXTENSIONS, get, heed, not_asked, timed_out, unreachable};
-use crate::ports::{About, Answer, Dial as _};
-use crate::registry::{Agent, Freshness, Newer};
+use super::pool::{Outgoing, Reply};
+use super::{ANSWER_BYTES_MAX, Dialler, EXTENSIONS, heed, not_asked, redirect, timed_out};
+use crate::activity::Activity;
+use crate::ports::{About, Answer};
+use crate::registry::Agent;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use kgents_gateway::Interface;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use kgents_gateway::call::{Failure, FailureKind, Operation, Payload};
 use kgents_gateway::head;
 use kgents_gateway::upstream::{self, Events, UpstreamRequest};
+use kgents_gateway::{Binding, Interface};
+use std::sync::atomic::Ordering;
 
-/// Largest card that is fetched.
-const CARD_BYTES_MAX: usize = 1024 * 1024;
+/// JSON-RPC's "method not found", and "invalid request", which early servers answer instead.
+const UNKNOWN_METHOD: [i64; 2] = [-32601, -32600];
 /// What an answer of events is said to be.
 const EVENT_STREAM: &str = "text/event-stream";
 
 impl Dialler {
+    /// Calls an agent. One whose card says A2A 1.0 but which does not know the method is called
+    /// again in 0.3, and in 0.3 from then on if that works.
     pub(super) async fn call_json(
+        &self,
+        agent: &Agent,
+        interface: &Interface,
+        operation: &Operation,
+        about: &About<'_>,
+    ) -> Result<Answer, Failure> {
+        let old = || Interface {
+            version: head::A2A_VERSION_OLD.to_owned(),
+            ..interface.clone()
+        };
+        let may_be_old = interface.binding == Binding::JsonRpc && !interface.is_old();
+        let is_old = may_be_old && agent.speaks_old.load(Ordering::Relaxed);
+        let is_unknown = |outcome: &Result<Answer, Failure>| {
+            let error = outcome
+                .as_ref()
+                .err()
+                .and_then(|failure| failure.agent_error.as_ref());
+            error.is_some_and(|error| UNKNOWN_METHOD.contains(&error.code))
+        };
+        let remembered = is_old.then(old);
+        let outcome = self
+            .call_once(
+                agent,
+                remembered.as_ref().unwrap_or(interface),
+                operation,
+                about,
+            )
+            .await;
+        if !may_be_old || !is_unknown(&outcome) {
+            return outcome;
+        }
+        // The agent may have been upgraded since, so the retry goes both ways.
+        let other = if is_old { interface.clone() } else { old() };
+        let retried = Box::pin(self.call_once(agent, &other, operation, about)).await;
+        let is_unsupported =
+            matches!(&retried, Err(failure) if failure.kind == FailureKind::Unsupported);
+        if is_unknown(&retried) || is_unsupported {
+            return outcome;
+        }
+        if retried.is_ok() {
+            tracing::warn!(
+                agent = agent.name,
+                card = interface.version,
+                speaks = other.version,
+                "the agent rejected one A2A version and answered in the other"
+            );
+            agent.speaks_old.store(!is_old, Ordering::Relaxed);
+        }
+        retried
+    }
+
+    async fn call_once(
         &self,
         agent: &Agent,
         interface: &Interface,
@@ -33,13 +89,22 @@ impl Dialler {
         let streaming = operation.streams();
         let answering = async {
             let mut reply = self.send(agent, request, about).await?;
+            if let Some(to) = redirect::target(&reply) {
+                let message = format!(
+                    "the agent redirects to `{to}` (HTTP {}); only 307 and 308 within its origin are followed",
+                    reply.status.as_u16()
+                );
+                return Err(Failure::new(FailureKind::Unreachable, message)
+                    .hint("add it again with that endpoint: kgents agents add CARD --url URL"));
+            }
             heed(about, &reply.headers);
             let content_type = reply.headers.remove(header::CONTENT_TYPE);
             let content_type = content_type.as_ref().and_then(|kind| kind.to_str().ok());
             let status = reply.status;
             if streaming && status.is_success() && content_type.is_some_and(is_stream) {
                 let (agent, reader) = (agent.name.clone(), Events::new(expect));
-                return Ok(Answer::Events(events(agent, reply, reader)));
+                let activity = about.activity.cloned().unwrap_or_default();
+                return Ok(Answer::Events(events(agent, reply, reader, activity)));
             }
             let body = read_body(reply, ANSWER_BYTES_MAX)
                 .await
@@ -73,58 +138,6 @@ impl Dialler {
             .await
             .map_err(|error| not_asked(agent, &error))
     }
-
-    /// Asks for a card in A2A 1.0, and without a version where that is refused: official
-    /// servers take that for 0.3.
-    async fn ask_for_card(&self, url: &str, known: &Freshness) -> Result<Reply, Error> {
-        let mut plain = get();
-        plain.headers.extend(known.conditions());
-        let mut outgoing = plain.clone();
-        outgoing.headers.extend(self.always.clone());
-        let reply = self.pool.ask(url.to_owned(), outgoing).await?;
-        if reply.status != StatusCode::BAD_REQUEST {
-            return Ok(reply);
-        }
-        reply.let_go();
-        self.pool.ask(url.to_owned(), plain).await
-    }
-
-    /// What is at a card's URL, and how long it is new; none where it is what is known.
-    pub(super) async fn card(&self, url: &str, known: &Freshness) -> Newer {
-        self.admits(url)?;
-        let get = async {
-            let reply = self.ask_for_card(url, known).await.map_err(|e| {
-                unreachable(url, &e).hint("is the agent running, and is that where its card is?")
-            })?;
-            if reply.status == StatusCode::NOT_MODIFIED {
-                reply.let_go();
-                return Ok((None, known.clone()));
-            }
-            if !reply.status.is_success() {
-                return Err(no_card(url, reply.status));
-            }
-            let freshness = Freshness::of(&reply.headers);
-            let body = read_body(reply, CARD_BYTES_MAX).await;
-            Ok((Some(body.map_err(|w| broken(url, &w))?), freshness))
-        };
-        let (body, freshness) = tokio::time::timeout(self.timeouts.answer, get)
-            .await
-            .map_err(|_| timed_out(url))??;
-        let card = body.map(Payload::parse).transpose().map_err(|_| {
-            Failure::new(
-                FailureKind::Refused,
-                format!("`url`: `{url}` did not answer JSON"),
-            )
-        })?;
-        Ok((card, freshness))
-    }
-}
-
-/// The answer where no card is at its URL.
-pub(super) fn no_card(url: &str, status: StatusCode) -> Failure {
-    let message = format!("`url`: `{url}` answered {}", status.as_u16());
-    Failure::new(FailureKind::Refused, message)
-        .hint("give the address of the card, for example http://HOST/.well-known/agent-card.json")
 }
 
 /// The events of an agent's stream. Who reads them decides how long to wait.
@@ -132,30 +145,40 @@ fn events(
     agent: String,
     reply: Reply,
     events: Events,
+    activity: Activity,
 ) -> BoxStream<'static, Result<Payload, Failure>> {
     let state = (reply, events, agent, false);
-    stream::unfold(state, |(mut reply, mut events, agent, done)| async move {
-        if done {
-            return None;
-        }
-        loop {
-            if let Some(event) = events.next() {
-                let done = event.is_err();
-                return Some((event, (reply, events, agent, done)));
+    stream::unfold(state, move |(mut reply, mut events, agent, done)| {
+        let activity = activity.clone();
+        async move {
+            if done {
+                return None;
             }
-            match reply.data().await {
-                None => {
-                    events.finish();
-                    let event = events.next()?;
+            loop {
+                if let Some(event) = events.next() {
                     let done = event.is_err();
                     return Some((event, (reply, events, agent, done)));
                 }
-                Some(Err(error)) => {
-                    tracing::debug!(%error, agent, "the agent's stream broke");
-                    let failure = broken(&agent, "a stream that broke off");
-                    return Some((Err(failure), (reply, events, agent, true)));
+                match reply.data().await {
+                    None => {
+                        events.finish();
+                        let event = events.next()?;
+                        let done = event.is_err();
+                        return Some((event, (reply, events, agent, done)));
+                    }
+                    Some(Err(error)) => {
+                        tracing::debug!(%error, agent, "the agent's stream broke");
+                        let failure = broken(&agent, "a stream that broke off");
+                        return Some((Err(failure), (reply, events, agent, true)));
+                    }
+                    Some(Ok(data)) => {
+                        let before = events.keep_alives();
+                        events.feed(&data);
+                        if events.keep_alives() > before {
+                            activity.record();
+                        }
+                    }
                 }
-                Some(Ok(data)) => events.feed(&data),
             }
         }
     })
@@ -201,7 +224,7 @@ fn in_old_words(headers: &mut HeaderMap) {
     }
 }
 
-fn broken(agent: &str, what: &str) -> Failure {
+pub(super) fn broken(agent: &str, what: &str) -> Failure {
     Failure::new(
         FailureKind::InvalidAgentResponse,
         format!("`{agent}` answered {what}"),

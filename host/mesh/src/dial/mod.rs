@@ -4,7 +4,8 @@
 //! Reading order: `allow` (where to), `connect`, `line` and `pool` (how),
 //! `credentials` with `oauth` (as whom), this file (what); `json` for agents that speak JSON,
 //! `channel` and `grpc` for those that speak gRPC, `servers` and their `child` processes
-//! (`desk`, `group`) for those of the Model Context Protocol; `notify` and `post` call what is
+//! (`desk`, `group`, `launch`) or HTTP transports (`mcp_http`, `mcp_sse`) for those of the Model
+//! Context Protocol; `discovery` fetches cards; `notify` and `post` call what is
 //! no agent.
 
 mod allow;
@@ -13,23 +14,30 @@ mod child;
 mod connect;
 mod credentials;
 mod desk;
+mod discovery;
 mod group;
 mod grpc;
 mod json;
+mod launch;
 mod line;
+mod mcp_http;
+mod mcp_sse;
 mod notify;
 mod oauth;
 mod pool;
 mod post;
 mod question;
+mod redirect;
 mod servers;
+pub mod variables;
 
 pub use allow::{Allow, Rule};
+pub use credentials::{secret_file, stored_header};
 pub use notify::Courier;
 pub use post::{PostError, Poster};
 
 use crate::identity::Authority;
-use crate::ports::{About, Answer, Dial, Probe};
+use crate::ports::{About, Answer, Dial, Probe, ServerStatus};
 use crate::registry::{Agent, Freshness, Newer};
 use channel::Channels;
 use connect::Speaks;
@@ -127,6 +135,11 @@ impl Dialler {
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
         let trace = HeaderValue::try_from(about.trace.traceparent()).map_err(odd)?;
         headers.insert(&TRACEPARENT, trace);
+        for (name, value) in &about.trace.propagated {
+            if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), value.try_into()) {
+                headers.insert(name, value);
+            }
+        }
         if let Some(extensions) = about.extensions {
             let extensions = HeaderValue::try_from(extensions).map_err(odd)?;
             headers.insert(&EXTENSIONS, extensions);
@@ -139,9 +152,7 @@ impl Dialler {
             headers.insert(header::CONTENT_TYPE, content_type);
         }
         let (whom, now_ms) = (Whom::agent(agent), self.clock.now_ms());
-        if let Some((name, value)) = self.credentials.header(whom, now_ms).await? {
-            headers.append(name, value);
-        }
+        self.credentials.add(&mut headers, whom, now_ms).await?;
         Ok(headers)
     }
 
@@ -210,13 +221,13 @@ impl Dial for Dialler {
 
     fn fetch_card<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
         Box::pin(async move {
-            let (card, _) = self.card(url, &Freshness::default()).await?;
-            card.ok_or_else(|| json::no_card(url, StatusCode::NOT_MODIFIED))
+            let (card, _) = self.document(url, &Freshness::default()).await?;
+            card.ok_or_else(|| discovery::no_card(url, StatusCode::NOT_MODIFIED))
         })
     }
 
     fn fetch_newer<'a>(&'a self, url: &'a str, known: &'a Freshness) -> BoxFuture<'a, Newer> {
-        Box::pin(self.card(url, known))
+        Box::pin(self.discover(url, known))
     }
 
     fn fetch_server<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
@@ -234,6 +245,10 @@ impl Dial for Dialler {
 
     fn offer(&self, agent: &Agent) -> Option<Payload> {
         self.servers.offer(agent)
+    }
+
+    fn server_status(&self, agent: &Agent) -> ServerStatus {
+        self.servers.status(agent)
     }
 
     fn offers(&self) -> u64 {
@@ -298,6 +313,11 @@ impl Probe for Dialler {
                     Ok(true) => Outcome::Answered(millis(asked.elapsed())),
                 };
             }
+            // Something answers there, but never as an MCP server.
+            let status = agent.card.is_server().then(|| self.servers.status(agent));
+            if status.is_some_and(|status| status.tools.is_none() && status.error.is_some()) {
+                return Outcome::Unreachable;
+            }
             let asking = self.pool.ask(interface.url.clone(), get());
             match tokio::time::timeout(budget, asking).await {
                 Err(_) => Outcome::TimedOut(millis(budget)),
@@ -339,9 +359,12 @@ fn always() -> HeaderMap {
         .collect()
 }
 
+/// What a card or a key set may be served as. Kubernetes answers 406 without the second.
+pub const ACCEPT_DOCUMENT: &str = "application/json, application/jwk-set+json";
+
 /// A plain question for JSON.
 fn get() -> Outgoing {
-    let json = HeaderValue::from_static("application/json");
+    let json = HeaderValue::from_static(ACCEPT_DOCUMENT);
     Outgoing {
         headers: HeaderMap::from_iter([(header::ACCEPT, json)]),
         ..Outgoing::default()

@@ -131,7 +131,13 @@ impl Tokens {
         if !is_bearer {
             return Err(failed(&format!("a token of type {}", given.token_type)));
         }
-        let lives_ms = given.expires_in.as_u64().map(|s| s.saturating_mul(1000));
+        // Microsoft Entra's first version writes the number as text.
+        let written = given.expires_in.as_str().and_then(|text| text.parse().ok());
+        let lives_ms = given
+            .expires_in
+            .as_u64()
+            .or(written)
+            .map(|s| s.saturating_mul(1000));
         let (_, value) = bearer(&given.access_token)?;
         Ok((value, lives_ms.unwrap_or(UNSAID_MS)))
     }
@@ -152,7 +158,11 @@ fn basic(client: &ClientCredentials) -> Result<HeaderValue, String> {
 fn form(client: &ClientCredentials) -> String {
     let mut form = form_urlencoded::Serializer::new(String::new());
     form.append_pair("grant_type", "client_credentials");
-    for (name, value) in [("scope", &client.scope), ("resource", &client.resource)] {
+    for (name, value) in [
+        ("scope", &client.scope),
+        ("resource", &client.resource),
+        ("audience", &client.audience),
+    ] {
         if let Some(value) = value.as_ref().filter(|value| !value.is_empty()) {
             form.append_pair(name, value);
         }

@@ -6,8 +6,12 @@ use super::connect::Speaks;
 use super::pool::{Error, Keep, Outgoing, Pool};
 use super::{Allow, Rule, always, connect};
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, Response, StatusCode};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +29,7 @@ pub enum PostError {
     TooLarge,
 }
 
-/// Gets and posts, over connections that are kept. Redirects are answers like any other.
+/// Gets and posts, over connections that are kept. A GET follows redirects within the origin.
 pub struct Poster {
     pool: Pool,
 }
@@ -36,18 +40,37 @@ impl Poster {
     /// # Errors
     /// When TLS cannot be set up at all.
     pub fn new(connect: Duration) -> std::io::Result<Self> {
+        Self::with_roots(connect, None)
+    }
+
+    /// The same, trusting only the certificate authorities in a PEM file.
+    ///
+    /// # Errors
+    /// When the file cannot be read or holds no certificate.
+    pub fn trusting(ca_file: &Path, connect: Duration) -> std::io::Result<Self> {
+        let pem = super::secret_file(ca_file)?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+        if roots.is_empty() {
+            return Err(std::io::Error::other("it holds no certificate in PEM"));
+        }
+        Self::with_roots(connect, Some(roots))
+    }
+
+    fn with_roots(connect: Duration, roots: Option<RootCertStore>) -> std::io::Result<Self> {
         let everywhere = vec![
             Rule::Net(IpNet::V4(Ipv4Net::default())),
             Rule::Net(IpNet::V6(Ipv6Net::default())),
         ];
         let allow = Arc::new(Allow::new(everywhere));
-        let connector = connect::connector(Arc::clone(&allow), connect, Speaks::Http1)?;
+        let connector =
+            connect::connector_with_roots(Arc::clone(&allow), connect, Speaks::Http1, roots)?;
         Ok(Self {
             pool: Pool::new(connector, allow, Keep::default()),
         })
     }
 
-    /// Sends `body` and gives status and body of the answer, of which at most
+    /// Sends `body` and gives the answer, of which at most
     /// `bytes_max` are read. Waits as long as it takes.
     ///
     /// # Errors
@@ -58,7 +81,7 @@ impl Poster {
         headers: HeaderMap,
         body: Bytes,
         bytes_max: usize,
-    ) -> Result<(StatusCode, Bytes), PostError> {
+    ) -> Result<Response<Bytes>, PostError> {
         let outgoing = Outgoing {
             method: Method::POST,
             headers,
@@ -78,15 +101,29 @@ impl Poster {
         url: String,
         bytes_max: usize,
     ) -> Result<(StatusCode, Bytes), PostError> {
-        let outgoing = Outgoing {
-            headers: always(),
-            ..Outgoing::default()
-        };
-        let answer = self.ask(url.clone(), outgoing, bytes_max).await?;
+        let answer = self.get_with(url.clone(), always(), bytes_max).await?;
         if answer.0 != StatusCode::BAD_REQUEST {
             return Ok(answer);
         }
-        self.ask(url, Outgoing::default(), bytes_max).await
+        self.get_with(url, HeaderMap::new(), bytes_max).await
+    }
+
+    /// Gives status and body of a GET with these headers. Waits as long as it takes.
+    ///
+    /// # Errors
+    /// See [`PostError`].
+    pub async fn get_with(
+        &self,
+        url: String,
+        headers: HeaderMap,
+        bytes_max: usize,
+    ) -> Result<(StatusCode, Bytes), PostError> {
+        let outgoing = Outgoing {
+            headers,
+            ..Outgoing::default()
+        };
+        let answer = self.ask(url, outgoing, bytes_max).await?;
+        Ok((answer.status(), answer.into_body()))
     }
 
     async fn ask(
@@ -94,15 +131,15 @@ impl Poster {
         url: String,
         outgoing: Outgoing,
         bytes_max: usize,
-    ) -> Result<(StatusCode, Bytes), PostError> {
-        let mut reply = self
-            .pool
-            .ask(url, outgoing)
-            .await
-            .map_err(|error| match error {
-                Error::Broken(_) => PostError::Broken,
-                error => PostError::Unreachable(chain(&error)),
-            })?;
+    ) -> Result<Response<Bytes>, PostError> {
+        let asked = match outgoing.method {
+            Method::GET => self.pool.follow(url, outgoing).await,
+            _ => self.pool.ask(url, outgoing).await,
+        };
+        let mut reply = asked.map_err(|error| match error {
+            Error::Broken(_) => PostError::Broken,
+            error => PostError::Unreachable(chain(&error)),
+        })?;
         let mut body = BytesMut::new();
         while let Some(data) = reply.data().await {
             let data = data.map_err(|_| PostError::Broken)?;
@@ -111,7 +148,10 @@ impl Poster {
             }
             body.extend_from_slice(&data);
         }
-        Ok((reply.status, body.freeze()))
+        let mut answer = Response::new(body.freeze());
+        *answer.status_mut() = reply.status;
+        *answer.headers_mut() = std::mem::take(&mut reply.headers);
+        Ok(answer)
     }
 }
 

@@ -3,23 +3,24 @@
 //! `kgents_mcp`'s to know.
 
 use super::child::ChildWire;
-use super::credentials::{Secrets, Whom};
-use super::pool::{Error, Outgoing, Pool};
+use super::credentials::Secrets;
+use super::launch::LastOutput;
+use super::mcp_http::ServerClient;
+use super::mcp_sse::RemoteWire;
+use super::pool::Pool;
 use super::{Dialler, timed_out};
 use crate::clock::Clock;
 use crate::exchange::session;
-use crate::ports::{About, Answer};
+use crate::ports::{About, Answer, ServerStatus};
 use crate::registry::Agent;
-use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
-use futures_util::stream::{self, StreamExt};
-use http::{HeaderMap, Method, StatusCode};
+use futures_util::future::join_all;
+use futures_util::stream::StreamExt;
 use kgents_gateway::call::{Failure, FailureKind, Operation, Payload};
 use kgents_gateway::resource::{Credentials, Program};
 use kgents_mcp::modern::LISTEN;
 use kgents_mcp::offer::Offer;
-use kgents_mcp::remote::{Http, HttpWire, Remote, Sending};
-use kgents_mcp::{Ask, Event, Fault, Object, Service as _, carried, fault, talk};
+use kgents_mcp::remote::Remote;
+use kgents_mcp::{Ask, Event, Fault, Object, Service as _, carried, talk};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -53,6 +54,9 @@ struct Known {
     read_again: Arc<ReadAgain>,
     /// Told each time that the mesh starts it.
     started: watch::Sender<()>,
+    /// Without `output`.
+    status: ServerStatus,
+    output: Arc<LastOutput>,
 }
 
 /// When a server was last read again for a tool that it was not found to have. Held meanwhile.
@@ -63,17 +67,9 @@ type ReadAgain = tokio::sync::Mutex<Option<Instant>>;
 struct Place {
     name: String,
     url: String,
-    credentials: Option<Credentials>,
+    credentials: Vec<Credentials>,
     /// How the mesh starts it, if it does.
     program: Option<Program>,
-}
-
-/// The way to one server.
-struct Way {
-    pool: Arc<Pool>,
-    secrets: Arc<Secrets>,
-    clock: Arc<dyn Clock>,
-    place: Place,
 }
 
 impl Servers {
@@ -94,8 +90,8 @@ impl Servers {
         if let Some(known) = known.get(&agent.name).filter(|known| known.place == place) {
             return known.remote.clone();
         }
-        let started = watch::Sender::default();
-        let remote = self.at(place.clone(), &started);
+        let (started, output) = (watch::Sender::default(), Arc::default());
+        let remote = self.at(place.clone(), &started, &output);
         let new = Known {
             place,
             remote: remote.clone(),
@@ -103,6 +99,8 @@ impl Servers {
             tools: HashSet::new(),
             read_again: Arc::default(),
             started,
+            status: ServerStatus::default(),
+            output,
         };
         known.insert(agent.name.clone(), new);
         remote
@@ -115,18 +113,45 @@ impl Servers {
         known.offer.clone().filter(|_| known.place == place(agent))
     }
 
+    /// How reading what it offers went last.
+    pub fn status(&self, agent: &Agent) -> ServerStatus {
+        let known = self.known.lock();
+        let known = known
+            .get(&agent.name)
+            .filter(|known| known.place == place(agent));
+        let status = |known: &Known| ServerStatus {
+            output: known.output.lines(),
+            ..known.status.clone()
+        };
+        known.map(status).unwrap_or_default()
+    }
+
     /// Reads what it offers, and remembers it.
     pub async fn read(&self, agent: &Agent) -> Result<Payload, Failure> {
         let remote = self.of(agent);
-        let offer = Offer::read(&remote).await;
-        let read = offer.map_err(|fault| failed(&agent.name, fault))?;
-        let offer = Payload::of(&read);
+        let began = Instant::now();
+        let mut read = Offer::read(&remote).await;
+        // A program that starts slowly is taken for one of an earlier revision, and finds two
+        // first requests waiting. It may refuse one of them, or exit on it.
+        if read.is_err()
+            && agent.card.program.is_some()
+            && began.elapsed() >= kgents_mcp::remote::PROBE
+        {
+            read = Offer::read(&remote).await;
+        }
         let mut known = self.known.lock();
         // It may be another one by now.
-        let known = known.get_mut(&agent.name);
-        if let Some(known) = known.filter(|known| known.place == place(agent))
-            && known.offer.as_ref() != Some(&offer)
-        {
+        let mut known = known
+            .get_mut(&agent.name)
+            .filter(|known| known.place == place(agent));
+        if let Some(known) = &mut known {
+            known.status.error = read.as_ref().err().map(|fault| fault.message.clone());
+        }
+        let read = read.map_err(|fault| failed(&agent.name, fault))?;
+        let offer = Payload::of(&read);
+        if let Some(known) = known.filter(|known| known.offer.as_ref() != Some(&offer)) {
+            known.status.tools = Some(read.skills().len());
+            known.status.left_out.clone_from(&read.left_out);
             if !read.left_out.is_empty() {
                 let (agent, left_out) = (&agent.name, read.left_out.join(", "));
                 tracing::warn!(agent, left_out, "it offers what cannot be used");
@@ -216,10 +241,10 @@ impl Servers {
         let place = Place {
             name: url.to_owned(),
             url: url.to_owned(),
-            credentials: None,
+            credentials: Vec::new(),
             program: None,
         };
-        let remote = self.at(place, &watch::Sender::default());
+        let remote = self.at(place, &watch::Sender::default(), &Arc::default());
         let offer = Offer::read(&remote).await;
         Ok(offer.map_err(|fault| failed(url, fault))?.card(url))
     }
@@ -257,18 +282,19 @@ impl Servers {
         join_all(known.values().map(|known| known.remote.close())).await;
     }
 
-    fn at(&self, place: Place, started: &watch::Sender<()>) -> Remote {
+    fn at(&self, place: Place, started: &watch::Sender<()>, output: &Arc<LastOutput>) -> Remote {
         if let Some(program) = place.program {
-            let wire = ChildWire::new(place.name, program, started.clone());
+            let wire = ChildWire::new(place.name, program, started.clone(), Arc::clone(output));
             return Remote::new(Arc::new(wire));
         }
-        let way = Way {
+        Remote::new(Arc::new(RemoteWire::new(ServerClient {
             pool: Arc::clone(&self.pool),
             secrets: Arc::clone(&self.secrets),
             clock: Arc::clone(&self.clock),
-            place,
-        };
-        Remote::new(Arc::new(HttpWire::new(Arc::new(way))))
+            name: place.name,
+            url: place.url,
+            credentials: place.credentials,
+        })))
     }
 }
 
@@ -290,7 +316,12 @@ impl Dialler {
                         None => self.servers.read(agent).await?,
                     };
                     let session = about.who.map(|who| session(who, "")).unwrap_or_default();
-                    talk::answer(&remote, &offer, message, session).await
+                    let context = talk::Context {
+                        server: &agent.name,
+                        session,
+                        is_routed: about.is_routed,
+                    };
+                    talk::answer(&remote, &offer, message, context).await
                 };
                 let answered = tokio::time::timeout_at(about.deadline, answering).await;
                 return answered
@@ -317,6 +348,14 @@ impl Dialler {
         }
         let mut meta = ask.meta();
         meta.set("traceparent", &about.trace.traceparent());
+        for (name, value) in about
+            .trace
+            .propagated
+            .iter()
+            .filter(|(name, _)| !ask.meta().has(name))
+        {
+            meta.set(name, value);
+        }
         ask.params.set("_meta", &meta);
         let events = remote.answer(ask).map(carried::piece).boxed();
         Ok(Answer::Events(events))
@@ -340,58 +379,4 @@ fn failed(name: &str, fault: Fault) -> Failure {
     let mut failure = carried::failure(fault);
     failure.message = format!("`{name}`: {}", failure.message);
     failure
-}
-
-impl Http for Way {
-    fn send(
-        &self,
-        method: Method,
-        mut headers: HeaderMap,
-        body: Bytes,
-    ) -> BoxFuture<'static, Result<Sending, Fault>> {
-        let (pool, secrets) = (Arc::clone(&self.pool), Arc::clone(&self.secrets));
-        let (place, now_ms) = (self.place.clone(), self.clock.now_ms());
-        Box::pin(async move {
-            let whom = Whom {
-                name: &place.name,
-                credentials: place.credentials.as_ref(),
-                server: Some(&place.url),
-            };
-            let shown = secrets.header(whom, now_ms).await;
-            if let Some((name, value)) = shown.map_err(|failure| unreachable(&failure))? {
-                headers.insert(name, value);
-            }
-            let outgoing = Outgoing {
-                method,
-                headers,
-                body,
-            };
-            let asking = secrets.ask(&pool, (whom, now_ms), place.url.clone(), outgoing);
-            let reply = asking.await.map_err(|error| match error {
-                Error::Unfit(reason) => unreachable(&reason),
-                error => unreachable(&error),
-            })?;
-            let (status, headers) = (reply.status, reply.headers.clone());
-            if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-                return Err(unreachable(&"it does not take the mesh's credentials"));
-            }
-            let body = stream::unfold(reply, |mut reply| async move {
-                let piece = reply.data().await?;
-                Some((piece.map_err(|error| unreachable(&error)), reply))
-            });
-            Ok(Sending {
-                status,
-                headers,
-                body: body.boxed(),
-            })
-        })
-    }
-}
-
-fn unreachable(why: &dyn std::fmt::Display) -> Fault {
-    Fault::new(
-        fault::INTERNAL,
-        format!("the server cannot be reached: {why}"),
-    )
-    .status(StatusCode::BAD_GATEWAY)
 }

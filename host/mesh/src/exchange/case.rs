@@ -1,5 +1,6 @@
 //! One interaction and everything the trail will say of it.
 
+use crate::activity::Activity;
 use crate::ports::{Judgement, Random};
 use crate::principal::Principal;
 use crate::reflexes::Lineage;
@@ -32,6 +33,8 @@ pub(super) struct Case {
     pub operation: Option<String>,
     pub input_hash: String,
     pub trace: TraceContext,
+    /// The agent's keep-alive comments; only for a stream.
+    pub activity: Option<Activity>,
     pub routing: Option<Routing>,
     pub judgement: Option<Judgement>,
     /// Tokens set aside, once they are.
@@ -94,7 +97,9 @@ impl Case {
             method: call.operation.name(),
             operation: None,
             input_hash,
-            trace: TraceContext::new(call.traceparent.as_deref(), trace_random),
+            trace: TraceContext::new(call.traceparent.as_deref(), trace_random)
+                .propagating(&call.propagated),
+            activity: call.operation.streams().then(Activity::default),
             routing: None,
             judgement: None,
             reserved: None,
@@ -233,6 +238,7 @@ fn kind(operation: &Operation) -> &'static str {
         | Operation::OriginalCard
         | Operation::CardKeys
         | Operation::NotificationKeys
+        | Operation::SvidKeys
         | Operation::OpenApi => "CARD",
         Operation::Route(_) => "ROUTE",
         Operation::Mcp(call) if call.acts() => "INVOKE",
@@ -279,6 +285,7 @@ pub(super) fn input(operation: &Operation) -> &[u8] {
         | Operation::OriginalCard
         | Operation::CardKeys
         | Operation::NotificationKeys
+        | Operation::SvidKeys
         | Operation::OpenApi
         | Operation::ListFeedback
         | Operation::ListAgents

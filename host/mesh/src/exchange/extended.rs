@@ -35,6 +35,8 @@ impl Exchange {
             activated: None,
             who: Some(who),
             deadline: self.deadline(it),
+            activity: None,
+            is_routed: false,
         };
         let told = self.tell(&agent, &Operation::ExtendedCard, &about).await?;
         let card = Card::parse(told).map_err(|refused| {

@@ -83,6 +83,8 @@ async fn ask(
         activated: Some(&activated),
         who: None,
         deadline: Instant::now() + HEARD_FOR,
+        activity: None,
+        is_routed: false,
     };
     let answer = dial.dial(&agent, &call.operation, &about).await?;
     Ok((answer, activated.into_inner()))
@@ -204,6 +206,7 @@ impl Late {
             operation: Operation::Notify(notice),
             tenant: None,
             traceparent: Some(self.traceparent.clone()),
+            propagated: Vec::new(),
             extensions: None,
             headers: Vec::new(),
         };

@@ -77,6 +77,8 @@ impl Exchange {
             activated: None,
             who: Some(who),
             deadline: patience,
+            activity: None,
+            is_routed: false,
         };
         let heard: Vec<(Arc<Agent>, Heard)> = stream::iter(asked)
             .map(|(agent, tasks)| async {
@@ -122,7 +124,11 @@ impl Exchange {
         let may = judged.chunks(2).map(|two| two.iter().all(|j| j.allowed));
         let agents = agents.into_iter().zip(may);
         Ok(agents
-            .filter(|(agent, may)| *may && self.refused_at(it, who, call, &agent.name).is_none())
+            .filter(|(agent, may)| {
+                *may && self
+                    .refused_at(it, who, call, (&agent.name, None))
+                    .is_none()
+            })
             .map(|(agent, _)| Arc::clone(agent))
             .collect())
     }

@@ -11,9 +11,6 @@ use futures_util::{StreamExt, TryStreamExt};
 use kgents_gateway::call::{Call, Failure, FailureKind, McpCall, Message, Operation, Target};
 use std::sync::Arc;
 
-/// Among so many agents the server is looked for by the words of a question.
-const AGENTS_MAX: usize = 64;
-
 /// By what a server tells a caller's clients from others: what it keeps for one caller is never
 /// another's. The anonymous, who are many, have no name there.
 pub fn session(who: &Principal, client: &str) -> String {
@@ -90,17 +87,8 @@ impl Exchange {
             return None;
         }
         let directory = self.evidence.directory();
-        let hits = directory.search(&message.text, None, AGENTS_MAX);
-        let (_, hit) = hits
-            .into_iter()
-            .find(|(found, _)| found.name == agent.name)?;
-        let skill = agent
-            .card
-            .skills
-            .iter()
-            .find(|skill| skill.name == hit.skill)?;
         let message = Message {
-            skill: Some(skill.id.clone()),
+            skill: Some(directory.nearest_skill(agent, &message.text, None)?),
             ..message.clone()
         };
         Some(Call {

@@ -29,7 +29,7 @@ impl Exchange {
         let agent = self.find(it, who, call, message, led.as_ref()).await?;
         it.target.clone_from(&agent.name);
         self.permit(it, who, &agent, Action::Invoke)?;
-        self.screen_led(it, who, call, &agent.name)?;
+        self.screen_led(it, who, call, &agent.name).await?;
         it.agent = Some(agent.name.clone());
         if agent.card.deprecated().is_some() {
             it.deprecated = Some(agent.name.clone());
@@ -254,6 +254,8 @@ impl Exchange {
             activated: Some(&activated),
             who: Some(who),
             deadline: self.deadline(it),
+            activity: it.activity.as_ref(),
+            is_routed: call.target == Target::Mesh,
         };
         let dialling = self.dial.dial(agent, &call.operation, &about);
         let answer = dialling.instrument(span).await?;

@@ -60,6 +60,7 @@ pub(crate) use shown::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 pub use stream::EventStream;
 pub use task::caller;
 
+use crate::activity::until_idle;
 use crate::ports::Action;
 use crate::principal::Principal;
 use crate::reflexes::Lineage;
@@ -225,13 +226,14 @@ impl Exchange {
 
     async fn interact(&self, mut it: Interaction, call: &Call, base_url: &Address) -> Reply {
         let deadline = self.deadline(&it);
+        let activity = it.activity.clone();
         let performing = AssertUnwindSafe(self.perform(&mut it, call, base_url)).catch_unwind();
         let performed = if changes_the_mesh(call) {
             performing.await
         } else {
             tokio::select! {
                 biased;
-                performed = tokio::time::timeout_at(deadline, performing) => {
+                performed = until_idle(activity.as_ref(), deadline, self.limits.idle, performing) => {
                     performed.unwrap_or_else(|_| Ok(Err(self.too_late())))
                 }
                 () = self.stopped() => Ok(Err(stopping())),

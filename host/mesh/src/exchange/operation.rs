@@ -5,19 +5,19 @@ use super::interaction::Interaction;
 use super::reflex::rule;
 use super::shown::{AgentList, RegisteredAgent, RemovedAgent};
 use super::{Done, Exchange, bug, stopping};
-use crate::cards::Standing;
+use crate::cards::{Standing, endpoint};
 use crate::openapi;
 use crate::ports::{Action, Ask, Judgement, Resource};
 use crate::principal::Principal;
-use crate::registry::{Agent, Entry, unknown};
+use crate::registry::{Agent, Entry, Freshness, unknown};
 use crate::routing::Asking;
-use kgents_gateway::Address;
 use kgents_gateway::call::{
     Call, Failure, FailureKind, Operation, Payload, PheromoneDraft, Registration, RouteCall,
     SenseFilter, Target,
 };
 use kgents_gateway::card::Card;
 use kgents_gateway::interface::STARTED;
+use kgents_gateway::{Address, Binding};
 use std::sync::Arc;
 
 /// What the mesh's own card says of it.
@@ -45,6 +45,7 @@ impl Exchange {
             )),
             (Target::Mesh, Operation::CardKeys) => Some(self.cards.key_set()),
             (Target::Mesh, Operation::NotificationKeys) => Some(self.push.key_set()),
+            (Target::Mesh, Operation::SvidKeys) => self.identity.key_set(),
             (Target::Mesh, Operation::OpenApi) => Some(openapi::served()),
             _ => None,
         }
@@ -86,6 +87,7 @@ impl Exchange {
             | Operation::Mcp(_)
             | Operation::CardKeys
             | Operation::NotificationKeys
+            | Operation::SvidKeys
             | Operation::OpenApi => return Err(bug()),
         };
         Ok(Done::Once(payload))
@@ -184,13 +186,26 @@ impl Exchange {
     ) -> Result<Payload, Failure> {
         let agent = self.visible(it, who, target)?;
         let original = agent.card.original().filter(|_| !agent.is_own());
-        original.cloned().ok_or_else(|| {
-            let message = format!(
-                "`{}` has no card but the one that the mesh serves",
-                agent.name
-            );
-            Failure::new(FailureKind::UnknownMethod, message)
-        })
+        // The mesh made a server's card, with the URL that the operator gave.
+        let url = agent.card.interface().filter(|_| agent.card.is_server());
+        let masked = |card: &Payload| {
+            let url = Payload::of(&super::shown::masked(&url?.url));
+            let interface = card
+                .member("supportedInterfaces")?
+                .elements()
+                .first()?
+                .amended(&[("url", Some(url))]);
+            Some(card.amended(&[("supportedInterfaces", Some(Payload::of(&[interface])))]))
+        };
+        original
+            .map(|card| masked(card).unwrap_or_else(|| card.clone()))
+            .ok_or_else(|| {
+                let message = format!(
+                    "`{}` has no card but the one that the mesh serves",
+                    agent.name
+                );
+                Failure::new(FailureKind::UnknownMethod, message)
+            })
     }
 
     async fn decide(
@@ -216,7 +231,7 @@ impl Exchange {
         if let Some(agent) = &routed.decision.agent {
             it.judgement = Some(routed.judgement.clone());
             it.target.clone_from(agent);
-            self.screen_led(it, who, call, agent)?;
+            self.screen_led(it, who, call, agent).await?;
         }
         Ok(Payload::of(&routed.shown(&it.event)))
     }
@@ -288,10 +303,15 @@ impl Exchange {
         let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
         self.metrics.count_agents(self.registry.directory().len());
         let created = created.first().copied().unwrap_or(false);
+        let warnings = match registration.probe {
+            true => self.endpoint_warnings(&name).await,
+            false => Vec::new(),
+        };
         Ok(Payload::of(&RegisteredAgent {
             name: &name,
             revision,
             created,
+            warnings,
         }))
     }
 
@@ -308,22 +328,63 @@ impl Exchange {
             return Err(refused("`program` would be started on the mesh's machine")
                 .hint("put such a card into agents/ of the mesh folder"));
         }
-        if card.credentials.is_some() {
+        if !card.credentials.is_empty() {
             return Err(refused("`credentials` name secrets of the mesh's machine")
                 .hint("put such a card into agents/ of the mesh folder"));
         }
         Ok(card)
     }
 
+    /// Fetches a card by its URL or its agent's base URL, and resolves its endpoints.
+    ///
+    /// # Errors
+    /// When no card is found there.
+    pub async fn fetch_card(
+        &self,
+        url: &str,
+        given_endpoint: Option<&str>,
+    ) -> Result<Payload, Failure> {
+        let (card, _) = self.dial.fetch_newer(url, &Freshness::default()).await?;
+        let card = card.ok_or_else(|| refused(&format!("`url`: `{url}` answered 304")))?;
+        Ok(endpoint::resolve(card, Some(url), given_endpoint))
+    }
+
+    /// Why calls to an agent that was just registered may fail.
+    async fn endpoint_warnings(&self, name: &str) -> Vec<String> {
+        let directory = self.registry.directory();
+        let agent = directory.agent(name);
+        let Some((agent, interface)) =
+            agent.and_then(|agent| Some((agent, agent.card.interface()?)))
+        else {
+            return Vec::new();
+        };
+        let url = &interface.url;
+        let is_elsewhere = |source: &&str| {
+            agent.card.endpoint.is_none()
+                && interface.binding != Binding::Grpc
+                && !endpoint::is_same_origin(source, url)
+        };
+        let problem = match agent.origin.url().filter(is_elsewhere) {
+            _ if !self.health.is_reachable(agent).await => "cannot be reached".to_owned(),
+            Some(source) => format!("is not where its card came from, `{source}`"),
+            None => return Vec::new(),
+        };
+        vec![format!(
+            "its endpoint `{url}` {problem}; if it is wrong, add the agent again with --url URL"
+        )]
+    }
+
     async fn entry(&self, registration: &Registration) -> Result<Entry, Failure> {
         let (url, server) = (&registration.url, &registration.mcp);
+        let endpoint = registration.endpoint.as_deref();
         let (raw, source) = match (url, &registration.card, server) {
-            (Some(url), None, None) => (self.dial.fetch_card(url).await?, url.clone()),
+            (Some(url), None, None) => (self.fetch_card(url, endpoint).await?, url.clone()),
             (None, Some(card), None) => (card.clone(), "api".to_owned()),
             (None, None, Some(url)) => (self.dial.fetch_server(url).await?, url.clone()),
             _ => return Err(refused("give one of `url`, `card` and `mcp`")),
         };
-        let card = self.foreign_card(raw)?;
+        let mut card = self.foreign_card(raw)?;
+        card.endpoint.clone_from(&registration.endpoint);
         let name = match &registration.name {
             Some(name) => name.clone(),
             None => card.label().ok_or_else(|| {

@@ -240,6 +240,8 @@ impl Exchange {
             activated: None,
             who: None,
             deadline: tokio::time::Instant::now() + self.limits.answer,
+            activity: None,
+            is_routed: false,
         }
     }
 }

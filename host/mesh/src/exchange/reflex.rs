@@ -10,7 +10,7 @@ use crate::principal::Principal;
 use crate::reflexes::{Errand, Led, Refused, Seen};
 use crate::registry::Agent;
 use crate::routing::Rule;
-use kgents_gateway::call::{Call, Failure, FailureKind, Payload, Target};
+use kgents_gateway::call::{Call, Failure, FailureKind, Operation, Payload, Target};
 use kgents_gateway::reply::RETRY_AFTER_FACT;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -44,26 +44,69 @@ impl Exchange {
 
     /// Lets the reflexes that guard an agent see a request that was led there, by whatever
     /// way. Where one leads it on is not followed, as where the caller names the agent.
-    pub(super) fn screen_led(
+    pub(super) async fn screen_led(
         &self,
         it: &mut Interaction,
         who: &Principal,
         call: &Call,
         agent: &str,
     ) -> Result<(), Failure> {
-        match self.refused_at(it, who, call, agent) {
+        let skill = match self.reflexes.needs_skill(who, call, agent) {
+            true => self.routed_skill(call, agent).await?,
+            false => None,
+        };
+        self.screen_at(it, who, call, (agent, skill))
+    }
+
+    /// The same once the skill is known, or where there is none.
+    pub(super) fn screen_at(
+        &self,
+        it: &mut Interaction,
+        who: &Principal,
+        call: &Call,
+        to: (&str, Option<String>),
+    ) -> Result<(), Failure> {
+        match self.refused_at(it, who, call, to) {
             Some(refused) => Err(refusal(it, &refused)),
             None => Ok(()),
         }
     }
 
-    /// Which reflex keeps a request from an agent that the caller did not name.
+    /// The id of the agent's skill that is nearest to the words of a request.
+    async fn routed_skill(&self, call: &Call, agent: &str) -> Result<Option<String>, Failure> {
+        let text = match &call.operation {
+            Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+                message.text.clone()
+            }
+            Operation::Route(route) => route.text.clone(),
+            _ => return Ok(None),
+        };
+        let (evidence, agent) = (Arc::clone(&self.evidence), agent.to_owned());
+        blocking(move || {
+            let directory = evidence.directory();
+            Ok(directory
+                .agent(&agent)
+                .and_then(|agent| match agent.card.skills.as_slice() {
+                    [only] => Some(only.id.clone()),
+                    // The tool that will run is chosen by words alone.
+                    _ if agent.card.is_server() => directory.nearest_skill(agent, &text, None),
+                    _ => directory.nearest_skill(
+                        agent,
+                        &text,
+                        evidence.question(&text).vector.as_ref(),
+                    ),
+                }))
+        })
+        .await
+    }
+
+    /// Which reflex keeps a request from an agent that the caller did not name, or from its skill.
     pub(super) fn refused_at(
         &self,
         it: &Interaction,
         who: &Principal,
         call: &Call,
-        agent: &str,
+        (agent, skill): (&str, Option<String>),
     ) -> Option<Refused> {
         let seen = Seen {
             who,
@@ -71,7 +114,7 @@ impl Exchange {
             lineage: &it.lineage,
             event: &it.event,
         };
-        self.reflexes.screen_led(&seen, agent)
+        self.reflexes.screen_led(&seen, agent, skill)
     }
 
     /// Holds a message back where a reflex has put a limit in force.

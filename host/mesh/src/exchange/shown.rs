@@ -40,9 +40,9 @@ pub struct ShownAgent<'a> {
     /// What it can do.
     skills: Vec<ShownSkill<'a>>,
     /// Where it listens, preferred first; none for the mesh's own.
-    interfaces: Vec<ShownInterface<'a>>,
+    interfaces: Vec<ShownInterface>,
     /// Where its card comes from: a URL, a file, `api`, or `own` for the mesh's own.
-    source: &'a str,
+    source: String,
     /// The registry's revision when its card, or what its signatures say, last changed.
     revision: u64,
     /// What policies can ask about.
@@ -64,11 +64,11 @@ struct ShownSkill<'a> {
 /// One way to reach an agent.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Interface")]
-struct ShownInterface<'a> {
+struct ShownInterface {
     /// What is spoken there.
     binding: Binding,
-    /// Where.
-    url: &'a str,
+    /// Where; a query is masked.
+    url: String,
 }
 
 /// An agent that was registered.
@@ -80,6 +80,10 @@ pub struct RegisteredAgent<'a> {
     pub revision: u64,
     /// Whether there was none of this name before.
     pub created: bool,
+    /// Why calls to it may fail, a sentence each; only with `probe`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(default)]
+    pub warnings: Vec<String>,
 }
 
 /// An agent that was taken out.
@@ -100,7 +104,7 @@ impl Exchange {
         };
         let interface = |interface: &'a Interface| ShownInterface {
             binding: interface.binding,
-            url: &interface.url,
+            url: masked(&interface.url),
         };
         let interfaces = agent.card.interfaces.iter().filter(|_| !agent.is_own());
         ShownAgent {
@@ -115,11 +119,17 @@ impl Exchange {
             skills: agent.card.skills.iter().map(skill).collect(),
             interfaces: interfaces.map(interface).collect(),
             source: match &agent.origin {
-                Origin::Own => "own",
-                Origin::Registered { source } => source,
+                Origin::Own => "own".to_owned(),
+                Origin::Registered { source } => masked(source),
             },
             revision: agent.revision,
             labels: &agent.card.labels,
         }
     }
+}
+
+/// A URL without its query, where hosted servers often take their key.
+pub(super) fn masked(url: &str) -> String {
+    url.split_once('?')
+        .map_or_else(|| url.to_owned(), |(address, _)| format!("{address}?***"))
 }

@@ -1,9 +1,12 @@
 //! A streamed answer: events pass one by one as they come. It ends with the
-//! event that ends the task's turn (a terminal state, a question to the caller, or
-//! a message), or with a failure. A stream that the agent ends before is such a
+//! event that ends the task's turn (a terminal state or a question to the
+//! caller), or with a failure. A stream that the agent ends before is such a
 //! failure: over HTTP its end may look the same when the agent died, and the caller
 //! must not take half an answer for a whole one. The outcome is durable before the
 //! last event leaves.
+//!
+//! A message ends the stream when the agent closes it afterwards. Agents outside the
+//! specification send an answer as several messages, and all of them pass.
 //!
 //! A task that waits for credentials may get them by another way and go on: its stream
 //! stays open for as long as the agent wants. Source: A2A 1.0.1 §7.6.1.
@@ -17,6 +20,7 @@
 use super::interaction::Interaction;
 use super::standing::{LOOK_EVERY, Standing};
 use super::stopping;
+use crate::activity::until_idle;
 use crate::ports::Place;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -24,7 +28,11 @@ use kgents_gateway::call::{Call, Failure, FailureKind, McpCall, Operation, Paylo
 use kgents_gateway::facts::{ResultFacts, TaskState};
 use std::time::Duration;
 use tokio::time::error::Elapsed;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+
+/// How long a message is held to see whether the agent closes the stream. It then leaves as the
+/// last event, after its outcome is durable.
+const CLOSE_WITHIN: Duration = Duration::from_millis(100);
 
 /// How a stream goes.
 pub(super) struct Course {
@@ -77,6 +85,14 @@ pub struct EventStream {
     /// Whether the task waits for somebody: the agent may be silent for long then, and may
     /// end the stream.
     waits: bool,
+    /// A message that may be the last event.
+    held: Option<Payload>,
+    /// The event that came after it.
+    peeked: Option<Result<Payload, Failure>>,
+    /// Whether the last event that left was a message.
+    after_message: bool,
+    /// Whether an event has given the state of the stream's task.
+    has_task: bool,
     /// What is still to be waited for before the last event leaves.
     last: Option<(Place, Result<Payload, Failure>)>,
     ended: bool,
@@ -95,6 +111,10 @@ impl EventStream {
             events,
             course,
             waits: false,
+            held: None,
+            peeked: None,
+            after_message: false,
+            has_task: false,
             last: None,
             ended: false,
             standing: None,
@@ -111,6 +131,10 @@ impl EventStream {
         if self.ended {
             return None;
         }
+        if self.held.is_some() {
+            return self.release().await;
+        }
+        let is_whole = self.after_message && !self.has_task;
         let idle = if self.waits {
             FOR_EVER
         } else {
@@ -124,7 +148,8 @@ impl EventStream {
         };
         let event = match arrived {
             Ok(Some(event)) => event,
-            Ok(None) if self.waits => return self.end_quietly().await,
+            Ok(None) if self.waits || self.after_message => return self.end_quietly().await,
+            Err(_) if is_whole => return self.end_quietly().await,
             Ok(None) => Err(self.unfinished()),
             Err(_) => Err(self.silent()),
         };
@@ -137,6 +162,12 @@ impl EventStream {
                 }
                 if self.is_of_another(&facts) {
                     return Some(Ok(payload));
+                }
+                self.after_message = false;
+                self.has_task |= facts.state.is_some();
+                if facts.terminal && facts.state.is_none() {
+                    self.held = Some(payload);
+                    return self.release().await;
                 }
                 if !(self.course.ends)(&payload, &facts) {
                     let waits = facts.state.map(TaskState::is_interrupted);
@@ -153,13 +184,33 @@ impl EventStream {
         }
     }
 
+    /// Lets the held message go: as the last event if the agent closes the stream right after it.
+    async fn release(&mut self) -> Option<Result<Payload, Failure>> {
+        let next = timeout(CLOSE_WITHIN, self.events.next()).await;
+        let message = Ok(self.held.take()?);
+        match next {
+            Ok(None) => {
+                let recorded = self.interaction.succeed();
+                return self.end(recorded, message).await;
+            }
+            Ok(Some(event)) => self.peeked = Some(event),
+            Err(_) => {}
+        }
+        self.after_message = true;
+        Some(message)
+    }
+
     /// What comes next, unless the caller may not have it any more.
     async fn arriving(
         &mut self,
         idle: Duration,
     ) -> Result<Option<Result<Payload, Failure>>, Elapsed> {
+        if let Some(event) = self.peeked.take() {
+            return Ok(Some(event));
+        }
         let Some(standing) = &mut self.standing else {
-            return timeout(idle, self.events.next()).await;
+            let activity = self.interaction.activity.as_ref();
+            return until_idle(activity, Instant::now() + idle, idle, self.events.next()).await;
         };
         loop {
             let arrived = timeout(LOOK_EVERY, self.events.next()).await;
@@ -237,7 +288,7 @@ impl EventStream {
 impl Drop for EventStream {
     fn drop(&mut self) {
         // Who goes to get the credentials, or to answer, has heard all there was.
-        if self.waits && self.interaction.is_open() {
+        if (self.waits || self.after_message) && self.interaction.is_open() {
             let _ = self.interaction.succeed();
         }
     }

@@ -37,6 +37,8 @@ impl Exchange {
             activated: None,
             who: Some(who),
             deadline: self.deadline(it),
+            activity: None,
+            is_routed: false,
         };
         let get = Operation::GetTask(task.clone());
         let first = body_of_task(&self.tell(agent, &get, &about).await?);
@@ -67,6 +69,8 @@ impl Exchange {
             activated: None,
             who: None,
             deadline: tokio::time::Instant::now() + self.limits.answer,
+            activity: None,
+            is_routed: false,
         };
         let task = self.tell(&agent, &get, &about).await.ok()?;
         let empty = Payload::of(&serde_json::json!({}));

@@ -48,7 +48,7 @@ impl Exchange {
         };
         it.target.clone_from(&agent.name);
         self.permit(it, who, &agent, action)?;
-        self.screen_led(it, who, call, &agent.name)?;
+        self.screen_at(it, who, call, (&agent.name, None))?;
         it.agent = Some(agent.name.clone());
         self.check_owner(who, &agent, task)?;
         Ok(agent)

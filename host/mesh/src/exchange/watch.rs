@@ -168,6 +168,7 @@ impl Exchange {
             }),
             tenant: None,
             traceparent: None,
+            propagated: Vec::new(),
             extensions: None,
             headers: Vec::new(),
         };

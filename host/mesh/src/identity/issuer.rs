@@ -2,7 +2,8 @@
 //! meant for this mesh and name one of its users. Its keys are fetched by the dialler's rules.
 //! Source: RFC 9068; MCP 2026-07-28, "Authorization".
 
-use super::{CRITICAL, TOKEN_BYTES_MAX, VERIFIED_CAPACITY, Verified};
+use super::groups::{self, texts};
+use super::{CRITICAL, KeyEndpoint, TOKEN_BYTES_MAX, VERIFIED_CAPACITY, Verified, es512};
 use crate::ports::Dial;
 use crate::principal::Principal;
 use arc_swap::ArcSwap;
@@ -14,6 +15,7 @@ use kgents_gateway::call::{Failure, FailureKind};
 use kgents_gateway::pass;
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -30,6 +32,8 @@ const AGAIN: Duration = Duration::from_secs(60);
 const SHOWN_BYTES_MAX: usize = 128;
 const NOT_ITS: &str = "the token is of another issuer";
 const LACKING: &str = "the token lacks iss, aud or exp";
+const UNKNOWN_KEY: &str = "the token's key is none that its issuer has published";
+const NOT_SIGNED: &str = "the token was not signed by its issuer";
 const OTHER_KIND: &str = "the token is no access token";
 /// What an access token may say that it is; one that says nothing may be one too.
 /// Source: RFC 9068 §2.1, and issuers that are older.
@@ -49,7 +53,9 @@ pub struct IssuerSettings {
     pub addresses: Vec<String>,
     /// The claim that names the user.
     pub subject: String,
-    /// What the names of its users begin with here.
+    /// The claims that list a user's groups; `None` for the usual ones.
+    pub groups: Option<Vec<String>>,
+    /// What the names of its users and groups begin with here.
     pub prefix: String,
 }
 
@@ -60,6 +66,8 @@ pub enum IssuerKeys {
     Known(JwkSet),
     /// At this URL.
     At(String),
+    /// At a URL that needs a CA or a token.
+    Protected(KeyEndpoint),
 }
 
 /// Reads a JWKS.
@@ -82,7 +90,8 @@ pub struct Issuer {
     keys: ArcSwap<JwkSet>,
     /// Told when a token names a key that is not known.
     missed: Notify,
-    verified: quick_cache::sync::Cache<String, Verified>,
+    /// By the token's digest, since a token may have 32 KiB.
+    verified: quick_cache::sync::Cache<[u8; 32], Verified>,
 }
 
 impl Issuer {
@@ -90,7 +99,7 @@ impl Issuer {
     pub fn new(settings: IssuerSettings, trust_domain: &str) -> Self {
         let keys = match &settings.keys {
             IssuerKeys::Known(keys) => keys.clone(),
-            IssuerKeys::At(_) => JwkSet::default(),
+            IssuerKeys::At(_) | IssuerKeys::Protected(_) => JwkSet::default(),
         };
         Self {
             settings,
@@ -129,7 +138,8 @@ impl Issuer {
     /// `Unauthenticated`, with what is wrong but nothing of the token; `Unavailable` until the
     /// issuer's keys are known.
     pub fn verify(&self, token: &str, now_ms: u64) -> Result<Principal, Failure> {
-        if let Some(known) = self.verified.get(token)
+        let digest: [u8; 32] = Sha256::digest(token).into();
+        if let Some(known) = self.verified.get(&digest)
             && now_ms < known.expires_ms
         {
             return Ok(known.principal);
@@ -150,26 +160,27 @@ impl Issuer {
         if time("nbf").is_some_and(|begins_ms| now_ms.saturating_add(LEEWAY_MS) < begins_ms) {
             return Err(refuse("the token is not valid yet"));
         }
+        let groups =
+            groups::of(&claims, self.settings.groups.as_deref()).map_err(|why| refuse(&why))?;
+        let prefixed = |group: &String| format!("{}{group}", self.settings.prefix);
         let principal = self.user(claims.get(&self.settings.subject))?;
+        let principal = principal.in_groups(groups.iter().map(prefixed).collect());
         let known = Verified {
             principal: principal.clone(),
             expires_ms,
         };
-        self.verified.insert(token.to_owned(), known);
+        self.verified.insert(digest, known);
         Ok(principal)
     }
 
     /// What a token says that its issuer has signed.
     fn claims(&self, token: &str) -> Result<Map<String, Value>, Failure> {
+        if let Some(header) = es512::header(token) {
+            return self.es512_claims(token, &header);
+        }
         let header =
             jsonwebtoken::decode_header(token).map_err(|_| refuse("the token is no JWT"))?;
-        if header.crit.is_some() {
-            return Err(refuse(CRITICAL));
-        }
-        let kind = header.typ.as_deref();
-        if kind.is_some_and(|kind| !is_for_access(kind)) {
-            return Err(refuse(OTHER_KIND));
-        }
+        check_header(header.crit.is_some(), header.typ.as_deref())?;
         let mut rules = Validation::new(header.alg);
         // Time and audience are checked against what we are given.
         rules.validate_exp = false;
@@ -177,7 +188,7 @@ impl Issuer {
         rules.validate_aud = false;
         rules.set_required_spec_claims(&["iss", "aud", "exp"]);
         rules.set_issuer(&[&self.settings.issuer]);
-        let mut wrong = "the token's key is none that its issuer has published";
+        let mut wrong = UNKNOWN_KEY;
         for key in self.keys(&header)? {
             match jsonwebtoken::decode::<Map<String, Value>>(token, &key, &rules) {
                 Ok(read) => return Ok(read.claims),
@@ -191,15 +202,46 @@ impl Issuer {
         Err(refuse(wrong))
     }
 
-    /// The keys with which a token may have been signed, by what it says: several where it
-    /// does not name one.
-    fn keys(&self, header: &Header) -> Result<Vec<DecodingKey>, Failure> {
-        let keys = self.keys.load();
+    fn es512_claims(
+        &self,
+        token: &str,
+        header: &es512::Header,
+    ) -> Result<Map<String, Value>, Failure> {
+        check_header(header.crit.is_some(), header.typ.as_deref())?;
+        let known = self.known_keys()?;
+        let named = known
+            .keys
+            .iter()
+            .filter(|key| header.kid.is_none() || key.common.key_id == header.kid);
+        let keys: Vec<_> = named.filter_map(es512::key).collect();
+        if keys.is_empty() {
+            self.missed.notify_one();
+            return Err(refuse(UNKNOWN_KEY));
+        }
+        let claims = keys
+            .iter()
+            .find_map(|key| es512::verified_claims(token, key));
+        let claims = claims.ok_or_else(|| refuse(NOT_SIGNED))?;
+        if claims.get("iss").and_then(Value::as_str) != Some(&self.settings.issuer) {
+            return Err(refuse(NOT_ITS));
+        }
+        Ok(claims)
+    }
+
+    fn known_keys(&self) -> Result<Arc<JwkSet>, Failure> {
+        let keys = self.keys.load_full();
         if keys.keys.is_empty() {
             let message = "the keys of the token's issuer are not known yet";
             return Err(Failure::new(FailureKind::Unavailable, message)
                 .hint("keep the token and try again soon; the mesh's log says what is wrong"));
         }
+        Ok(keys)
+    }
+
+    /// The keys with which a token may have been signed, by what it says: several where it
+    /// does not name one.
+    fn keys(&self, header: &Header) -> Result<Vec<DecodingKey>, Failure> {
+        let keys = self.known_keys()?;
         let may_be = |key: &&Jwk| {
             let algorithm = key.common.key_algorithm;
             (header.kid.is_none() || key.common.key_id == header.kid)
@@ -249,15 +291,21 @@ impl Issuer {
 
     /// Keeps its keys fresh for as long as the mesh runs, where they are published.
     pub async fn keep_up(&self, dial: &dyn Dial) {
-        let IssuerKeys::At(url) = &self.settings.keys else {
-            return;
+        let (url, protected) = match &self.settings.keys {
+            IssuerKeys::Known(_) => return,
+            IssuerKeys::At(url) => (url, None),
+            IssuerKeys::Protected(endpoint) => (&endpoint.url, Some(endpoint)),
         };
         loop {
-            let fetched = dial.fetch_card(url).await;
-            let read = fetched
-                .map_err(|failure| failure.message)
-                .and_then(|body| key_set(body.as_bytes()));
-            match read {
+            let fetched = match protected {
+                Some(endpoint) => endpoint.fetch().await,
+                None => dial
+                    .fetch_card(url)
+                    .await
+                    .map(|body| body.as_bytes().clone())
+                    .map_err(|failure| failure.message),
+            };
+            match fetched.and_then(|body| key_set(&body)) {
                 Ok(keys) => self.learn(keys),
                 Err(why) => {
                     tracing::warn!(url, why, "no keys to verify the tokens of `oauth` with");
@@ -278,6 +326,16 @@ impl Issuer {
         // What a key verified that is gone is not known any more.
         self.verified.clear();
     }
+}
+
+fn check_header(has_crit: bool, kind: Option<&str>) -> Result<(), Failure> {
+    if has_crit {
+        return Err(refuse(CRITICAL));
+    }
+    if kind.is_some_and(|kind| !is_for_access(kind)) {
+        return Err(refuse(OTHER_KIND));
+    }
+    Ok(())
 }
 
 /// Whether a token of this kind is for access.
@@ -307,17 +365,9 @@ fn segment(subject: &str) -> String {
     subject.bytes().map(written).collect()
 }
 
-/// A text, or a list of them.
-fn texts(value: Option<&Value>) -> Vec<&str> {
-    match value {
-        Some(Value::Array(values)) => values.iter().filter_map(Value::as_str).collect(),
-        value => value.and_then(Value::as_str).into_iter().collect(),
-    }
-}
-
 fn reason(kind: &ErrorKind) -> &'static str {
     match kind {
-        ErrorKind::InvalidSignature => "the token was not signed by its issuer",
+        ErrorKind::InvalidSignature => NOT_SIGNED,
         ErrorKind::InvalidIssuer => NOT_ITS,
         ErrorKind::MissingRequiredClaim(_) => LACKING,
         _ => OTHER_KIND,
@@ -354,6 +404,7 @@ mod tests {
         let mut jwk = Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap();
         jwk.common.key_id = Some("k1".to_owned());
         let settings = IssuerSettings {
+            groups: None,
             issuer: ISSUER.to_owned(),
             keys: IssuerKeys::Known(JwkSet { keys: vec![jwk] }),
             audience: Some("api://mesh".to_owned()),

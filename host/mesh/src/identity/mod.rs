@@ -4,13 +4,20 @@
 //! `aud` names who may accept it. Source: SPIFFE JWT-SVID specification. Beside it, the access
 //! tokens of an `issuer` that the operator trusts.
 
+mod es512;
+mod groups;
 mod issuer;
+mod key_endpoint;
+
+pub use key_endpoint::KeyEndpoint;
 
 pub use issuer::{Issuer, IssuerKeys, IssuerSettings, key_set};
 
 use crate::principal::{self, Principal};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
-use kgents_gateway::call::{Failure, FailureKind};
+use kgents_gateway::call::{Failure, FailureKind, Payload};
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
@@ -22,7 +29,7 @@ pub const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How many verified tokens are remembered; each a few hundred bytes.
 const VERIFIED_CAPACITY: usize = 16_384;
 /// Tokens longer than this are refused unread.
-const TOKEN_BYTES_MAX: usize = 8_192;
+const TOKEN_BYTES_MAX: usize = 32 * 1024;
 /// RFC 7515 §4.1.11: who does not understand what is critical refuses.
 const CRITICAL: &str = "the token asks for an extension (`crit`) that is not understood here";
 
@@ -83,6 +90,8 @@ pub struct Grant {
 pub struct Authority {
     trust_domain: String,
     key_id: String,
+    /// The public key as a JWKS.
+    key_set: Payload,
     encoding: EncodingKey,
     decoding: DecodingKey,
     is_new: bool,
@@ -140,6 +149,7 @@ impl Authority {
         Ok(Self {
             trust_domain: trust_domain.to_owned(),
             key_id: key_id(public),
+            key_set: own_key_set(public),
             encoding: EncodingKey::from_ec_der(&pkcs8),
             decoding,
             is_new,
@@ -155,6 +165,11 @@ impl Authority {
     /// Whether its key was made at opening, so that nobody knows it yet.
     pub const fn is_new(&self) -> bool {
         self.is_new
+    }
+
+    /// The JWKS that verifies its tokens.
+    pub fn key_set(&self) -> Payload {
+        self.key_set.clone()
     }
 
     /// Issues a token.
@@ -286,6 +301,21 @@ fn key_id(public: &[u8]) -> String {
         .collect()
 }
 
+/// The JWKS of a P-256 key, given as an uncompressed point: a tag byte, then `x` and `y`.
+fn own_key_set(public: &[u8]) -> Payload {
+    let coordinate = |range| {
+        URL_SAFE_NO_PAD.encode(
+            public
+                .get::<std::ops::Range<usize>>(range)
+                .unwrap_or_default(),
+        )
+    };
+    Payload::of(&serde_json::json!({ "keys": [{
+        "kty": "EC", "crv": "P-256", "alg": "ES256", "use": "sig", "kid": key_id(public),
+        "x": coordinate(1..33), "y": coordinate(33..65),
+    }]}))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -352,7 +382,7 @@ mod tests {
             (&critical, CRITICAL),
             ("", "the token is not a JWT-SVID"),
             ("a.b.c", "the token is not a JWT-SVID"),
-            (&"x".repeat(10_000), "the token is too long"),
+            (&"x".repeat(40_000), "the token is too long"),
         ] {
             let failure = ours.verify(token, 1).unwrap_err();
             assert_eq!(failure.kind, FailureKind::Unauthenticated);

@@ -3,7 +3,7 @@
 use crate::identity::{Authority, Issuer};
 use crate::ports::Identity;
 use crate::principal::Principal;
-use kgents_gateway::call::Failure;
+use kgents_gateway::call::{Failure, Payload};
 use std::sync::Arc;
 
 /// Whom the mesh knows.
@@ -27,6 +27,10 @@ impl Identity for Door {
             (None, _) => Err(kgents_gateway::door::no_identity()),
         }
     }
+
+    fn key_set(&self) -> Option<Payload> {
+        Some(self.authority.key_set())
+    }
 }
 
 #[cfg(test)]
@@ -41,6 +45,7 @@ mod tests {
     fn a_token_of_neither_issuer_is_told_so() {
         let dir = tempfile::tempdir().unwrap();
         let settings = IssuerSettings {
+            groups: None,
             issuer: "https://login.example".to_owned(),
             keys: IssuerKeys::Known(JwkSet::default()),
             audience: None,

@@ -4,7 +4,7 @@
 
 use super::Nucleus;
 use super::background::interval;
-use crate::cards::Standing;
+use crate::cards::{Standing, endpoint};
 use crate::registry::{Agent, Freshness};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -71,10 +71,12 @@ impl Nucleus {
     /// Registers the card that an agent has now, where that is another one.
     async fn take_over(&self, agent: &Arc<Agent>, url: &str, raw: Payload) -> Result<(), Failure> {
         let cards = &self.exchange.cards;
+        let raw = endpoint::resolve(raw, Some(url), agent.card.endpoint.as_deref());
         if unsigned(&raw) == unsigned(agent.card.raw()) && cards.standing(&raw) == agent.standing {
             return Ok(());
         }
-        let card = self.exchange.foreign_card(raw)?;
+        let mut card = self.exchange.foreign_card(raw)?;
+        card.endpoint.clone_from(&agent.card.endpoint);
         cards.admit(&card).await?;
         is_of(agent, &card, &cards.standing(card.raw()))?;
         if self.renew(agent, card).await? {

@@ -75,6 +75,7 @@ impl Nucleus {
                 tracing::warn!(
                     agent = server.name,
                     failure.message,
+                    output = dial.server_status(&server).output.join("\n"),
                     "its tools cannot be read"
                 );
                 // Nobody goes on with it meanwhile, and others may wait for what it holds.

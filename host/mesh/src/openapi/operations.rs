@@ -94,6 +94,11 @@ fn cards() -> Vec<Operation> {
         .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
         .kept()
         .public(),
+        get("/.well-known/svid-jwks.json", "GetSvidKeys")
+            .is("The public key that verifies the tokens which the mesh issues")
+            .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
+            .kept()
+            .public(),
         get("/agents/{name}/.well-known/agent-card.json", "GetAgentCard")
             .is("An agent's card, as it is reached through the mesh")
             .by(AGENT)

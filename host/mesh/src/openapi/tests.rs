@@ -18,6 +18,7 @@ fn is_described(what: &What<'_>) -> bool {
         What::Card
         | What::CardKeys
         | What::NotificationKeys
+        | What::SvidKeys
         | What::OpenApi
         | What::Ask
         | What::ListAgents

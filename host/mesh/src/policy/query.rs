@@ -52,7 +52,11 @@ impl PolicyStore {
         };
         // What everybody may is not said of rules that act by themselves.
         let groups = if who.is_identified() && kind != Kind::Reflex {
-            vec![EVERYONE.to_owned()]
+            who.groups()
+                .iter()
+                .cloned()
+                .chain([EVERYONE.to_owned()])
+                .collect()
         } else {
             Vec::new()
         };

@@ -11,6 +11,7 @@ mod policy;
 
 pub use policy::{Action, Ask, Judgement, Policy, Resource};
 
+use crate::activity::Activity;
 use crate::ledger::Reservation;
 use crate::principal::Principal;
 use crate::registry::{Agent, Asked, Directory, Freshness, Newer};
@@ -29,6 +30,11 @@ pub trait Identity: Send + Sync {
     /// # Errors
     /// `Unauthenticated`; `Unavailable` where that cannot be told yet.
     fn identify(&self, token: Option<&str>, now_ms: u64) -> Result<Principal, Failure>;
+
+    /// The JWKS that verifies the tokens this mesh issues; `None` if it issues none.
+    fn key_set(&self) -> Option<Payload> {
+        None
+    }
 }
 
 /// Where could it go? What the router asks for, rung by rung, and the agents
@@ -168,6 +174,23 @@ pub struct About<'a> {
     /// answer after that. For a stream, for its first event. For a message to an
     /// agent, when that is heard out no more, whoever waits.
     pub deadline: tokio::time::Instant,
+    /// Records the keep-alive comments of a stream.
+    pub activity: Option<&'a Activity>,
+    /// Whether the router chose the agent, not the caller.
+    pub is_routed: bool,
+}
+
+/// The outcome of the last attempt to list an MCP server's tools.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ServerStatus {
+    /// The number of tools, once they have been listed.
+    pub tools: Option<usize>,
+    /// Why the last attempt failed. A timeout is no failure yet: the server may be starting.
+    pub error: Option<String>,
+    /// For a program: why it could not be started, or its last lines on standard error.
+    pub output: Vec<String>,
+    /// Tools and other items that were left out of its lists, each with the reason.
+    pub left_out: Vec<String>,
 }
 
 /// Calls agents.
@@ -192,10 +215,10 @@ pub trait Dial: Send + Sync {
     /// `Refused`, naming the address.
     fn admits(&self, url: &str) -> Result<(), Failure>;
 
-    /// Fetches an agent card.
+    /// Fetches the JSON at exactly this URL, such as a key set.
     fn fetch_card<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>>;
 
-    /// Fetches one again, if it is another one by now.
+    /// Fetches an agent card by its URL or its agent's base URL, unless it is the one known.
     fn fetch_newer<'a>(&'a self, url: &'a str, known: &'a Freshness) -> BoxFuture<'a, Newer>;
 
     /// Asks a server of the Model Context Protocol what it is, and gives a card for it.
@@ -203,6 +226,11 @@ pub trait Dial: Send + Sync {
 
     /// What such a server offered when it was last read: `kgents_mcp`'s `Offer`.
     fn offer(&self, agent: &Agent) -> Option<Payload>;
+
+    /// How listing such a server's tools went.
+    fn server_status(&self, _agent: &Agent) -> ServerStatus {
+        ServerStatus::default()
+    }
 
     /// A number that grows each time that a server is found to offer something else.
     fn offers(&self) -> u64;

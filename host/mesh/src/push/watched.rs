@@ -43,6 +43,9 @@ pub struct Watched {
     pub standing: Option<Standing>,
     /// The caller's SPIFFE ID; empty for the anonymous one.
     svid: String,
+    /// The owner's groups when the task began.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<String>,
     begun_ms: u64,
     /// When it had ended, and everybody was told.
     over_ms: Option<u64>,
@@ -73,6 +76,7 @@ impl Watched {
             secret: random::<SECRET_BYTES>()?,
             standing,
             svid: who.svid().to_owned(),
+            groups: who.groups().to_vec(),
             begun_ms: now_ms,
             over_ms: None,
             configs: Vec::new(),
@@ -166,7 +170,8 @@ impl Watched {
         if self.svid.is_empty() {
             return Some(Principal::anonymous(home));
         }
-        Principal::parse(&self.svid, home).ok()
+        let who = Principal::parse(&self.svid, home).ok()?;
+        Some(who.in_groups(self.groups.clone()))
     }
 }
 

@@ -148,6 +148,14 @@ impl Diary {
         fault.map(ToString::to_string)
     }
 
+    /// Why its latest reaction was not carried out, if it was not.
+    pub fn refusal(&self) -> Option<String> {
+        match &self.lately.lock().back()?.came {
+            Came::Refused(reason) => Some(reason.clone()),
+            _ => None,
+        }
+    }
+
     /// The latest reactions, newest first.
     pub fn lately(&self) -> Vec<ShownReaction> {
         let lately = self.lately.lock();

@@ -149,6 +149,7 @@ fn call(target: Target, operation: Operation) -> Call {
         operation,
         tenant: None,
         traceparent: None,
+        propagated: Vec::new(),
         extensions: None,
         headers: Vec::new(),
     }

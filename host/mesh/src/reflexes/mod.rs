@@ -25,6 +25,7 @@ pub mod kept;
 mod limits;
 mod lineage;
 mod memory;
+mod permissions;
 mod pulse;
 mod rule;
 mod screen;

@@ -1,6 +1,6 @@
 //! Requests on their way through the mesh: only the reflexes whose filter fits see one,
 //! and where none does it costs next to nothing. Those that guard an agent see what is led
-//! there, too.
+//! there, too. One that reads `request.skill` runs after routing if the caller names no skill.
 
 use super::Reflexes;
 use super::deployed::{Deployed, Woken};
@@ -8,8 +8,9 @@ use super::kept::{self, Words};
 use super::lineage::Lineage;
 use super::rule::moment;
 use crate::principal::Principal;
-use kgents_engine::reflexes::{Cause, Request, Stimulus, Trigger};
-use kgents_gateway::call::{Call, Operation, Target};
+use kgents_engine::reflexes::{Cause, Deed, Request, Stimulus, Trigger};
+use kgents_gateway::call::{Call, Operation, Payload, Target};
+use kgents_mcp::Object;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -115,7 +116,8 @@ impl Reflexes {
             Target::Agent(name) => Some(name.as_str()),
             Target::Mesh => None,
         };
-        let fitting = screens.fitting(target, caller);
+        let mut fitting = screens.fitting(target, caller);
+        fitting.retain(|one| !awaits_skill(one, seen.call));
         if fitting.is_empty() && self.keeping.is_none() {
             return Verdict::default();
         }
@@ -130,18 +132,39 @@ impl Reflexes {
 
     /// Asks those that guard an agent about a request that was led there; tells whether one
     /// refuses it. Where the caller named the agent they were asked before.
-    pub fn screen_led(&self, seen: &Seen<'_>, agent: &str) -> Option<Refused> {
-        if matches!(&seen.call.target, Target::Agent(name) if name == agent) {
-            return None;
-        }
+    /// Those that read the skill are asked now, with `skill`, the one that the request was routed to.
+    pub fn screen_led(
+        &self,
+        seen: &Seen<'_>,
+        agent: &str,
+        skill: Option<String>,
+    ) -> Option<Refused> {
+        let is_named = matches!(&seen.call.target, Target::Agent(name) if name == agent);
         let screens = self.screens.load();
         let caller = seen.who.entity();
-        let guarding = screens.guarding(agent, caller);
-        if guarding.is_empty() {
+        let mut asked = screens.fitting(Some(agent), caller);
+        asked.retain(|one| {
+            let guards = || {
+                matches!(
+                    one.version().manifest().trigger,
+                    Trigger::Request { to: Some(_), .. }
+                )
+            };
+            awaits_skill(one, seen.call) || (!is_named && guards())
+        });
+        if asked.is_empty() {
             return None;
         }
-        let request = without_words(seen.call, caller, Some(agent));
-        self.consult(&guarding, seen, request).refused
+        let mut request = without_words(seen.call, caller, Some(agent));
+        request.skill = request.skill.or(skill);
+        self.consult(&asked, seen, request).refused
+    }
+
+    /// Whether a reflex needs the skill of `agent` that this request is routed to.
+    pub fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool {
+        let screens = self.screens.load();
+        let fitting = screens.fitting(Some(agent), who.entity());
+        fitting.iter().any(|one| awaits_skill(one, call))
     }
 
     /// Asks these, one after the other, until one refuses the request or lets it pass.
@@ -198,19 +221,44 @@ impl Reflexes {
     }
 }
 
+/// Whether a reflex runs after routing for this call. One that routes cannot wait for that.
+fn awaits_skill(reflex: &Deployed, call: &Call) -> bool {
+    let is_routed = matches!(
+        call.operation,
+        Operation::SendMessage(_) | Operation::StreamMessage(_) | Operation::Route(_)
+    );
+    let version = reflex.version();
+    let manifest = version.manifest();
+    is_routed
+        && manifest.reads_skill
+        && !manifest.may.contains(&Deed::Route)
+        && named_skill(call).is_none()
+}
+
+/// The skill that the caller names, read as it is when an MCP tool is chosen.
+fn named_skill(call: &Call) -> Option<String> {
+    let text = |json: &Payload, name| {
+        serde_json::from_slice::<Object>(json.as_bytes())
+            .ok()?
+            .text(name)
+    };
+    match &call.operation {
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+            let tool = message.data.as_ref().and_then(|data| text(data, "tool"));
+            tool.or_else(|| message.skill.clone())
+        }
+        Operation::Mcp(asked) if asked.method == "tools/call" => text(&asked.params, "name"),
+        _ => None,
+    }
+}
+
 /// A request as far as the mesh itself knows it.
 fn without_words(call: &Call, caller: &str, target: Option<&str>) -> Request {
-    let skill = match &call.operation {
-        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
-            message.skill.clone()
-        }
-        _ => None,
-    };
     Request {
         method: call.operation.name().to_owned(),
         caller: caller.to_owned(),
         target: target.map(str::to_owned),
-        skill,
+        skill: named_skill(call),
         text: String::new(),
         headers: Vec::new(),
     }

@@ -149,7 +149,7 @@ impl Reflexes {
         let told = faulted.filter_map(|reflex| {
             let why = reflex.diary.fault()?;
             let then = match reflex.current().may_deny() {
-                true => " (and a request passes that it might refuse)",
+                true => " (such requests are refused)",
                 false => "",
             };
             Some(format!("`{}`: {why}{then}", reflex.name))

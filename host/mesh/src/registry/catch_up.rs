@@ -19,6 +19,9 @@ const WAIT_FIRST: Duration = Duration::from_secs(1);
 /// How long to wait at most: nobody starts an endpoint anew and waits for longer.
 const WAIT_MOST: Duration = Duration::from_secs(60);
 
+/// How often texts that the encoder refused are tried again.
+const RETRY_REFUSED: Duration = Duration::from_secs(600);
+
 /// Agents without vectors.
 #[derive(Default)]
 pub(super) struct Waiting {
@@ -85,11 +88,34 @@ impl Registry {
         self.waiting.len()
     }
 
+    /// The agents with a text that the encoder has refused.
+    pub fn refused_by_encoder(&self) -> Vec<String> {
+        let directory = self.directory();
+        let agents = directory.agents();
+        let refused =
+            agents.filter(|agent| self.embedder.has_refused(directory::all_texts(&agent.card)));
+        refused.map(|agent| agent.name.clone()).collect()
+    }
+
+    /// Queues the refused texts for another attempt.
+    pub fn retry_refused(&self) {
+        let agents = self.refused_by_encoder();
+        self.embedder.forget_refusals();
+        let agents = agents.iter().map(|name| name.as_str().into());
+        self.waiting.changed(std::iter::empty(), agents.collect());
+    }
+
     /// Has vectors made that are missing, for as long as the mesh runs. May be
     /// dropped at any moment.
     pub async fn catch_up(self: &Arc<Self>) {
         loop {
-            self.waiting.news.notified().await;
+            if tokio::time::timeout(RETRY_REFUSED, self.waiting.news.notified())
+                .await
+                .is_err()
+            {
+                self.retry_refused();
+                continue;
+            }
             let agents = self.waiting();
             if agents == 0 {
                 continue;
@@ -183,6 +209,7 @@ impl Registry {
         }
         queue.last = Some(whose.name.as_str().into());
         drop(queue);
+        let is_refused = is_refused && self.embedder.takes_any_text();
         if is_refused {
             tracing::warn!(
                 agent = whose.name,

@@ -93,6 +93,8 @@ pub struct Agent {
     pub cluster: Arc<str>,
     /// When its card is read again, where that came from a URL.
     pub renewal: Renewal,
+    /// Set when it has turned out to speak A2A 0.3 although its card says 1.0.
+    pub speaks_old: std::sync::atomic::AtomicBool,
     status: AtomicU8,
     number: u64,
 }
@@ -118,6 +120,7 @@ impl Agent {
             revision,
             cluster: Arc::clone(cluster),
             renewal: Renewal::new(Instant::now()),
+            speaks_old: false.into(),
             status: AtomicU8::new(status as u8),
             number: SEEN.fetch_add(1, Ordering::Relaxed) + 1,
         }
@@ -343,6 +346,19 @@ impl Directory {
             .into_iter()
             .filter_map(|hit| Some((self.agent(&hit.agent)?, hit)))
             .collect()
+    }
+
+    /// The id of the agent's skill that matches a text best; `None` if none matches at all.
+    pub fn nearest_skill(
+        &self,
+        agent: &Agent,
+        text: &str,
+        query: Option<&kgents_encoder::Embedding>,
+    ) -> Option<String> {
+        let mut hits = self.search(text, query, self.len()).into_iter();
+        let (_, hit) = hits.find(|(found, _)| found.name == agent.name)?;
+        let mut skills = agent.card.skills.iter();
+        Some(skills.find(|skill| skill.name == hit.skill)?.id.clone())
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Embedder {
 struct State {
     /// Whether its last answer was a failure, which is said once.
     is_down: AtomicBool,
-    /// Texts that it refuses for good, by digest; they stay without a vector.
+    /// Texts that it refused, by digest; they stay without a vector until they are tried again.
     refused: Mutex<HashSet<Digest>>,
     /// Whether a kept vector was damaged, which is said once.
     is_damaged: AtomicBool,
@@ -224,7 +224,31 @@ impl Embedder {
         Ok(())
     }
 
-    /// Notes that a text will not be asked for again.
+    /// Whether the encoder takes a harmless text. If not, it refuses the key or the settings.
+    pub(super) fn takes_any_text(&self) -> bool {
+        let encoder = self.encoder.as_ref();
+        let takes =
+            encoder.is_some_and(|encoder| encoder.encode_within(&["name"], PATIENCE).is_ok());
+        if !takes && !self.state.is_down.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "the encoder refuses every text; check `key_file`, `model` and `dimensions`"
+            );
+        }
+        takes
+    }
+
+    /// Whether the encoder has refused one of these texts.
+    pub(super) fn has_refused(&self, mut texts: impl Iterator<Item = String>) -> bool {
+        let (refused, name) = (self.state.refused.lock(), self.name().unwrap_or_default());
+        !refused.is_empty() && texts.any(|text| refused.contains(&digest(name, &text)))
+    }
+
+    /// Has the refused texts asked for again.
+    pub(super) fn forget_refusals(&self) {
+        self.state.refused.lock().clear();
+    }
+
+    /// Notes that a text is not asked for until [`Embedder::forget_refusals`].
     pub(super) fn give_up(&self, text: &str) {
         if let Some(name) = self.name() {
             self.state.refused.lock().insert(digest(name, text));

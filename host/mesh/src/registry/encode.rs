@@ -62,8 +62,13 @@ pub enum EncodeError {
     /// texts.
     #[error("the encoder answered with status {0}")]
     Status(u16),
-    /// It refused the texts: too long, or not what it takes.
-    #[error("the encoder refused a text, with status {0}")]
+    /// It asked to be left alone for so long, by `Retry-After`.
+    #[error("the encoder asks to wait {}", humantime::format_duration(*.0))]
+    Throttled(Duration),
+    /// It refused the request: for its texts or, with some providers, for the key or `dimensions`.
+    #[error(
+        "the encoder refused a text, with status {0}; if it refuses all, check `key_file`, `model` and `dimensions`"
+    )]
     Input(u16),
     /// What it answered is not what was asked for.
     #[error("the encoder answered {0}")]
@@ -94,7 +99,7 @@ impl EncodeError {
             Self::Resting => "encoder-resting",
             Self::Unreachable(_) => "encoder-unreachable",
             Self::TimedOut(_) => "encoder-timed-out",
-            Self::Status(_) => "encoder-status",
+            Self::Status(_) | Self::Throttled(_) => "encoder-status",
             Self::Input(_) => "encoder-input",
             Self::Answer(_) => "encoder-answer",
             Self::TooLarge(_) => "encoder-answer-too-large",
@@ -110,7 +115,7 @@ impl EncodeError {
             Self::Resting => "the encoder fails and is not asked for some seconds",
             Self::Unreachable(_) => "the encoder cannot be reached",
             Self::TimedOut(_) => "the encoder did not answer in time",
-            Self::Status(_) => "the encoder answered an error",
+            Self::Status(_) | Self::Throttled(_) => "the encoder answered an error",
             Self::Input(_) => "the encoder refused the text",
             Self::Answer(_) | Self::TooLarge(_) | Self::Dimensions { .. } => {
                 "the encoder's answer could not be used"

@@ -43,6 +43,8 @@ struct Stored {
     card: Payload,
     source: String,
     revision: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    endpoint: Option<String>,
 }
 
 /// A card to be registered under a name.
@@ -233,6 +235,7 @@ impl Registry {
                 card: entry.card.raw().clone(),
                 source: entry.source.clone(),
                 revision,
+                endpoint: entry.card.endpoint.clone(),
             };
             rows.push((
                 entry.name.clone(),
@@ -385,7 +388,8 @@ fn unreadable(error: kgents_search::Error) -> store::Error {
 
 fn read(bytes: &[u8]) -> Result<(Card, String, u64), String> {
     let stored: Stored = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
-    let card = Card::parse(stored.card).map_err(|failure| failure.message)?;
+    let mut card = Card::parse(stored.card).map_err(|failure| failure.message)?;
+    card.endpoint = stored.endpoint;
     Ok((card, stored.source, stored.revision))
 }
 

@@ -178,7 +178,7 @@ impl Routing {
         Scope::of(&Circumstances {
             trust_domain: &parts.trust_domain,
             cluster: &parts.cluster,
-            who: who.svid(),
+            who: who.policy_key(),
             policies: parts.policy.digest(),
             thresholds: &[parts.accept],
             encoder: parts.evidence.encoder(),

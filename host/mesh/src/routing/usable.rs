@@ -111,7 +111,7 @@ impl Routing {
             return Ok(Vec::new());
         }
         let policy = &self.parts.policy;
-        let sight = self.sights.of(asked.who.svid(), policy.generation());
+        let sight = self.sights.of(asked.who.policy_key(), policy.generation());
         let known: Vec<Option<bool>> = agents
             .iter()
             .map(|agent| sight.allows(agent.number()))
@@ -146,7 +146,7 @@ impl Routing {
     /// Whether the policies are known to keep some agent from the caller.
     pub(super) fn hides(&self, asked: &Asked) -> bool {
         let generation = self.parts.policy.generation();
-        self.sights.of(asked.who.svid(), generation).hides()
+        self.sights.of(asked.who.policy_key(), generation).hides()
     }
 
     /// Which of these a question may be led to that does not name them: usable, not

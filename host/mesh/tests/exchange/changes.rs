@@ -12,6 +12,8 @@ use std::time::Instant;
 
 fn by_url() -> Operation {
     Operation::RegisterAgent(Registration {
+        endpoint: None,
+        probe: false,
         name: None,
         url: Some("http://127.0.0.1:9/card".into()),
         card: None,

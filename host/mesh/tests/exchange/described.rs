@@ -110,6 +110,8 @@ async fn agents_are_as_described() {
     let world = World::new();
     let (all, one) = ("/v1/agents", "/v1/agents/{name}");
     let registered = Operation::RegisterAgent(Registration {
+        endpoint: None,
+        probe: false,
         name: Some("new".into()),
         url: None,
         mcp: None,

@@ -252,8 +252,8 @@ impl Dial for FakeAgent {
         Box::pin(async { Err(Failure::new(FailureKind::Unreachable, "no server")) })
     }
 
-    fn fetch_newer<'a>(&'a self, _: &'a str, known: &'a Freshness) -> BoxFuture<'a, Newer> {
-        Box::pin(async move { Ok((None, known.clone())) })
+    fn fetch_newer<'a>(&'a self, url: &'a str, known: &'a Freshness) -> BoxFuture<'a, Newer> {
+        Box::pin(async move { Ok((Some(self.fetch_card(url).await?), known.clone())) })
     }
 
     fn fetch_card<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {

@@ -74,6 +74,7 @@ fn rule(
             least: Least::NOTHING,
             pause: None,
             reads_words: true,
+            reads_skill: false,
             cost: 1,
         },
         is_elsewhere: false,
@@ -1003,12 +1004,11 @@ async fn a_rule_that_faults_on_requests_stays_in_force_and_is_told_of() {
     world.deploy(rule("guard", ANY_REQUEST, |_, _| no_such_key()));
     assert!(world.reflexes.faults().is_empty());
     for _ in 0..30 {
-        world.agent.will(Act::Answer(costly(1)));
-        once(world.ask("helper", send("hello")).await).unwrap();
+        let refused = failure(world.ask("helper", send("hello")).await);
+        assert_eq!(refused.kind, FailureKind::Denied);
     }
     assert_eq!(world.told("guard")["state"], "running");
-    let told =
-        "`guard`: `when` has no value: no such key (and a request passes that it might refuse)";
+    let told = "`guard`: `when` has no value: no such key (such requests are refused)";
     assert_eq!(world.reflexes.faults(), [told]);
     assert!(world.reflexes.troubles().is_empty());
     // Another version has not faulted yet.
@@ -1031,8 +1031,8 @@ async fn a_new_version_that_only_faults_is_taken_back_if_the_one_before_it_does_
         ));
         for run in 1..=20 {
             assert_eq!(world.told("guard")["version"], "2", "before run {run}");
-            world.agent.will(Act::Answer(costly(1)));
-            once(world.ask("helper", send(words)).await).unwrap();
+            let refused = failure(world.ask("helper", send(words)).await);
+            assert_eq!(refused.kind, FailureKind::Denied);
         }
         assert_eq!(world.told("guard")["version"], in_force, "{words}");
     }

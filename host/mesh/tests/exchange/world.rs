@@ -395,6 +395,7 @@ pub fn arrival(who: &str, target: &str, operation: Operation) -> Arrival {
             operation,
             tenant: None,
             traceparent: None,
+            propagated: Vec::new(),
             extensions: None,
             headers: Vec::new(),
         }),

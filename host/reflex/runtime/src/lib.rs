@@ -58,7 +58,9 @@ pub use records::{
 pub use room::{Gathering, Room, Writing};
 pub use show::{Show, object, string};
 pub use text::{
-    bytes, concat, contains, join, list, lower_ascii, replace, size, split, trim, upper_ascii,
+    bytes, concat, contains, hash, join, list, lower_ascii, replace, size, split, trim, upper_ascii,
 };
-pub use time::{Calendar, Moment, Span, calendar, milliseconds, nanoseconds, seconds, utc};
+pub use time::{
+    Calendar, Moment, Span, calendar, calendar_in, milliseconds, nanoseconds, seconds, utc,
+};
 pub use written::{duration, timestamp};

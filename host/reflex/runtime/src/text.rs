@@ -160,3 +160,13 @@ fn joined<'a, 't>(
 pub const fn bytes(text: &str) -> &[u8] {
     text.as_bytes()
 }
+
+/// A hash of a text, 0 to 2^63 − 1, for splitting traffic: FNV-1a with SplitMix64's finalizer.
+// INVARIANT: it never changes, or callers would move between the groups of a split.
+pub fn hash(text: &str) -> i64 {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, step);
+    let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    ((hash ^ (hash >> 31)) >> 1) as i64
+}

@@ -189,6 +189,19 @@ pub const fn calendar(moment: Moment, zone: i64) -> Calendar {
     }
 }
 
+/// The same in a zone whose offset changes. Each 12 bytes of `table` are the second from which
+/// an offset applies (`i64`) and that offset (`i32`), little-endian and in order of time.
+pub fn calendar_in(moment: Moment, table: &[u8]) -> Calendar {
+    let (rows, _) = table.as_chunks::<12>();
+    let has_begun =
+        |[from @ .., _, _, _, _]: &[u8; 12]| i64::from_le_bytes(*from) <= moment.seconds;
+    let offset = match rows.get(rows.partition_point(has_begun).wrapping_sub(1)) {
+        Some(&[.., a, b, c, d]) => i32::from_le_bytes([a, b, c, d]),
+        None => 0,
+    };
+    calendar(moment, i64::from(offset))
+}
+
 /// Days from the epoch to a date; month 1 to 12, date 1 to 31.
 const fn days_before(year: i64, month: i64, date: i64) -> i64 {
     // Years that begin in March.

@@ -7,9 +7,9 @@ use kgents_engine::reflexes::offset;
 use super::Problem;
 use super::check::Checker;
 use super::functions::{self, ALONE, METHODS};
-use super::pattern;
 use super::tree::{Kind as Node, Name, Tree};
 use super::types::{a, instead, moment, of_literal, settle, span, unknown};
+use super::{impossible, pattern, zone};
 use crate::formats;
 use crate::mistake::AN_AGENT;
 use crate::program::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Type};
@@ -59,6 +59,7 @@ impl Checker<'_> {
         match name.text.as_str() {
             "has" => return self.has(tree, with),
             "size" => return self.apply(tree, Function::Size, with),
+            "hash" => return self.apply(tree, Function::Hash, with),
             "matches" => {
                 if let [text, pattern] = with {
                     return self.matches(text, pattern);
@@ -116,6 +117,24 @@ impl Checker<'_> {
             return self.no_function(name, methods.chain(macros).chain(["matches"]));
         };
         let mut operands = vec![self.expr(on)];
+        if let [
+            Tree {
+                kind: Node::Literal(Literal::String(zone)),
+                ..
+            },
+        ] = with
+            && name.text.starts_with("get")
+            && !matches!(zone.as_str(), "UTC" | "Z")
+            && let Some(table) = zone::offsets(zone)
+        {
+            // Checked like an offset, whose place the table then takes.
+            operands.push(Some(of_literal(Literal::Int(0))));
+            let mut call = self.call(tree, *function, operands)?;
+            if let Kind::Call(_, operands) = &mut call.kind {
+                *operands.last_mut()? = of_literal(Literal::Bytes(table));
+            }
+            return Some(call);
+        }
         for operand in with {
             let text = &operand.kind;
             operands.push(match text {
@@ -138,8 +157,11 @@ impl Checker<'_> {
         match offset {
             Some(offset) => Some(of_literal(Literal::Int(offset))),
             None => self.say(
-                Problem::new(tree.at.clone(), format!("`{zone}` is no offset from UTC"))
-                    .hint("write one like \"+02:00\"; names of zones are not known here"),
+                Problem::new(
+                    tree.at.clone(),
+                    format!("`{zone}` is no time zone and no offset from UTC"),
+                )
+                .hint("write one like \"Europe/Berlin\" or \"+02:00\""),
             ),
         }
     }
@@ -272,6 +294,11 @@ impl Checker<'_> {
         settle(function, &mut operands);
         let types: Vec<Type> = operands.iter().map(|operand| operand.of.clone()).collect();
         if let Some(of) = functions::result(function, &types) {
+            if self.rejects_impossible
+                && let Some(why) = impossible::comparison(function, &operands, self.scope.trigger)
+            {
+                return self.say(Problem::new(tree.at.clone(), why));
+            }
             return Some(Expr::new(Kind::Call(function, operands), of));
         }
         let given: Vec<String> = types.iter().map(a).collect();

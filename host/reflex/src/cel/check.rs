@@ -12,13 +12,15 @@ use crate::program::{Expr, Function, Kind, Literal, Type};
 /// Checks the expressions of one place of a rule.
 #[derive(Debug)]
 pub struct Checker<'a> {
-    scope: Scope<'a>,
+    pub(super) scope: Scope<'a>,
     /// Everything wrong so far.
     pub found: Vec<Problem>,
     /// Variables of the macros around, innermost last.
     pub(super) locals: Vec<(String, u32, Type)>,
     /// The next variable's number, unique in the program.
     pub(super) next: &'a mut u32,
+    /// Whether a comparison that can never hold is a mistake. Tests of CEL's semantics turn it off.
+    pub rejects_impossible: bool,
 }
 
 impl<'a> Checker<'a> {
@@ -29,6 +31,7 @@ impl<'a> Checker<'a> {
             found: Vec::new(),
             locals: Vec::new(),
             next,
+            rejects_impossible: true,
         }
     }
 
@@ -69,7 +72,13 @@ impl<'a> Checker<'a> {
                 Some(Expr::new(Kind::List(items), Type::List(Box::new(of))))
             }
             Node::Map(entries) => self.map(tree, entries),
-            Node::All(row) => self.row(row, Kind::And),
+            Node::All(row) => {
+                let all = self.row(row, Kind::And)?;
+                match super::impossible::conjunction(&all).filter(|_| self.rejects_impossible) {
+                    Some(why) => self.say(Problem::new(tree.at.clone(), why)),
+                    None => Some(all),
+                }
+            }
             Node::Any(row) => self.row(row, Kind::Or),
             Node::If(parts) => {
                 let [test, yes, no] = parts.as_ref();

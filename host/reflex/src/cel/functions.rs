@@ -30,8 +30,9 @@ pub const METHODS: [(&str, Function); 20] = [
 ];
 
 /// Functions that stand alone: `size(list)`; those that convert give the type.
-pub const ALONE: [(&str, Option<Type>); 11] = [
+pub const ALONE: [(&str, Option<Type>); 12] = [
     ("size", None),
+    ("hash", None),
     ("has", None),
     ("matches", None),
     ("bool", Some(Type::Bool)),
@@ -128,6 +129,7 @@ pub fn result(function: Function, with: &[Type]) -> Option<Type> {
         (F::Modulo, [a @ (Int | Uint), b]) if a == b => a.clone(),
         (F::Negate, [a @ (Int | Double)]) => a.clone(),
         (F::Not, [Bool]) => Bool,
+        (F::Hash, [Type::String]) => Int,
         (F::In, [a, List(of) | Map(of, _)]) if *a == **of => Bool,
         (F::Index, [List(of), Int]) => (**of).clone(),
         (F::Index, [Map(key, of), a]) if *a == **key => (**of).clone(),
@@ -208,6 +210,7 @@ pub fn written(function: Function) -> &'static str {
         Function::Modulo => "%",
         Function::Not => "!",
         Function::In => "in",
+        Function::Hash => "hash",
         Function::Index => "[…]",
         _ => method.map_or("this", |(name, _)| name),
     }
@@ -230,6 +233,7 @@ pub const fn takes(function: Function) -> &'static str {
         Function::Modulo => "two whole numbers of one type",
         Function::Negate => "an int or a double",
         Function::Not => "a bool",
+        Function::Hash => "a string",
         Function::In => "a value and a list of such values, or a key and a map",
         Function::Index => "a list and an int, or a map and a key",
         Function::Size => "a string, bytes, a list or a map",
@@ -240,8 +244,8 @@ pub const fn takes(function: Function) -> &'static str {
         Function::JoinWith => "a list of strings, and a string to put between them if you like",
         Function::Convert => "one value",
         Function::Hours | Function::Minutes | Function::Seconds | Function::Milliseconds => {
-            "a timestamp, with an offset like \"+02:00\" if you like, or a duration"
+            "a timestamp, with a zone like \"Europe/Berlin\" or \"+02:00\" if you like, or a duration"
         }
-        _ => "a timestamp, with an offset like \"+02:00\" if you like",
+        _ => "a timestamp, with a zone like \"Europe/Berlin\" or \"+02:00\" if you like",
     }
 }

@@ -11,6 +11,7 @@ pub mod check;
 mod cursor;
 mod dialect;
 pub mod functions;
+mod impossible;
 mod merge;
 pub mod parse;
 pub mod pattern;
@@ -20,6 +21,7 @@ pub mod token;
 pub mod tree;
 pub mod types;
 pub mod value;
+mod zone;
 
 #[cfg(test)]
 mod tests;

@@ -243,10 +243,10 @@ fn what_is_wrong_is_told_where_it_stands_and_with_what_would_be_right() {
             "",
         ),
         (
-            "now.getHours('Europe/Berlin')",
-            "'Europe/Berlin'",
-            "`Europe/Berlin` is no offset from UTC",
-            "write one like \"+02:00\"; names of zones are not known here",
+            "now.getHours('Europe/Atlantis')",
+            "'Europe/Atlantis'",
+            "`Europe/Atlantis` is no time zone and no offset from UTC",
+            "write one like \"Europe/Berlin\" or \"+02:00\"",
         ),
         (
             "sensed.filter(p)",

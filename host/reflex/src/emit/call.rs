@@ -46,6 +46,7 @@ impl Writer<'_> {
             (F::Convert, [value]) => self.convert(value, of),
             (F::LowerAscii, [text]) => self.plain(&quote!(lower_ascii), &[text], Gives::Made),
             (F::UpperAscii, [text]) => self.plain(&quote!(upper_ascii), &[text], Gives::Made),
+            (F::Hash, [text]) => self.plain(&quote!(hash), &[text], Gives::Always),
             (F::Trim, [text]) => self.plain(&quote!(trim), &[text], Gives::Always),
             (F::Replace, [text, old, new]) => {
                 self.plain(&quote!(replace), &[text, old, new], Gives::Made)
@@ -251,14 +252,19 @@ impl Writer<'_> {
     }
 
     fn calendar(&mut self, time: &Expr, zone: Option<&Expr>) -> (Code, TokenStream) {
-        let seconds = match zone.map(|zone| &zone.kind) {
-            Some(Kind::Literal(Literal::Int(seconds))) => *seconds,
-            _ => 0,
-        };
-        let seconds = proc_macro2::Literal::i64_unsuffixed(seconds);
         let time = self.code(time);
         let value = time.value();
-        let date = quote!(calendar(#value, #seconds));
+        let date = match zone.map(|zone| &zone.kind) {
+            Some(Kind::Literal(Literal::Bytes(table))) => {
+                let table = proc_macro2::Literal::byte_string(table);
+                quote!(calendar_in(#value, #table))
+            }
+            Some(Kind::Literal(Literal::Int(seconds))) => {
+                let seconds = proc_macro2::Literal::i64_unsuffixed(*seconds);
+                quote!(calendar(#value, #seconds))
+            }
+            _ => quote!(calendar(#value, 0)),
+        };
         (time, date)
     }
 }

@@ -259,6 +259,8 @@ pub enum Function {
     Index,
     /// `size(x)`: code points, bytes, members
     Size,
+    /// `hash(text)`: an int that is not negative, the same in every version
+    Hash,
     /// `a.contains(b)`
     Contains,
     /// `a.startsWith(b)`
@@ -280,7 +282,7 @@ pub enum Function {
     /// `list.join()`, `list.join(b)`
     JoinWith,
     /// `t.getFullYear()`; of this and the following the second operand, if there is
-    /// one, is the zone as an offset in seconds, a literal int.
+    /// one, is the zone: a literal int, its offset in seconds, or literal bytes, its table of offsets.
     FullYear,
     /// `t.getMonth()`, 0 to 11
     Month,

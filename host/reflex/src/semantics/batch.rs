@@ -50,6 +50,7 @@ impl Batch {
         };
         let mut next = 0;
         let mut checker = Checker::new(scope, &mut next);
+        checker.rejects_impossible = false;
         let (tree, _) = parse(text, 0, false).map_err(|problem| problem.message)?;
         let expr = checker.expr(&tree);
         let (Some(expr), []) = (expr, &checker.found[..]) else {
@@ -124,6 +125,7 @@ impl Batch {
             least: Least::NOTHING,
             pause: None,
             reads_words: true,
+            reads_skill: false,
             cost: 0,
         };
         manifest.add(&mut component);

@@ -50,6 +50,15 @@ pub struct Metadata {
     /// Unique among the reflexes of a mesh: a-z, 0-9 and `-`.
     #[schemars(extend("format" = "kgents-label", "examples" = ["back-off-on-warnings"]))]
     pub name: String,
+    /// Its Kubernetes namespace; the mesh does not read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// Kubernetes labels; the mesh does not read them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// Kubernetes annotations; the mesh does not read them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
 }
 
 /// What wakes a rule, when it acts, and what it does then.

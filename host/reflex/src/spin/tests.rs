@@ -20,6 +20,7 @@ fn reflex(name: &str) -> (String, Vec<u8>) {
         least: Least::NOTHING,
         pause: None,
         reads_words: true,
+        reads_skill: false,
         cost: 1,
     };
     manifest.add(&mut component);

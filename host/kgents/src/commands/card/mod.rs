@@ -18,7 +18,7 @@ use crate::config::run::{self, Found};
 use crate::config::values::KeySource;
 use crate::config::{self, MeshFile, folder, mesh_file};
 use crate::exit::{Exit, Failure};
-use crate::output::{Style, safe};
+use crate::output::{Style, one_line, safe};
 use crate::up::trusted;
 
 pub async fn run(command: CardCommand, context: &Context) -> Result<Exit, Failure> {
@@ -119,14 +119,14 @@ fn verdict(card: &str, standing: &Standing, style: &Style) -> String {
                 "{} {} is signed by {}\n{} {}, key {}, {} form",
                 style.green("verified"),
                 safe(card),
-                style.bold(&safe(&verified.signer)),
+                style.bold(&one_line(&verified.signer)),
                 style.dim("signature   "),
                 verified.algorithm,
-                safe(&verified.key_id),
+                one_line(&verified.key_id),
                 verified.form,
             );
             if !verified.not_covered.is_empty() {
-                let members = safe(&verified.not_covered.join(", "));
+                let members = one_line(&verified.not_covered.join(", "));
                 text.push_str(&format!(
                     "\n{}  {members}: anybody can have changed that",
                     style.yellow("not covered")
@@ -178,8 +178,26 @@ fn signing(args: &CardSignArgs, context: &Context) -> Result<Exit, Failure> {
 
 async fn show(args: &CardShowArgs, context: &Context) -> Result<Exit, Failure> {
     let card = source::read(args, context, &Web::new()?).await?;
-    let unreadable = |why: String| failed("CARD", format!("`{}`: {why}", card.from));
-    let json = Json::read(&card.bytes).map_err(|error| unreadable(error.to_string()))?;
+    let documents = source::documents(&card)?;
+    let all: Vec<Value> = documents
+        .iter()
+        .map(|bytes| described(bytes, &card.from))
+        .collect::<Result<_, _>>()?;
+    let text = |style: &Style| {
+        let texts: Vec<String> = all.iter().map(|shown| shown_text(shown, style)).collect();
+        texts.join("\n\n")
+    };
+    match all.as_slice() {
+        [only] => context.output.show(only, text),
+        _ => context.output.show(&all, text),
+    }
+    Ok(Exit::Done)
+}
+
+/// A card with what its signatures say of themselves.
+fn described(bytes: &[u8], from: &str) -> Result<Value, Failure> {
+    let unreadable = |why: String| failed("CARD", format!("`{from}`: {why}"));
+    let json = Json::read(bytes).map_err(|error| unreadable(error.to_string()))?;
     let signatures: Vec<Value> = protected(&json)
         .into_iter()
         .map(|header| match header {
@@ -194,26 +212,40 @@ async fn show(args: &CardShowArgs, context: &Context) -> Result<Exit, Failure> {
     let left_out = signed(&json, Form::Sdk)
         .map_err(|member| unreadable(format!("`{member}` can be taken for another member")))?;
     let original: Value =
-        serde_json::from_slice(&card.bytes).map_err(|error| unreadable(error.to_string()))?;
-    let shown = json!({
-        "signatures": signatures,
-        "left_out_by_sdks": left_out.left_out,
-        "card": original,
-    });
-    context
-        .output
-        .show(&shown, |style| shown_text(&shown, style));
-    Ok(Exit::Done)
+        serde_json::from_slice(bytes).map_err(|error| unreadable(error.to_string()))?;
+    Ok(
+        json!({ "signatures": signatures, "left_out_by_sdks": left_out.left_out, "card": original, }),
+    )
+}
+
+/// A resource or a card of an earlier version, with the fields of A2A 1.0 that are shown;
+/// `None` for one that the mesh would refuse.
+fn as_current(card: &Value) -> Option<Value> {
+    let card = kgents_gateway::Card::parse(kgents_gateway::call::Payload::of(card)).ok()?;
+    let interfaces = card.interfaces.iter();
+    let interfaces: Vec<Value> = interfaces
+        .map(|one| json!({ "protocolBinding": one.binding, "url": one.url }))
+        .collect();
+    Some(
+        json!({ "name": card.name, "description": card.description, "supportedInterfaces": interfaces, "skills": card.skills }),
+    )
 }
 
 fn shown_text(shown: &Value, style: &Style) -> String {
     let text = |value: &Value, name: &str| {
         let text = value.get(name).and_then(Value::as_str);
-        text.map(safe).unwrap_or_default()
+        text.map(one_line).unwrap_or_default()
     };
     let items =
         |value: Option<&Value>| value.and_then(Value::as_array).cloned().unwrap_or_default();
     let card = shown.get("card").unwrap_or(&Value::Null);
+    let written = || match card.get("spec").zip(card.pointer("/metadata/name")) {
+        Some((spec, name)) => {
+            json!({ "name": name, "description": spec.get("description"), "skills": spec.get("skills") })
+        }
+        None => card.clone(),
+    };
+    let card = &as_current(card).unwrap_or_else(written);
     let mut lines = vec![format!(
         "{}  {}",
         style.bold(&text(card, "name")),

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use http::StatusCode;
+use kgents_document::{Mistake, Node, Value};
 use kgents_mesh::cards::KEYS_PATH;
 use kgents_mesh::dial::Poster;
 use serde_json::value::RawValue;
@@ -60,12 +61,38 @@ impl Web {
 
 /// Reads a file, relative to `dir`.
 pub fn file(dir: &Path, file: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(dir.join(file)).map_err(|error| {
+    let unreadable = |why: String| {
         failed(
             "FILE",
-            format!("`{}` cannot be read: {error}", file.display()),
+            format!("`{}` cannot be read: {why}", file.display()),
         )
-    })
+    };
+    let bytes = std::fs::read(dir.join(file)).map_err(|error| unreadable(error.to_string()))?;
+    let text =
+        kgents_document::decode(&bytes).map_err(|mistake| unreadable(mistake.to_string()))?;
+    Ok(text.as_bytes().to_vec())
+}
+
+/// The cards of a file as JSON. A file that is JSON stays as it is, for its signatures.
+pub fn documents(card: &Card) -> Result<Vec<Vec<u8>>, Failure> {
+    let text = String::from_utf8_lossy(&card.bytes);
+    if text.trim_start().starts_with('{') {
+        return Ok(vec![card.bytes.clone()]);
+    }
+    let invalid = |why: String| failed("CARD", format!("`{}`: {why}", card.from));
+    let json = |node: Result<Node, Mistake>| match node {
+        Ok(node) if matches!(node.value, Value::Map(_)) => Ok(node.to_json().into_bytes()),
+        Ok(node) => Err(invalid(format!(
+            "it is {}, not a card in JSON or YAML",
+            node.kind()
+        ))),
+        Err(mistake) => Err(invalid(mistake.to_string())),
+    };
+    let nodes = kgents_document::kubernetes::resources(&text);
+    if nodes.is_empty() {
+        return Err(invalid("it is empty".to_owned()));
+    }
+    nodes.into_iter().map(json).collect()
 }
 
 /// Finds the card that is meant.

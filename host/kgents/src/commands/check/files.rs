@@ -212,7 +212,15 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
         None => "none here; the built-in defaults count (kgents init DIR writes them)".to_owned(),
     };
     let (finding, policies) = policies(&config.policies);
-    let findings = vec![Finding::ok("mesh folder", read), finding];
+    let mut findings = vec![Finding::ok("mesh folder", read)];
+    let warnings = config
+        .mesh_dir
+        .iter()
+        .flat_map(|dir| folder::warnings(dir, &config.mesh, &config.cards));
+    findings.extend(
+        warnings.map(|message| Finding::warn("mesh folder", message, "correct, move or delete it")),
+    );
+    findings.push(finding);
     (findings, Some(Folder { config, policies }))
 }
 

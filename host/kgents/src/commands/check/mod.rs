@@ -7,6 +7,7 @@ mod decisions;
 mod encoder;
 mod files;
 mod learning;
+mod problems;
 mod reflexes;
 mod routing;
 mod runtime;

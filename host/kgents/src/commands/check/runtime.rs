@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::files::Folder;
-use super::{Finding, learning, reflexes, routing};
+use super::{Finding, learning, problems, reflexes, routing};
 use crate::client::{Mesh, chain};
 use crate::clock;
 use crate::commands::Context;
@@ -121,6 +121,7 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
         findings.extend(reflexes::in_force(mesh, on_disk.misread).await);
         findings.extend(routing::in_force(mesh, on_disk.has_encoder).await);
         findings.extend(learning::learnt(mesh).await);
+        findings.extend(problems::known(mesh).await);
     }
     findings
 }

@@ -1,19 +1,27 @@
 //! The secrets that the mesh shows agents.
 
+use std::path::Path;
+
 use super::Finding;
 use crate::config::{Card, secrets};
 
 /// The files that hold no secret that can be shown, by the cards that name them.
 pub fn unusable(cards: &[Card]) -> Vec<Finding> {
-    cards.iter().filter_map(looked_at).collect()
+    let mut findings = Vec::new();
+    for card in cards {
+        if let Card::File { path, json } = card {
+            findings.extend(
+                secrets::files(json)
+                    .iter()
+                    .filter_map(|file| looked_at(path, file)),
+            );
+        }
+    }
+    findings
 }
 
-fn looked_at(card: &Card) -> Option<Finding> {
-    let Card::File { path, json } = card else {
-        return None;
-    };
-    let file = secrets::file(json)?;
-    let why = match std::fs::read_to_string(&file) {
+fn looked_at(path: &Path, file: &Path) -> Option<Finding> {
+    let why = match kgents_mesh::dial::secret_file(file) {
         Ok(secret) => flaw(secret.trim())?.to_owned(),
         Err(error) => format!("cannot be read: {error}"),
     };

@@ -59,7 +59,7 @@ pub async fn play(
         desk(Arc::new(Calc)).await?,
         desk(Arc::new(TextStats)).await?,
     );
-    register(stage, context, &callers, &[&calc, &text_stats]).await;
+    register(stage, &callers, &[&calc, &text_stats]).await;
     list(stage, &callers).await;
     ask_around(stage, &callers, facts.encoder.is_some()).await;
     rights::show(stage, &callers, facts.encoder.is_some()).await;
@@ -141,14 +141,14 @@ async fn desk(trade: Arc<dyn Trade>) -> Result<Desk, Failure> {
     })
 }
 
-async fn register(stage: &mut Stage, context: &Context, callers: &Callers, desks: &[&Desk]) {
+async fn register(stage: &mut Stage, callers: &Callers, desks: &[&Desk]) {
     let mut step = stage.begin("Two agents are registered by their cards' URLs");
     let typed = |url: &str| format!("$ kgents agents add {url} --allow everyone");
     let mut all = Vec::new();
     let mut kept: Kept = Ok(());
     for desk in desks {
         let url = desk.card_url();
-        match register_one(context, callers, &url).await {
+        match register_one(callers, &url).await {
             Ok(added) => all.push((url, added)),
             Err(failure) => {
                 stage.ask(&mut step, typed(&url));
@@ -175,13 +175,10 @@ async fn register(stage: &mut Stage, context: &Context, callers: &Callers, desks
     stage.end(step, kept.and(both));
 }
 
-async fn register_one(context: &Context, callers: &Callers, url: &str) -> Result<Added, Failure> {
+async fn register_one(callers: &Callers, url: &str) -> Result<Added, Failure> {
     let policies = allow::policies_of(&callers.operator)?;
-    let source = url
-        .parse()
-        .map_err(|error: String| Failure::new(Exit::Failed, "CARD", error))?;
-    let dir = &context.environment.current_dir;
-    let registered = agents::register(&source, None, &callers.operator, dir).await?;
+    let body = serde_json::json!({ "url": url }).to_string().into_bytes();
+    let registered: agents::Registered = callers.operator.post("/v1/agents", body).await?;
     let mut added = Added::from(registered);
     let policy = allow::write(&policies, &added.name)?;
     added.policy = Some(policy.display().to_string());

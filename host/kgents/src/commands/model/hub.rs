@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response, StatusCode, Uri, header};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Body as _, Bytes, Incoming};
 use hyper_rustls::HttpsConnectorBuilder;
@@ -33,6 +33,9 @@ const BYTES_MAX: usize = 128 * 1024 * 1024;
 const ELSEWHERE: &str = "set HTTPS_PROXY or, for a mirror of the hub, HF_ENDPOINT; or fetch \
                          model.safetensors and vocab.txt elsewhere and use --from DIR";
 
+/// A mirror's address and an `Authorization` value, each if the environment has one.
+pub type Access<'a> = (Option<&'a str>, Option<&'a HeaderValue>);
+
 /// The hub's address, or the mirror's.
 pub fn address(endpoint: Option<&str>) -> &str {
     endpoint.unwrap_or(HUB).trim_end_matches('/')
@@ -43,14 +46,14 @@ pub fn address(endpoint: Option<&str>) -> &str {
 /// # Errors
 /// When the hub cannot be reached or does not have it, with what helps.
 pub async fn fetch(
-    endpoint: Option<&str>,
+    (endpoint, token): Access<'_>,
     name: &str,
     bar: &ProgressBar,
 ) -> Result<Bytes, Failure> {
     let hub = address(endpoint);
     let url = format!("{hub}/{FILES}/{name}");
     let fetching = async {
-        let response = follow(&url).await?;
+        let response = follow(&url, token).await?;
         read(response, bar).await
     };
     fetching
@@ -58,14 +61,16 @@ pub async fn fetch(
         .map_err(|problem| super::failed(format!("`{url}`: {problem}")).hint(ELSEWHERE))
 }
 
-/// Asks for `url`, and for what it leads to.
-async fn follow(url: &str) -> Result<Response<Incoming>, String> {
+/// Asks for `url`, and for what it leads to. Only the first host gets the token.
+async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response<Incoming>, String> {
     let mut url: Uri = url
         .parse()
         .map_err(|error| format!("it is no URL: {error}"))?;
     let is_secure = url.scheme_str() == Some("https");
+    let hub = url.authority().cloned();
     for _ in 0..=REDIRECTS_MAX {
-        let asking = tokio::time::timeout(SILENCE_MAX, get(url.clone()));
+        let token = token.filter(|_| url.authority() == hub.as_ref());
+        let asking = tokio::time::timeout(SILENCE_MAX, get(url.clone(), token));
         let response = asking
             .await
             .map_err(|_| "it does not answer".to_owned())??;
@@ -98,7 +103,7 @@ fn join(from: &Uri, location: &str) -> Result<Uri, String> {
     Uri::from_parts(parts).map_err(|error| format!("it leads to no URL: {error}"))
 }
 
-async fn get(url: Uri) -> Result<Response<Incoming>, String> {
+async fn get(url: Uri, token: Option<&HeaderValue>) -> Result<Response<Incoming>, String> {
     let mut http = HttpConnector::new();
     http.enforce_http(false);
     // The provider is named, since a process may hold more than one.
@@ -108,13 +113,16 @@ async fn get(url: Uri) -> Result<Response<Incoming>, String> {
         .map_err(|error| format!("the system's certificate roots cannot be read: {error}"))?
         .https_or_http()
         .enable_http1();
-    let request = Request::get(url.clone())
+    let mut request = Request::get(url.clone())
         .header(
             header::USER_AGENT,
             concat!("kgents/", env!("CARGO_PKG_VERSION")),
         )
         .body(Empty::<Bytes>::new())
         .map_err(|error| error.to_string())?;
+    request
+        .headers_mut()
+        .extend(token.map(|token| (header::AUTHORIZATION, token.clone())));
     let builder = Client::builder(TokioExecutor::new());
     let asked = match proxy(&Matcher::from_env(), &url)? {
         Some(proxy) => {
@@ -211,7 +219,7 @@ mod tests {
         ])
         .await;
         let bar = ProgressBar::hidden();
-        let file = fetch(Some(&format!("{hub}/")), "vocab.txt", &bar)
+        let file = fetch((Some(&format!("{hub}/")), None), "vocab.txt", &bar)
             .await
             .unwrap();
         assert_eq!(&file[..], b"words");
@@ -232,7 +240,9 @@ mod tests {
         for (answer, problem) in answers {
             let (hub, _asked) = mirror(Box::leak(Box::new([answer]))).await;
             let bar = ProgressBar::hidden();
-            let failure = fetch(Some(&hub), "vocab.txt", &bar).await.unwrap_err();
+            let failure = fetch((Some(&hub), None), "vocab.txt", &bar)
+                .await
+                .unwrap_err();
             assert!(failure.message.contains(problem), "{}", failure.message);
             assert!(failure.hint.is_some_and(|hint| hint.contains("--from")));
         }

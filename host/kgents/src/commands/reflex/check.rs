@@ -56,17 +56,20 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(if wrong == 0 { Exit::Done } else { Exit::Failed })
 }
 
-/// Where requests pass that the rule might refuse, a sentence each.
+/// The optional values that a rule reads without checking for them, a sentence each.
 fn warned(checked: &Checked) -> Vec<String> {
-    if !checked.manifest.may.contains(&Deed::Deny) {
-        return Vec::new();
-    }
+    let outcome = match checked.manifest.may.contains(&Deed::Deny) {
+        true => "is refused",
+        false => "makes it fault",
+    };
     let headers = assumed::headers(&checked.program).into_iter();
-    let told = headers.map(|header| {
+    let headers = headers.map(|name| (name, format!("\"{name}\" in request.headers")));
+    let fields = assumed::fields(&checked.program).into_iter();
+    let fields = fields.map(|name| (name, format!("has({name})")));
+    let warning = |(name, test)| {
         format!(
-            "a request without `{header}` passes, as the rule has no value for it; ask \
-             `\"{header}\" in request.headers` first"
+            "a request without `{name}` {outcome}, as the rule has no value for it; ask `{test}` first"
         )
-    });
-    told.collect()
+    };
+    headers.chain(fields).map(warning).collect()
 }

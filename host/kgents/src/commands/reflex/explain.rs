@@ -140,6 +140,7 @@ fn live_text(live: &Live, style: &Style) -> String {
         least: Least::NOTHING,
         pause: None,
         reads_words: true,
+        reads_skill: false,
         cost: live.cost,
     };
     let state = if live.state == "running" {

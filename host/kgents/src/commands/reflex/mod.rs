@@ -19,6 +19,7 @@ use serde::Serialize;
 use super::Context;
 use crate::cli::ReflexCommand;
 use crate::config::bytes_of;
+use crate::config::walk::{files_below, has_extension};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe, tell};
 
@@ -64,18 +65,34 @@ impl Rule {
         };
         let bytes = read
             .map_err(|why| Failure::new(Exit::Usage, "REFLEX_FILE", format!("`{shown}` {why}")))?;
+        let decoded = kgents_document::decode(&bytes);
+        let bytes = decoded.as_deref().map_or(bytes.as_slice(), str::as_bytes);
         let garbled = if bytes.starts_with(COMPILED) {
             let message = "this is a compiled reflex, and its YAML is wanted here";
             let mistake = Mistake::from(kgents_document::Mistake::whole("", message));
             Some(mistake.hint("a mesh runs it: put it into reflexes/ of the mesh folder"))
         } else {
-            kgents_reflex::text(&bytes).err()
+            kgents_reflex::text(bytes).err()
         };
         Ok(Self {
             shown,
             garbled,
-            text: String::from_utf8_lossy(&bytes).into_owned(),
+            text: String::from_utf8_lossy(bytes).into_owned(),
         })
+    }
+
+    /// One rule for each reflex of the file.
+    fn split(self) -> Vec<Self> {
+        let texts = kgents_reflex::split(self.text.as_bytes());
+        let Some(texts) = texts.filter(|texts| texts.len() > 1 && self.garbled.is_none()) else {
+            return vec![self];
+        };
+        let rule = |text| Self {
+            shown: self.shown.clone(),
+            text,
+            garbled: None,
+        };
+        texts.into_iter().map(rule).collect()
     }
 
     fn check(&self) -> Result<Checked, Vec<Mistake>> {
@@ -120,7 +137,8 @@ fn rules(named: &[PathBuf], context: &Context) -> Result<Vec<Rule>, Failure> {
         }),
         read => read,
     };
-    files.iter().map(read).collect()
+    let rules: Vec<Rule> = files.iter().map(read).collect::<Result<_, _>>()?;
+    Ok(rules.into_iter().flat_map(Rule::split).collect())
 }
 
 /// The files that the command line names, folders replaced by the YAML in them.
@@ -132,34 +150,28 @@ fn files(named: &[PathBuf], context: &Context) -> Result<Vec<PathBuf>, Failure> 
             files.push(name.clone());
             continue;
         }
-        let entries = std::fs::read_dir(&path).map_err(|error| {
-            let message = format!("`{}` cannot be read: {error}", name.display());
+        let entries = files_below(&path, |_| true).map_err(|(folder, error)| {
+            let message = format!("`{}` cannot be read: {error}", name.join(folder).display());
             Failure::new(Exit::Usage, "REFLEX_FILE", message)
         })?;
         let before = files.len();
-        let entries = entries
-            .filter_map(Result::ok)
-            .map(|entry| entry.file_name());
         files.extend(
             entries
-                .map(|entry| name.join(entry))
-                .filter(|file| is_yaml(file)),
+                .iter()
+                .filter(|file| is_yaml(file))
+                .map(|file| name.join(file)),
         );
         if files.len() == before {
             let message = format!("there is no .yaml in `{}`", name.display());
             return Err(Failure::new(Exit::Usage, "REFLEX_FILE", message)
                 .hint("write a rule: kgents reflex new"));
         }
-        if let Some(found) = files.get_mut(before..) {
-            found.sort();
-        }
     }
     Ok(files)
 }
 
 fn is_yaml(file: &Path) -> bool {
-    let ending = file.extension();
-    ending.is_some_and(|ending| ending == "yaml" || ending == "yml")
+    has_extension(file, &["yaml", "yml"])
 }
 
 /// A mistake as it is shown, in colours: bad, where, what to do.

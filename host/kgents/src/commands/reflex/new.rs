@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::Rule;
 use crate::cli::{ReflexNewArgs, Wake};
 use crate::commands::Context;
-use crate::config::MESH_FILE;
+use crate::config::folder::mesh_file;
 use crate::exit::{Exit, Failure};
 
 #[derive(Serialize)]
@@ -57,7 +57,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
         )?),
     };
     let here = &context.environment.current_dir;
-    let folder = if here.join(MESH_FILE).exists() {
+    let folder = if mesh_file(here).is_some() {
         PathBuf::from("reflexes")
     } else {
         PathBuf::new()

@@ -99,7 +99,7 @@ fn component(
     workshop: &mut Option<Workshop>,
     context: &Context,
 ) -> Result<Vec<u8>, Failure> {
-    if file.extension().is_some_and(|ending| ending == "wasm") {
+    if crate::config::walk::has_extension(file, &["wasm"]) {
         return fs::read(context.environment.current_dir.join(file)).map_err(|error| {
             let message = format!("`{}` cannot be read: {error}", file.display());
             Failure::new(Exit::Usage, "REFLEX_FILE", message)

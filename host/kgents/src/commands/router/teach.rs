@@ -54,8 +54,8 @@ fn read(folder: &Path, file: &str, agent: &str) -> Result<Taught, Failure> {
         Failure::new(Exit::Failed, "EXAMPLES_FILE", format!("{file}: {message}"))
             .hint("correct or remove the file")
     };
-    let text = match std::fs::read_to_string(folder.join(file)) {
-        Ok(text) => text,
+    let bytes = match std::fs::read(folder.join(file)) {
+        Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return Ok(Taught {
                 agent: agent.to_owned(),
@@ -64,6 +64,7 @@ fn read(folder: &Path, file: &str, agent: &str) -> Result<Taught, Failure> {
         }
         Err(error) => return Err(wrong(error.to_string())),
     };
+    let text = kgents_document::decode(&bytes).map_err(|mistake| wrong(mistake.to_string()))?;
     taught(file, &text).map_err(|mistakes| {
         let mistakes: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
         wrong(mistakes.join("; "))
@@ -90,7 +91,7 @@ fn take(taught: &mut Taught, examples: impl Iterator<Item = String>, not: bool) 
 fn written(taught: &Taught) -> String {
     let agent = json!(taught.agent);
     let mut text = format!(
-        "# Written by `kgents router teach`, which keeps everything here but comments.\n\
+        "# Written by `kgents router teach`, which keeps `spec`, but not comments or other metadata.\n\
          apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\nmetadata:\n  name: {agent}\n\
          spec:\n  agent: {agent}\n"
     );

@@ -12,9 +12,12 @@ use std::sync::Arc;
 /// What a caller is told whose request a rule cannot judge.
 const UNJUDGED: &str = "it cannot be judged; a shorter one may be";
 
+/// The reason given to a caller whose request made a rule fault.
+const FAULTED: &str = "the rule failed on this request; `kgents check` shows why";
+
 impl Deployed {
-    /// An expression had no value, and nothing is done, which has to be seen: a request passes
-    /// that the rule might refuse. But none passes it that is more than it can look at.
+    /// An expression had no value. Nothing is done, but a request that the rule may deny is refused:
+    /// a caller could otherwise pass the rule by leaving a field out.
     pub(super) fn faulted(
         &self,
         version: &Version,
@@ -26,8 +29,7 @@ impl Deployed {
         let came = Came::from(fault);
         if let Some(untold) = self.guard.faulted(woken.now.steady) {
             let then = match is_request && version.may_deny() {
-                true if is_too_much => "the request is refused",
-                true => "the request passes",
+                true => "the request is refused",
                 false => "nothing is done",
             };
             tracing::warn!(reflex = &*self.name, reason = %came, then, untold, "a reflex faults");
@@ -38,7 +40,11 @@ impl Deployed {
         if !(is_request && is_too_much) && self.faults_too_often(version, woken) {
             self.strike(version, woken, reason);
         }
-        unjudged(version, woken).filter(|_| is_too_much)
+        let mut reaction = unjudged(version, woken)?;
+        if !is_too_much {
+            reaction.actions = vec![Action::Deny(FAULTED.to_owned())];
+        }
+        Some(reaction)
     }
 
     /// Counts a fault; tells whether it has to be stopped for it. Callers write requests, and

@@ -37,6 +37,11 @@ impl Breaker {
         *self = Self::default();
     }
 
+    /// Asks nothing for `wait`, as the endpoint has requested.
+    pub fn pause(&mut self, now: Instant, wait: Duration) {
+        self.until = Some(now + wait);
+    }
+
     /// Notes a failure.
     pub fn failed(&mut self, now: Instant) {
         self.failures = self.failures.saturating_add(1);

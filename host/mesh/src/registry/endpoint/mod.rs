@@ -29,6 +29,14 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 /// Largest answer that is read.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Longer texts are truncated. About 500 tokens of English, which is llama.cpp's batch size and
+/// the context of many embedding models.
+const TEXT_BYTES_MAX: usize = 2000;
+/// A text up to this length is not refused for its length.
+const SHORT_TEXT_BYTES: usize = 128;
+/// The longest `Retry-After` that is honoured.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+
 /// Which endpoint, and how to ask it.
 #[derive(Clone, Debug)]
 pub struct EndpointSettings {
@@ -183,6 +191,31 @@ impl Endpoint {
         Ok(vectors.fitted)
     }
 
+    /// Asks for truncated texts. A single one that is refused is halved until it is short: servers
+    /// answer 400, 413 or, like llama.cpp, 500 for a text above their limit.
+    fn ask_truncated(
+        &self,
+        texts: &[&str],
+        limit: Duration,
+    ) -> Result<Vec<Embedding>, EncodeError> {
+        let (begun, mut left, mut bytes_max) = (Instant::now(), limit, TEXT_BYTES_MAX);
+        loop {
+            let cut = texts
+                .iter()
+                .filter_map(|text| text.get(..text.floor_char_boundary(bytes_max)));
+            let cut: Vec<&str> = cut.collect();
+            match (self.ask(&cut, left), cut.as_slice()) {
+                (Err(EncodeError::Input(_) | EncodeError::Status(500)), [only])
+                    if only.len() > SHORT_TEXT_BYTES =>
+                {
+                    bytes_max = only.len() / 2
+                }
+                (outcome, _) => return outcome,
+            }
+            left = limit.saturating_sub(begun.elapsed());
+        }
+    }
+
     /// Whether a failure says that the endpoint does not work. A text that it does
     /// not take says nothing of it, nor does being late with many texts, or within
     /// less than the configured time.
@@ -199,10 +232,14 @@ impl Endpoint {
         if !self.breaker.lock().may_ask(Instant::now()) {
             return Err(EncodeError::Resting);
         }
-        let outcome = self.ask(texts, limit);
+        let outcome = self.ask_truncated(texts, limit);
         let mut breaker = self.breaker.lock();
+        let has_long_text = texts.iter().any(|text| text.len() > SHORT_TEXT_BYTES);
         match &outcome {
             Ok(_) => breaker.worked(),
+            Err(EncodeError::Throttled(wait)) => breaker.pause(Instant::now(), *wait),
+            // The caller tries again with fewer texts.
+            Err(EncodeError::Status(500)) if texts.len() > 1 && has_long_text => {}
             Err(error) if self.counts(error, texts.len(), limit) => {
                 breaker.failed(Instant::now());
             }
@@ -290,16 +327,41 @@ async fn post(
     if matches!(outcome, Err(PostError::Broken)) {
         outcome = poster.post(url, headers, body, ANSWER_BYTES_MAX).await;
     }
-    let (status, body) = outcome.map_err(|error| match error {
+    let answer = outcome.map_err(|error| match error {
         PostError::TooLarge => EncodeError::TooLarge(ANSWER_BYTES_MAX),
         error => EncodeError::Unreachable(error.to_string()),
     })?;
+    if let Some(wait) = retry_after(&answer) {
+        return Err(EncodeError::Throttled(wait));
+    }
+    let status = answer.status();
     match status {
-        status if status.is_success() => Ok(body),
+        status if status.is_success() => Ok(answer.into_body()),
         // What such an answer says may repeat the key, so it is not told.
         StatusCode::BAD_REQUEST
         | StatusCode::PAYLOAD_TOO_LARGE
         | StatusCode::UNPROCESSABLE_ENTITY => Err(EncodeError::Input(status.as_u16())),
         status => Err(EncodeError::Status(status.as_u16())),
     }
+}
+
+/// How long an answer of 429 or 503 asks to wait. Source: RFC 9110 §10.2.3.
+fn retry_after(answer: &http::Response<Bytes>) -> Option<Duration> {
+    let is_busy = matches!(
+        answer.status(),
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
+    );
+    let value = answer
+        .headers()
+        .get(header::RETRY_AFTER)
+        .filter(|_| is_busy)?;
+    let value = value.to_str().ok()?;
+    let wait = match value.parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok()?,
+        Err(_) => httpdate::parse_http_date(value)
+            .ok()?
+            .duration_since(std::time::SystemTime::now())
+            .ok()?,
+    };
+    Some(wait.min(RETRY_AFTER_MAX))
 }

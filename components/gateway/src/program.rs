@@ -1,0 +1,58 @@
+//! How the mesh starts an MCP server, as an AgentCard resource describes it.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// How an MCP server is started. It runs on the mesh's machine, so only a card in the mesh
+/// folder may name a program.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Program {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// Its environment. Of the mesh's own it inherits only PATH, HOME, LANG, TMPDIR, SYSTEMROOT
+    /// and TZ.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, EnvValue>,
+    /// Its working directory, relative to the mesh folder; by default the mesh folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cwd: Option<String>,
+}
+
+/// The value of an environment variable.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, deny_unknown_fields)]
+pub enum EnvValue {
+    /// Text, in which `${NAME}` and `${NAME:-default}` stand for the mesh's own variables.
+    Text(String),
+    /// The content of a file.
+    File {
+        /// Its path, relative to the mesh folder.
+        file: String,
+    },
+    /// One of the mesh's own variables.
+    Env {
+        /// Its name.
+        env: String,
+    },
+}
+
+/// Arguments may be secrets.
+impl std::fmt::Debug for Program {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Program")
+            .field("command", &self.command.first())
+            .field("env", &self.env)
+            .field("cwd", &self.cwd)
+            .finish()
+    }
+}
+
+/// The text may be a secret.
+impl std::fmt::Debug for EnvValue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("…")
+    }
+}

@@ -1,0 +1,37 @@
+//! Reports what the running mesh itself knows to be wrong.
+
+use super::Finding;
+use crate::client::{Mesh, chain};
+use crate::up::{Problem, Subject};
+
+/// One finding for each problem on the admin listener's `/problems`.
+pub async fn known(mesh: &Mesh) -> Vec<Finding> {
+    let problems = match mesh.admin("/problems").await {
+        Ok(page) => serde_json::from_str::<Vec<Problem>>(&page).map_err(|error| error.to_string()),
+        Err(error) => Err(chain(&error)),
+    };
+    match problems {
+        Ok(problems) => problems.into_iter().map(finding).collect(),
+        Err(why) => {
+            let fix = "see whether the address under `admin` in mesh.yaml answers";
+            vec![Finding::warn(
+                "mesh",
+                format!("its problems cannot be read: {why}"),
+                fix,
+            )]
+        }
+    }
+}
+
+fn finding(problem: Problem) -> Finding {
+    let subject = match problem.subject {
+        Subject::Settings => "mesh folder",
+        Subject::Agents => "agents",
+        Subject::Encoder => "encoder",
+        Subject::Reflexes => "reflexes",
+    };
+    match problem.is_error {
+        true => Finding::fail(subject, problem.message, problem.fix),
+        false => Finding::warn(subject, problem.message, problem.fix),
+    }
+}

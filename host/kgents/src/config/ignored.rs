@@ -1,0 +1,150 @@
+//! Finds files that look meant for the mesh but are not read, such as `policy/deny.cedar` or
+//! `policies/deny.cedar.txt`. Ignoring one silently could switch a `forbid` off.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use super::folder::{self, AGENTS, MESH_FILE, POLICIES};
+use super::mesh_file::MeshFile;
+use super::values::CardSource;
+use super::walk::{files_below, has_extension};
+
+/// How deep to look outside the folders that the mesh reads. A mesh folder may be a project's
+/// root, with any number of unrelated files below it.
+const DEPTH_MAX: usize = 2;
+/// Folders of build tools.
+const SKIPPED: [&str; 3] = ["node_modules", "target", "venv"];
+/// How much of a file is read to recognise it.
+const HEAD_BYTES: u64 = 4096;
+/// Extensions of the files that the mesh reads.
+const EXTENSIONS: [&str; 5] = ["cedar", "yaml", "yml", "json", "wasm"];
+
+/// One message for each such file: its path, and how to have it read.
+pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
+    let enter = |folder: &Path| {
+        let is_near = folder.iter().count() <= DEPTH_MAX
+            && !SKIPPED.iter().any(|name| folder.ends_with(name))
+            && dir.join(folder).read_dir().is_ok()
+            && folder::mesh_file(&dir.join(folder)).is_none();
+        is_near || !folder::endings(top_folder(folder)).is_empty()
+    };
+    let listed = mesh.agents.iter().filter_map(|source| match source {
+        CardSource::File(file) => Some(dir.join(file)),
+        CardSource::Url(_) => None,
+    });
+    let main = folder::mesh_file(dir).map(|file| dir.join(file));
+    let read: Vec<PathBuf> = listed.chain(main).collect();
+    // A folder that the mesh reads and cannot list is reported where it is read.
+    let all = files_below(dir, enter).unwrap_or_default();
+    let unread = all.iter().filter(|file| {
+        !read.contains(&dir.join(file)) && !has_extension(file, folder::endings(top_folder(file)))
+    });
+    let message = |file: &PathBuf| {
+        let fix = fix(file, || head(&dir.join(file)))?;
+        Some(format!("`{}` is not read: {fix}", file.display()))
+    };
+    unread.filter_map(message).collect()
+}
+
+fn top_folder(path: &Path) -> &str {
+    let first = path.iter().next();
+    first.and_then(|name| name.to_str()).unwrap_or_default()
+}
+
+/// How to have an unread file read; `None` if it does not look meant for the mesh.
+fn fix(file: &Path, head: impl FnOnce() -> String) -> Option<String> {
+    let name = file.file_name()?.to_string_lossy().to_lowercase();
+    let is_backup = name.ends_with(['~', '#']) || has_extension(file, &["new", "swp"]);
+    if is_backup || has_extension(file, &["md", "log"]) || name.starts_with("readme") {
+        return None;
+    }
+    let suffixes: Vec<&str> = name.split('.').skip(1).collect();
+    let has_mesh_suffix = suffixes.iter().any(|suffix| EXTENSIONS.contains(suffix));
+    let is_top_level = file.iter().count() == 1;
+    let is_main = |extension: &&str| name.starts_with(&format!("mesh.{extension}"));
+    if is_top_level && ["yaml", "yml", "json"].iter().any(is_main) {
+        return Some(format!("the mesh has one settings file, {MESH_FILE}"));
+    }
+    let here = top_folder(file);
+    let is_in_read_folder = !folder::endings(here).is_empty();
+    let belongs = if suffixes.contains(&"cedar") {
+        Some(POLICIES)
+    } else if has_mesh_suffix || is_in_read_folder {
+        folder_by_content(&head())
+    } else {
+        None
+    };
+    let is_misnamed = is_in_read_folder && (has_mesh_suffix || here == POLICIES);
+    let belongs = belongs.or(is_misnamed.then_some(here))?;
+    let extension = folder::endings(belongs).first()?;
+    Some(format!(
+        "to use it, put it in {belongs}/ with the extension .{extension}"
+    ))
+}
+
+/// The folder for a file that starts like this.
+fn folder_by_content(head: &str) -> Option<&'static str> {
+    let compact = head.replace([' ', '"', '\''], "");
+    let has = |text: &str| compact.contains(text);
+    let mut kinds = folder::KINDS.iter();
+    let kind = kinds.find(|(kind, _)| has(".kgents.io/") && has(&format!("kind:{kind}")));
+    if let Some((_, folder)) = kind {
+        Some(folder)
+    } else if has("forbid(") || has("permit(") {
+        Some(POLICIES)
+    } else {
+        has("skills:[").then_some(AGENTS)
+    }
+}
+
+fn head(path: &Path) -> String {
+    let mut bytes = Vec::new();
+    // Opening a named pipe would block. An unreadable file is judged by its name.
+    if path.is_file()
+        && let Ok(file) = std::fs::File::open(path)
+    {
+        let _ = file.take(HEAD_BYTES).read_to_end(&mut bytes);
+    }
+    // Dropping NUL bytes makes the ASCII of UTF-16 searchable.
+    String::from_utf8_lossy(&bytes).replace('\0', "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misplaced_and_misnamed_files_are_named_and_others_are_not() {
+        let budget = "apiVersion: policy.kgents.io/v1\nkind: Budget\n";
+        let cases = [
+            ("deny.cedar", "", Some("policies/")),
+            ("policy/deny.cedar", "", Some("policies/")),
+            ("policies/team/deny.cedar.txt", "", Some("policies/")),
+            ("policies/deny", "", Some("policies/")),
+            ("agents/deny.cedar", "", Some("policies/")),
+            ("agents/planner.yaml.txt", "", Some("agents/")),
+            ("budget/sales.yaml", budget, Some("budgets/")),
+            ("policies/sales.yaml", budget, Some("budgets/")),
+            ("mesh.yml", "", Some("one settings file")),
+            ("policies/team/deny.CEDAR", "", None),
+            ("policies/README.md", "forbid (", None),
+            ("policies/deny.cedar~", "", None),
+            ("agents/planner.token", "secret", None),
+            ("compose.yaml", "services: {}", None),
+            ("mesh.schema.json", "{}", None),
+        ];
+        for (file, text, expected) in cases {
+            let dir = tempfile::tempdir().unwrap();
+            crate::templates::put(&dir.path().join(MESH_FILE), "").unwrap();
+            crate::templates::put(&dir.path().join(file), text).unwrap();
+            let found = files(dir.path(), &MeshFile::default());
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{file}");
+            if let Some(fix) = expected {
+                assert!(
+                    found[0].contains(file) && found[0].contains(fix),
+                    "{found:?}"
+                );
+            }
+        }
+    }
+}

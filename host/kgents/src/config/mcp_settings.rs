@@ -1,0 +1,251 @@
+//! Reads the MCP servers in the settings of Claude Desktop, Claude Code, Cursor and VS Code.
+
+use std::path::Path;
+
+use kgents_document::Node;
+use kgents_mesh::dial::variables::expand;
+use serde_json::{Map, Value, json};
+
+use super::read::parse_node;
+use super::servers::Server;
+
+/// Where the servers are: Claude and Cursor, VS Code's mcp.json, and its settings.json.
+const LISTS: [&str; 4] = ["/mcpServers", "/servers", "/mcp/servers", "/mcp.servers"];
+/// The keys of an entry that the mesh uses.
+const KEYS: [&str; 8] = [
+    "command",
+    "args",
+    "env",
+    "cwd",
+    "url",
+    "headers",
+    "type",
+    "description",
+];
+
+/// One server of the settings.
+pub struct Entry {
+    /// Its name there.
+    pub name: String,
+    /// The server, `None` if it is disabled, or why it cannot be imported.
+    pub server: Result<Option<Server>, String>,
+    /// What was not imported, a sentence each.
+    pub notes: Vec<String>,
+}
+
+/// The servers in `text`, which is the content of `file`; `None` if it is not such settings.
+pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, String>> {
+    let settings =
+        match jsonc_parser::parse_to_serde_value(text, &jsonc_parser::ParseOptions::default()) {
+            Ok(settings) => settings?,
+            Err(error) => {
+                return text
+                    .contains("\"mcpServers\"")
+                    .then(|| Err(format!("invalid JSON: {error}")));
+            }
+        };
+    let servers = LISTS
+        .iter()
+        .find_map(|list| settings.pointer(list)?.as_object())?;
+    if settings.get("skills").is_some() {
+        return None;
+    } else if servers.is_empty() {
+        return Some(Err("it lists no MCP server".to_owned()));
+    }
+    // The settings of a project are in its `.vscode` or `.cursor`, or in the project itself.
+    let folder = file.parent().unwrap_or(file);
+    let is_hidden = [".vscode", ".cursor"]
+        .iter()
+        .any(|name| folder.ends_with(name));
+    let workspace = folder.parent().filter(|_| is_hidden).unwrap_or(folder);
+    let entry = |(name, written): (&String, &Value)| {
+        let mut notes = Vec::new();
+        let server = server(written.clone(), workspace, &mut notes);
+        Entry {
+            name: name.clone(),
+            server,
+            notes,
+        }
+    };
+    Some(Ok(servers.iter().map(entry).collect()))
+}
+
+fn server(
+    mut written: Value,
+    workspace: &Path,
+    notes: &mut Vec<String>,
+) -> Result<Option<Server>, String> {
+    substitute(&mut written, workspace)?;
+    let Value::Object(mut entry) = written else {
+        return Err("it is not an object".to_owned());
+    };
+    if entry.remove("disabled") == Some(json!(true))
+        || entry.remove("enabled") == Some(json!(false))
+    {
+        notes.push("it is disabled, and is skipped".to_owned());
+        return Ok(None);
+    }
+    let limits_tools = |key: &&str| {
+        entry
+            .get(*key)
+            .and_then(Value::as_array)
+            .is_some_and(|tools| !tools.is_empty())
+    };
+    if let Some(key) = ["disabledTools", "excludeTools", "includeTools"]
+        .into_iter()
+        .find(limits_tools)
+    {
+        return Err(format!(
+            "the mesh would offer all its tools, whatever `{key}` says; remove that key to import it"
+        ));
+    }
+    if entry.contains_key("envFile") {
+        return Err("`envFile` is not supported; list its variables under `env`".to_owned());
+    }
+    if let Some(url) = entry
+        .remove("serverUrl")
+        .or_else(|| entry.remove("httpUrl"))
+    {
+        entry.entry("url").or_insert(url);
+    }
+    entry.retain(|key, value| {
+        if !KEYS.contains(&key.as_str()) {
+            notes.push(format!(
+                "`{key}` has no meaning in the mesh, and is ignored"
+            ));
+        }
+        KEYS.contains(&key.as_str()) && !value.is_null()
+    });
+    expand_now(&mut entry)?;
+    if let Some(command) = entry.get("command").and_then(Value::as_str) {
+        // Cursor takes a whole command line here.
+        if !entry.contains_key("args") && !workspace.join(command).exists() {
+            entry.insert("command".to_owned(), command.split_whitespace().collect());
+        }
+        let cwd = entry
+            .get("cwd")
+            .and_then(Value::as_str)
+            .map(|cwd| workspace.join(cwd));
+        entry.insert("cwd".to_owned(), json!(cwd.as_deref().unwrap_or(workspace)));
+    }
+    let node = Node::parse(&Value::Object(entry).to_string()).map_err(|mistake| mistake.message)?;
+    parse_node(node).map(Some).map_err(|mistakes| {
+        let messages = mistakes
+            .iter()
+            .map(|one| format!("`{}`: {}", one.path, one.message));
+        messages.collect::<Vec<_>>().join("; ")
+    })
+}
+
+/// Replaces the editors' own variables in every text, and writes numbers as text.
+fn substitute(value: &mut Value, workspace: &Path) -> Result<(), String> {
+    match value {
+        Value::Array(items) => items
+            .iter_mut()
+            .try_for_each(|item| substitute(item, workspace))?,
+        Value::Object(members) => members
+            .values_mut()
+            .try_for_each(|member| substitute(member, workspace))?,
+        Value::Number(number) => *value = number.to_string().into(),
+        Value::String(text) if text.contains("${input:") => {
+            return Err("it asks for `${input:…}`, and the mesh cannot prompt; write `${env:NAME}` there and set NAME for `kgents up`".to_owned());
+        }
+        Value::String(text) => {
+            *text = text
+                .replace("${workspaceFolder}", &workspace.to_string_lossy())
+                .replace("${userHome}", "${HOME}")
+                .replace("${pathSeparator}", "/")
+                .replace("${/}", "/");
+        }
+        Value::Bool(_) | Value::Null => {}
+    }
+    Ok(())
+}
+
+/// Expands variables where the mesh does not: it does so only in `env` and `headers`.
+fn expand_now(entry: &mut Map<String, Value>) -> Result<(), String> {
+    for (key, value) in entry {
+        let texts = match (key.as_str(), value) {
+            ("args", Value::Array(items)) => items.as_mut_slice(),
+            ("command" | "cwd" | "url", value) => std::slice::from_mut(value),
+            ("env", Value::Object(variables)) => {
+                variables.retain(|_, value| !value.is_null());
+                let flags = variables.values_mut().filter(|value| value.is_boolean());
+                flags.for_each(|flag| *flag = flag.to_string().into());
+                continue;
+            }
+            _ => continue,
+        };
+        for value in texts {
+            if let Value::String(text) = value {
+                *text = expand(text, |name| std::env::var(name).ok())
+                    .map_err(|why| format!("`{key}`: {why}"))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn imported(text: &str) -> Vec<Result<Value, String>> {
+        let entries = read(text, Path::new("/p/.vscode/mcp.json"))
+            .unwrap()
+            .unwrap();
+        let spec = |server: Server| {
+            let card = super::super::servers::resource(&"a".parse().unwrap(), &server).unwrap();
+            json!(card.spec)
+        };
+        let enabled = entries
+            .into_iter()
+            .filter_map(|entry| entry.server.transpose());
+        enabled.map(|server| server.map(spec)).collect()
+    }
+
+    #[test]
+    fn a_program_keeps_its_arguments_variables_and_folder() {
+        let found = imported(
+            r#"{ // VS Code allows comments.
+              "servers": {"a": {"type": "stdio", "command": "npx", "args": ["${workspaceFolder}/docs"],
+                "env": {"KEY": "${env:KEY}", "PORT": 80, "DEBUG": true}, "autoApprove": []},}}"#,
+        );
+        let env = json!({"KEY": "${env:KEY}", "PORT": "80", "DEBUG": "true"});
+        let program = json!({"command": ["npx", "/p/docs"], "env": env, "cwd": "/p"});
+        assert_eq!(found[0].as_ref().unwrap()["program"], program);
+    }
+
+    #[test]
+    fn each_server_is_imported_skipped_or_refused_by_itself() {
+        let found = imported(
+            r#"{"mcpServers": {
+              "a": {"url": "http://a.example/mcp", "headers": {"X-A": "1", "X-B": "2"}},
+              "b": {"command": "b", "disabled": true}, "b2": {"command": "b", "enabled": false},
+              "c": {"command": "c", "env": {"KEY": "${input:key}"}},
+              "d": {"command": "uvx mcp-server-time"}}}"#,
+        );
+        assert_eq!(
+            found[0].as_ref().unwrap()["credentials"]
+                .as_array()
+                .unwrap()
+                .len(),
+            2
+        );
+        assert!(found[1].as_ref().unwrap_err().contains("${env:NAME}"));
+        assert_eq!(
+            found[2].as_ref().unwrap()["program"]["command"],
+            json!(["uvx", "mcp-server-time"])
+        );
+    }
+
+    #[test]
+    fn a_card_is_not_taken_for_settings() {
+        for text in [
+            "kind: AgentCard",
+            r#"{"name": "a", "skills": [], "servers": {"a": {}}}"#,
+        ] {
+            assert!(read(text, Path::new("card.json")).is_none());
+        }
+    }
+}

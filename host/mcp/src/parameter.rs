@@ -1,0 +1,137 @@
+//! Tells from a tool parameter's name and schema whether it takes free text. A question must not
+//! end up as a file name or an id.
+
+use crate::object::Object;
+
+/// Last words of the names of parameters that take free text.
+const FREE_TEXT: [&str; 16] = [
+    "content",
+    "expression",
+    "input",
+    "keywords",
+    "message",
+    "phrase",
+    "prompt",
+    "q",
+    "query",
+    "question",
+    "request",
+    "search",
+    "sentence",
+    "text",
+    "thought",
+    "topic",
+];
+/// Last words of the names of parameters that identify something.
+const IDENTIFIER: [&str; 36] = [
+    "account",
+    "address",
+    "branch",
+    "bucket",
+    "channel",
+    "database",
+    "destination",
+    "dir",
+    "directory",
+    "email",
+    "file",
+    "filename",
+    "filepath",
+    "folder",
+    "host",
+    "id",
+    "identifier",
+    "key",
+    "name",
+    "namespace",
+    "owner",
+    "path",
+    "project",
+    "ref",
+    "repo",
+    "repository",
+    "slug",
+    "source",
+    "table",
+    "target",
+    "timezone",
+    "uri",
+    "url",
+    "user",
+    "username",
+    "uuid",
+];
+
+/// What a string parameter takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Takes {
+    /// Any words.
+    FreeText,
+    /// A path, an id, or a value of a fixed form.
+    Identifier,
+    /// Its name and schema do not say.
+    Unknown,
+}
+
+impl Takes {
+    pub(crate) fn of(name: &str, schema: &Object) -> Self {
+        let word = last_word(name);
+        let constraints = ["enum", "const", "format", "pattern"];
+        let description = schema
+            .text("description")
+            .unwrap_or_default()
+            .to_lowercase();
+        let mut described = description.split(|c: char| !c.is_alphanumeric()).take(4);
+        let is_described =
+            described.any(|word| ["path", "url", "uri", "id", "filename"].contains(&word));
+        if IDENTIFIER.contains(&word.as_str())
+            || is_described
+            || constraints.iter().any(|key| schema.has(key))
+        {
+            Self::Identifier
+        } else if FREE_TEXT.contains(&word.as_str()) {
+            Self::FreeText
+        } else {
+            Self::Unknown
+        }
+    }
+}
+
+/// The last word of a name in snake, kebab or camel case, in lower case.
+fn last_word(name: &str) -> String {
+    let mut word = String::new();
+    let mut after_lower_case = false;
+    for letter in name.chars() {
+        if !letter.is_alphanumeric() || (letter.is_uppercase() && after_lower_case) {
+            word.clear();
+        }
+        word.extend(letter.to_lowercase().filter(|c| c.is_alphanumeric()));
+        after_lower_case = letter.is_lowercase();
+    }
+    word
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_last_word_and_the_schema_decide() {
+        for (name, schema, expected) in [
+            ("query", json!({}), Takes::FreeText),
+            ("searchQuery", json!({}), Takes::FreeText),
+            ("queryID", json!({}), Takes::Identifier),
+            ("repo_path", json!({}), Takes::Identifier),
+            (
+                "input",
+                json!({"description": "The absolute path to read"}),
+                Takes::Identifier,
+            ),
+            ("topic", json!({"enum": ["a"]}), Takes::Identifier),
+            ("city", json!({}), Takes::Unknown),
+        ] {
+            assert_eq!(Takes::of(name, &Object::of(&schema)), expected, "{name}");
+        }
+    }
+}

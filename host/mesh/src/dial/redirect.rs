@@ -1,0 +1,78 @@
+//! Follows redirects within one origin, such as the one Starlette sends for a missing trailing
+//! slash. Credentials therefore never reach another origin, and the egress allowlist applies to
+//! each request as to the first.
+
+use super::pool::{Error, Outgoing, Pool, Reply};
+use http::{Method, StatusCode, header};
+use url::Url;
+
+/// Enough for a trailing slash and a moved path; more is a loop.
+const REDIRECTS_MAX: usize = 3;
+
+impl Pool {
+    /// Sends a request and follows its redirects. One that is not followed is the reply.
+    ///
+    /// # Errors
+    /// As [`Pool::ask`].
+    pub(super) async fn follow(&self, mut url: String, outgoing: Outgoing) -> Result<Reply, Error> {
+        for _ in 0..REDIRECTS_MAX {
+            let reply = self.ask(url.clone(), outgoing.clone()).await?;
+            let keeps_request = match reply.status {
+                StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
+                status => status.is_redirection() && outgoing.method == Method::GET,
+            };
+            let location = location(&reply).filter(|_| keeps_request);
+            let Some(next) = location.and_then(|location| within_origin(&url, location)) else {
+                return Ok(reply);
+            };
+            reply.let_go();
+            url = next;
+        }
+        self.ask(url, outgoing).await
+    }
+}
+
+/// Where a redirect points, without its query, which may hold a secret.
+pub(super) fn target(reply: &Reply) -> Option<String> {
+    let without_query = location(reply)?.split(['?', '#']).next()?;
+    Some(format!("{without_query:.256}"))
+}
+
+fn location(reply: &Reply) -> Option<&str> {
+    let is_redirect = reply.status.is_redirection();
+    let location = is_redirect.then(|| reply.headers.get(header::LOCATION))??;
+    location.to_str().ok()
+}
+
+/// `reference` resolved against `base`; `None` if that leaves the origin.
+pub(super) fn within_origin(base: &str, reference: &str) -> Option<String> {
+    let base = Url::parse(base).ok()?;
+    let mut url = base.join(reference).ok()?;
+    url.set_fragment(None);
+    let has_user = !url.username().is_empty() || url.password().is_some();
+    (url.origin() == base.origin() && !has_user).then(|| url.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_references_within_the_origin_resolve() {
+        let resolved = |reference| within_origin("https://a.example/v1/rpc", reference);
+        assert_eq!(resolved("rpc/").unwrap(), "https://a.example/v1/rpc/");
+        assert_eq!(
+            resolved("https://A.example:443/?a=1#b").unwrap(),
+            "https://a.example/?a=1"
+        );
+        for other in [
+            "http://a.example/",
+            "//b.example/",
+            "https://a.example:1/",
+            "https://u@a.example/",
+            "\\\\b.example",
+        ] {
+            assert_eq!(resolved(other), None, "{other}");
+        }
+    }
+}

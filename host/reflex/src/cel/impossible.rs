@@ -1,0 +1,206 @@
+//! Finds comparisons with a value that the other side can never have, such as
+//! `health.status == "down"`. They type-check, and the rule then silently never fires.
+
+use std::ops::RangeInclusive;
+
+use kgents_engine::reflexes::Trigger;
+use kgents_gateway::call::{McpCall, PushVerb};
+
+use crate::program::{Expr, Field, Function, Kind, Literal, Type};
+
+const STATUSES: [&str; 4] = ["unknown", "healthy", "degraded", "failed"];
+/// The requests that reflexes see, beside those about push notifications and those of MCP.
+const METHODS: [&str; 7] = [
+    "SendMessage",
+    "SendStreamingMessage",
+    "GetTask",
+    "CancelTask",
+    "SubscribeToTask",
+    "ListTasks",
+    "Route",
+];
+
+/// Why a call of `function` compares with an impossible value, if it does.
+pub(super) fn comparison(
+    function: Function,
+    operands: &[Expr],
+    trigger: &Trigger,
+) -> Option<String> {
+    use Function as F;
+    let [left, right] = operands else {
+        return None;
+    };
+    let equal = |value: &Expr, literal: &Expr| {
+        wrong_text(value, literal, trigger, |known, text| known == text)
+            .or_else(|| out_of_range(value, literal, |range, n| range.contains(&n)))
+    };
+    match (function, &right.kind) {
+        (F::Equal | F::NotEqual, _) => equal(left, right).or_else(|| equal(right, left)),
+        (F::In, Kind::List(items)) => items.iter().find_map(|item| equal(left, item)),
+        (F::Contains, _) => wrong_text(left, right, trigger, |known, text| known.contains(text)),
+        (F::StartsWith, _) => {
+            wrong_text(left, right, trigger, |known, text| known.starts_with(text))
+        }
+        (F::EndsWith, _) => wrong_text(left, right, trigger, |known, text| known.ends_with(text)),
+        (F::Greater, _) => less(right, left, false),
+        (F::GreaterEqual, _) => less(right, left, true),
+        (F::Less, _) => less(left, right, false),
+        (F::LessEqual, _) => less(left, right, true),
+        _ => None,
+    }
+}
+
+fn less(small: &Expr, large: &Expr, or_equal: bool) -> Option<String> {
+    let holds = |a: f64, b: f64| a < b || (or_equal && a <= b);
+    out_of_range(small, large, |range, n| holds(*range.start(), n))
+        .or_else(|| out_of_range(large, small, |range, n| holds(n, *range.end())))
+}
+
+/// Why the parts of `a && b && …` contradict each other, as in `hour >= 22 && hour < 6`.
+pub(super) fn conjunction(all: &Expr) -> Option<String> {
+    let (mut pending, mut seen) = (vec![all], Vec::new());
+    while let Some(part) = pending.pop() {
+        if let Kind::And(left, right) = &part.kind {
+            pending.extend([&**left, &**right]);
+        } else if let Some((value, bounds)) = bounds(part) {
+            let is_apart = |(other, range): &(&Expr, RangeInclusive<f64>)| {
+                *other == value && (range.end() < bounds.start() || bounds.end() < range.start())
+            };
+            if seen.iter().any(is_apart) {
+                return Some(
+                    "no number meets all of these conditions at once; did you mean `||`?"
+                        .to_owned(),
+                );
+            }
+            seen.push((value, bounds));
+        }
+    }
+    None
+}
+
+/// What a comparison with a number constrains, and the values for which it can hold.
+fn bounds(comparison: &Expr) -> Option<(&Expr, RangeInclusive<f64>)> {
+    let Kind::Call(function, operands) = &comparison.kind else {
+        return None;
+    };
+    let [value, literal] = operands.as_slice() else {
+        return None;
+    };
+    let number = number(literal)?;
+    let range = match function {
+        Function::Equal => number..=number,
+        Function::Less => f64::NEG_INFINITY..=number.next_down(),
+        Function::LessEqual => f64::NEG_INFINITY..=number,
+        Function::Greater => number.next_up()..=f64::INFINITY,
+        Function::GreaterEqual => number..=f64::INFINITY,
+        _ => return None,
+    };
+    Some((value, range))
+}
+
+/// The value of a literal; `None` for an int that a double may not hold exactly.
+fn number(literal: &Expr) -> Option<f64> {
+    match literal.kind {
+        Kind::Literal(Literal::Double(number)) => Some(number),
+        Kind::Literal(Literal::Int(number)) => i32::try_from(number).ok().map(f64::from),
+        _ => None,
+    }
+}
+
+/// `matches` compares a value that `value` can have with the text of `literal`.
+fn wrong_text(
+    value: &Expr,
+    literal: &Expr,
+    trigger: &Trigger,
+    matches: fn(&str, &str) -> bool,
+) -> Option<String> {
+    let Kind::Literal(Literal::String(text)) = &literal.kind else {
+        return None;
+    };
+    let (name, known): (&str, Vec<&str>) = match (&value.kind, trigger) {
+        (Kind::Field(_, Field::ChangeStatus | Field::ChangeWas), _) => {
+            ("a status", STATUSES.to_vec())
+        }
+        (Kind::Field(_, Field::RequestMethod), _) => {
+            let push = [
+                PushVerb::Create,
+                PushVerb::Get,
+                PushVerb::List,
+                PushVerb::Delete,
+            ];
+            let a2a = METHODS.into_iter().chain(push.map(PushVerb::method));
+            (
+                "`request.method`",
+                a2a.chain(McpCall::METHODS)
+                    .chain([McpCall::OTHER])
+                    .collect(),
+            )
+        }
+        (Kind::Field(_, Field::PheromoneType), Trigger::Sense { kind, .. }) if !kind.is_empty() => {
+            ("the type of what this rule senses", vec![kind])
+        }
+        (Kind::Field(_, Field::RequestTarget | Field::ChangeAgent), _)
+            if text.contains(|c: char| !matches!(c, 'a'..='z' | '0'..='9' | '-')) =>
+        {
+            return Some(format!(
+                "an agent's name has only a-z, 0-9 and `-`, so it never matches `{text}`"
+            ));
+        }
+        (Kind::Call(Function::LowerAscii, on), _)
+            if is_computed(on) && text.contains(|c: char| c.is_ascii_uppercase()) =>
+        {
+            return Some(format!("a text in lower case never matches `{text}`"));
+        }
+        (Kind::Call(Function::UpperAscii, on), _)
+            if is_computed(on) && text.contains(|c: char| c.is_ascii_lowercase()) =>
+        {
+            return Some(format!("a text in upper case never matches `{text}`"));
+        }
+        _ => return None,
+    };
+    (!known.iter().any(|known| matches(known, text))).then(|| {
+        format!(
+            "{name} never matches `{text}`; it is one of {}",
+            known.join(", ")
+        )
+    })
+}
+
+/// `can_hold` tells from the range of `value` and the number whether the comparison can be true.
+fn out_of_range(
+    value: &Expr,
+    literal: &Expr,
+    can_hold: impl Fn(&RangeInclusive<f64>, f64) -> bool,
+) -> Option<String> {
+    let number = number(literal)?;
+    let (name, range) = match &value.kind {
+        Kind::Call(Function::Modulo, on)
+            if matches!(on.first()?.kind, Kind::Call(Function::Hash, _)) =>
+        {
+            ("hash(…) % n", 0.0..=self::number(on.get(1)?)?.abs() - 1.0)
+        }
+        Kind::Field(_, Field::PheromoneIntensity) => ("intensity", 0.0..=1.0),
+        Kind::Call(part, on) if on.first()?.of == Type::Timestamp && is_computed(on) => {
+            let range = match part {
+                Function::Hours => 0.0..=23.0,
+                Function::Minutes | Function::Seconds => 0.0..=59.0,
+                Function::DayOfWeek => 0.0..=6.0,
+                Function::Month => 0.0..=11.0,
+                Function::Date => 1.0..=31.0,
+                Function::DayOfMonth => 0.0..=30.0,
+                _ => return None,
+            };
+            (super::functions::written(*part), range)
+        }
+        _ => return None,
+    };
+    let (least, most) = (range.start(), range.end());
+    (!can_hold(&range, number)).then(|| format!("`{name}` is between {least} and {most}, so this comparison with {number} has the same result every time"))
+}
+
+/// Whether a call is on something else than a literal; one on a literal is a test of the function.
+fn is_computed(operands: &[Expr]) -> bool {
+    operands
+        .first()
+        .is_some_and(|on| !matches!(on.kind, Kind::Literal(_)))
+}
