@@ -20,6 +20,7 @@ pub mod mesh;
 pub mod poll;
 pub mod python;
 pub mod ran;
+pub mod scripted;
 
 use std::env;
 use std::path::{Path, PathBuf};

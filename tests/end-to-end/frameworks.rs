@@ -1,0 +1,168 @@
+//! Released A2A frameworks and MCP servers, each added with one command and called through the mesh.
+
+use std::io::{BufRead as _, BufReader};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use kgents_tests::python::python;
+use kgents_tests::{Mesh, root, target};
+use serde_json::json;
+
+const ANSWER: &str = "high tide is at noon";
+
+/// A running `tides.py`.
+struct Tides(Child);
+
+impl Drop for Tides {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn environment(requirements: &str) -> Option<PathBuf> {
+    let made = python(&root().join("tests").join(requirements));
+    made.inspect_err(|why| println!("skipped: {requirements}: {why}"))
+        .ok()
+}
+
+/// Serves `framework`, adds it by `path` and `flags`, and calls it, whole and as a stream.
+fn check(requirements: &str, framework: &str, (path, flags): (&str, &[&str])) {
+    let Some(python) = environment(requirements) else {
+        return;
+    };
+    let mut command = Command::new(python);
+    command
+        .arg(root().join("tests/peers/tides.py"))
+        .arg(framework);
+    let mut tides = Tides(command.stdout(Stdio::piped()).spawn().unwrap());
+    let port = BufReader::new(tides.0.stdout.take().unwrap())
+        .lines()
+        .next();
+    let url = format!("http://127.0.0.1:{}{path}", port.unwrap().unwrap());
+
+    let mesh = Mesh::start();
+    mesh.cli(&[&["agents", "add", &url], flags].concat())
+        .ended(0);
+    let called = mesh
+        .cli(&["call", "tides", "when", "is", "high", "tide?"])
+        .ended(0);
+    assert!(called.stdout.starts_with(ANSWER), "{called:?}");
+    if flags.is_empty() {
+        let streamed = mesh.cli(&["ask", "@tides when?", "--stream"]).ended(0);
+        assert_eq!(streamed.stdout.matches(ANSWER).count(), 1, "{streamed:?}");
+    }
+}
+
+#[test]
+fn a2a_sdk_0_2_answers() {
+    check("peers/requirements-a2a-0.2.txt", "a2a-0", ("", &[]));
+}
+
+#[test]
+fn a2a_sdk_0_3_answers() {
+    check("clients/requirements-old.txt", "a2a-0", ("", &[]));
+}
+
+#[test]
+fn a2a_sdk_1_answers() {
+    check("clients/requirements.txt", "a2a-1", ("", &[]));
+}
+
+#[test]
+fn fasta2a_0_6_answers() {
+    check("peers/requirements-fasta2a-0.6.txt", "fasta2a", ("", &[]));
+}
+
+#[test]
+fn fasta2a_2_answers() {
+    check("peers/requirements-fasta2a-2.txt", "fasta2a", ("", &[]));
+}
+
+#[test]
+fn an_mcp_server_on_http_with_sse_answers() {
+    check(
+        "peers/requirements-mcp-1.9.txt",
+        "mcp-sse",
+        ("/sse", &["--mcp"]),
+    );
+}
+
+#[test]
+fn an_mcp_server_that_redirects_to_a_trailing_slash_answers() {
+    check(
+        "peers/requirements-mcp-1.9.txt",
+        "mcp-http",
+        ("/mcp", &["--mcp"]),
+    );
+}
+
+#[test]
+fn the_reference_mcp_servers_are_imported_from_a_clients_settings() {
+    let Some(python) = environment("peers/requirements-tools.txt") else {
+        return;
+    };
+    let modules = target().join("mcp-reference-servers");
+    let packages = ["filesystem", "everything"]
+        .map(|name| format!("@modelcontextprotocol/server-{name}@2026.8.31"));
+    let mut npm = Command::new("npm");
+    npm.args(["install", "--no-audit", "--no-fund", "--silent", "--prefix"])
+        .arg(&modules)
+        .args(packages);
+    if !npm.status().is_ok_and(|status| status.success()) {
+        println!("skipped: the reference MCP servers from npm");
+        return;
+    }
+    let mesh = Mesh::start();
+    let files = mesh.scratch().join("files");
+    std::fs::create_dir(&files).unwrap();
+    let program = |name: &str| modules.join("node_modules/.bin").join(name);
+    let settings = json!({"mcpServers": {
+        "Time": {"command": python, "args": ["-m", "mcp_server_time", "--local-timezone", "UTC"]},
+        "files": {"command": program("mcp-server-filesystem"), "args": [files]},
+        "everything": {"command": program("mcp-server-everything")},
+    }});
+    let file = mesh.scratch().join("claude_desktop_config.json");
+    std::fs::write(&file, settings.to_string()).unwrap();
+    let report = mesh.json(&["agents", "add", file.to_str().unwrap()]);
+    assert_eq!(report["added"].as_array().unwrap().len(), 3, "{report}");
+    assert!(!report.to_string().contains("left out"), "{report}");
+
+    for (server, tool, arguments, expected) in [
+        (
+            "time",
+            "get_current_time",
+            json!({"timezone": "Asia/Tokyo"}),
+            "+09:00",
+        ),
+        ("files", "list_allowed_directories", json!({}), "/files"),
+        ("everything", "echo", json!({"message": "hello"}), "hello"),
+    ] {
+        let data = json!({"tool": tool, "arguments": arguments}).to_string();
+        let called = mesh.cli(&["call", server, "run", "--json", &data]).ended(0);
+        assert!(called.stdout.contains(expected), "{called:?}");
+    }
+    let asked = mesh
+        .cli(&["ask", "@files how do I create a directory?"])
+        .ended(1);
+    assert!(asked.stderr.contains("`create_directory`"), "{asked:?}");
+    assert_eq!(files.read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn the_python_peers_pass_the_linter() {
+    let Some(python) = environment("peers/requirements-tools.txt") else {
+        return;
+    };
+    let mut ruff = Command::new(python);
+    let linted = ruff
+        .args(["-m", "ruff", "check", "--no-cache"])
+        .arg(root().join("tests/peers"))
+        .output()
+        .unwrap();
+    assert!(
+        linted.status.success(),
+        "{}",
+        String::from_utf8_lossy(&linted.stdout)
+    );
+}
