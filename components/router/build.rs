@@ -18,10 +18,12 @@ fn main() -> Result<(), String> {
         let ranking = literal("Ranking", tier, "ranking")?;
         let best = literal("Weights", tier, "best")?;
         let rest = literal("Weights", tier, "rest")?;
+        let thin = literal("Weights", tier, "thin")?;
         writeln!(
             rust,
             "/// The `{key}` tier of `{SOURCE}`.\n\
-             pub const {constant}: Tier = Tier {{ ranking: {ranking}, best: {best}, rest: {rest} }};"
+             pub const {constant}: Tier = \
+             Tier {{ ranking: {ranking}, best: {best}, rest: {rest}, thin: {thin} }};"
         )
         .map_err(|e| e.to_string())?;
     }

@@ -31,6 +31,8 @@ pub struct Weights {
     pub coverage_margin: f32,
     /// Per unit of `Features::lexical_margin`.
     pub lexical_margin: f32,
+    /// Per unit of `Features::small_mesh`.
+    pub small_mesh: f32,
 }
 
 /// One tier of evidence: with an encoder, or words alone.
@@ -42,6 +44,9 @@ pub struct Tier {
     pub best: Weights,
     /// Probability that a later one is right.
     pub rest: Weights,
+    /// Raises `best` for an agent without examples in a small mesh, where no classifier can
+    /// help. Its intercept trades precision for coverage.
+    pub thin: Weights,
 }
 
 include!(concat!(env!("OUT_DIR"), "/calibration.rs"));

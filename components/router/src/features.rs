@@ -14,6 +14,14 @@ const COSINE_MARGIN_MAX: f32 = 0.3;
 /// Coverage margins beyond this tell nothing more, for the same reason.
 const COVERAGE_MARGIN_MAX: f32 = 0.5;
 
+/// The cosine of an unrelated card, as the best of a handful. A margin is measured against at
+/// least this, so that a lone agent does not win every request.
+const COSINE_RIVAL_MIN: f32 = 0.15;
+
+/// A mesh counts as small up to this many candidates, and as large from twice as many, which is
+/// all that the host returns.
+const SMALL_MESH_AGENTS: f32 = 16.0;
+
 /// One candidate with its scores made safe (finite, in range; what is not a
 /// number is no evidence) and its rank.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,10 +53,13 @@ pub struct Features {
     /// BM25 ahead of the best other agent, as a share of the larger of both,
     /// -1.0 to 1.0; 0.0 when neither has any.
     pub lexical_margin: f32,
+    /// 1.0 for up to 16 candidates, falling to 0.0 at 32; 0.0 without a cosine. Among few
+    /// agents, a high score is less often a coincidence.
+    pub small_mesh: f32,
 }
 
 /// Number of features.
-pub const COUNT: usize = 5;
+pub const COUNT: usize = 6;
 
 /// Names of the features, in the order of [`Features::values`] and
 /// [`Weights::values`]; the keys of `calibration.json`.
@@ -58,6 +69,7 @@ pub const NAMES: [&str; COUNT] = [
     "coverage",
     "coverage_margin",
     "lexical_margin",
+    "small_mesh",
 ];
 
 impl Features {
@@ -70,6 +82,7 @@ impl Features {
             self.coverage,
             self.coverage_margin,
             self.lexical_margin,
+            self.small_mesh,
         ]
     }
 }
@@ -84,6 +97,7 @@ impl Weights {
             self.coverage,
             self.coverage_margin,
             self.lexical_margin,
+            self.small_mesh,
         ]
     }
 
@@ -163,7 +177,14 @@ pub fn features(one: &Scored<'_>, ranked: &[Scored<'_>]) -> Features {
             .iter()
             .filter(|r| r.candidate.agent != one.candidate.agent)
     };
-    let cosine_rival = rivals().map(|r| r.cosine).fold(0.0, larger);
+    let has_cosines = ranked.iter().any(|r| r.cosine > 0.0);
+    let (floor, small_mesh) = if has_cosines {
+        let size = ranked.len() as f32 / SMALL_MESH_AGENTS;
+        (COSINE_RIVAL_MIN, (2.0 - size).clamp(0.0, 1.0))
+    } else {
+        (0.0, 0.0)
+    };
+    let cosine_rival = rivals().map(|r| r.cosine).fold(floor, larger);
     let coverage_rival = rivals().map(|r| r.coverage).fold(0.0, larger);
     let lexical_rival = rivals().map(|r| r.lexical).fold(0.0, larger);
     let lexical_larger = larger(one.lexical, lexical_rival);
@@ -178,6 +199,7 @@ pub fn features(one: &Scored<'_>, ranked: &[Scored<'_>]) -> Features {
         } else {
             0.0
         },
+        small_mesh,
     }
 }
 

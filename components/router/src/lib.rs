@@ -14,9 +14,10 @@
 //! makes of each agent), `neighbours` (the examples nearest to it), `steps` (their arithmetic),
 //! `softmax`, `best` (the best of many scores), [`order`] (short lists), [`calibration`] (the
 //! search's weights, which are data), [`reason`] (the sentence for a person), `heap` (the
-//! guest's allocator).
+//! guest's allocator), [`builtin`] (keyword rules for the built-in agents).
 
 mod best;
+pub mod builtin;
 pub mod calibration;
 pub mod classify;
 mod confidence;

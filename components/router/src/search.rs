@@ -1,5 +1,7 @@
 //! The search rung: scores become one ranked list of calibrated probabilities.
 
+use crate::best::larger;
+use crate::builtin::is_builtin;
 use crate::calibration::{ENCODER, LEXICAL, Tier, logistic};
 use crate::exact::agents;
 use crate::features::{Features, Scored, features, has_vectors, rank};
@@ -147,7 +149,13 @@ fn is_alike(one: &Scored<'_>, other: &Scored<'_>) -> bool {
 /// Probability that `best`, the first of `ranked`, is the right agent, 0.0 to 0.999.
 #[must_use]
 pub fn best_probability(tier: &Tier, best: &Scored<'_>, ranked: &[Scored<'_>]) -> f32 {
-    logistic(tier.best.log_odds(&features(best, ranked))).min(CONFIDENCE_MAX)
+    let features = features(best, ranked);
+    let is_thin = !best.candidate.is_taught && !is_builtin(&best.candidate.agent);
+    let mut log_odds = tier.best.log_odds(&features);
+    if is_thin {
+        log_odds += features.small_mesh * larger(0.0, tier.thin.log_odds(&features) - log_odds);
+    }
+    logistic(log_odds).min(CONFIDENCE_MAX)
 }
 
 /// Probability that `other`, a later one of `ranked`, is the right agent, when the

@@ -30,7 +30,11 @@ fn tiers() -> [(&'static str, Tier); 2] {
 fn the_built_constants_are_the_files_numbers() {
     let file = calibration();
     for (name, tier) in tiers() {
-        for (model, weights) in [("best", tier.best), ("rest", tier.rest)] {
+        for (model, weights) in [
+            ("best", tier.best),
+            ("rest", tier.rest),
+            ("thin", tier.thin),
+        ] {
             let numbers = &file[name][model];
             assert_eq!(
                 numbers["intercept"].as_f64().unwrap() as f32,
@@ -51,7 +55,11 @@ fn the_built_constants_are_the_files_numbers() {
 #[test]
 fn no_evidence_lowers_a_probability() {
     for (name, tier) in tiers() {
-        for (model, weights) in [("best", tier.best), ("rest", tier.rest)] {
+        for (model, weights) in [
+            ("best", tier.best),
+            ("rest", tier.rest),
+            ("thin", tier.thin),
+        ] {
             for (feature, weight) in NAMES.iter().zip(weights.values()) {
                 assert!(weight >= 0.0, "{name}.{model}.{feature} is {weight}");
             }
@@ -86,6 +94,7 @@ fn strong_evidence_is_near_certain_and_weak_is_not() {
         coverage: 0.9,
         coverage_margin: 0.5,
         lexical_margin: 0.8,
+        small_mesh: 0.0,
     };
     let weak = Features {
         cosine: 0.15,
@@ -119,6 +128,14 @@ fn the_metrics_are_those_of_a_useful_calibration() {
             );
         }
     }
+}
+
+#[test]
+fn small_meshes_of_thin_cards_reach_the_goal_with_a_margin() {
+    let metrics = &calibration()["encoder"]["metrics_thin_cards"];
+    let figure = |key: &str| metrics[key].as_f64().unwrap();
+    assert!(figure("coverage_at_0.8") >= 0.75, "{metrics}");
+    assert!(figure("precision_at_0.8") >= 0.94, "{metrics}");
 }
 
 #[test]

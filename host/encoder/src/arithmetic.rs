@@ -38,6 +38,16 @@ fn sum(values: &[f32], term: impl Fn(f32) -> f32) -> f32 {
     (((a + i) + (e + m)) + ((c + k) + (g + o))) + (((b + j) + (f + n)) + ((d + l) + (h + p)))
 }
 
+/// Dot product of two vectors.
+#[inline(always)]
+pub(crate) fn dot(left: &[f32; DIMENSIONS], right: &[f32; DIMENSIONS]) -> f32 {
+    let mut products = *left;
+    for (product, right) in products.iter_mut().zip(right) {
+        *product *= right;
+    }
+    sum(&products, |product| product)
+}
+
 /// The largest of `values`; the least float of none.
 #[inline(always)]
 fn max(values: &[f32]) -> f32 {

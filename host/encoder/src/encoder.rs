@@ -24,6 +24,9 @@ const PASS_ROWS_MAX: usize = 128;
 /// to whoever is.
 const SHARED_ROWS: RangeInclusive<usize> = 6..=64;
 
+/// Token vectors kept of a question: about 95 English words, 50 KB.
+const QUESTION_TOKENS_MAX: usize = 128;
+
 /// Bytes of a file that are read: well above the 23 MB of the model, far below all memory.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -103,6 +106,21 @@ impl Encoder {
         vectors
             .pop()
             .unwrap_or_else(|| Embedding::from_unit([0.0; crate::DIMENSIONS]))
+    }
+
+    /// The same as [`Encoder::encode`], with the vectors of the first 128 tokens from the same
+    /// forward pass.
+    #[must_use]
+    pub fn encode_question(&self, text: &str) -> Embedding {
+        let mut scratch = self.borrow_scratch();
+        let vector = self.pass(&[self.tokens(text)], &mut scratch).pop();
+        let rows = scratch.tokens().iter().take(QUESTION_TOKENS_MAX);
+        let tokens = rows.filter_map(|row| Some(Embedding::normalised(row).ok()?.quantised()));
+        let tokens = tokens.collect();
+        self.return_scratch(scratch);
+        vector
+            .unwrap_or_else(|| Embedding::from_unit([0.0; crate::DIMENSIONS]))
+            .with_tokens(tokens)
     }
 
     /// The vectors of `texts`, in their order: the same as one by one, in less time.

@@ -26,6 +26,13 @@ pub(crate) struct Scratch {
     attention: Attention,
 }
 
+impl Scratch {
+    /// The output vector of each token of the last pass, not normalized.
+    pub(crate) fn tokens(&self) -> &[[f32; DIMENSIONS]] {
+        self.hidden.as_chunks().0
+    }
+}
+
 impl Model {
     /// The vectors of `texts`, each the token ids of one text: not empty, every id one of this
     /// model's, no more of them than it has positions.

@@ -7,7 +7,7 @@
 //! In reading order: [`Encoder`] is the door; `wordpiece` turns text into token ids, `forward`
 //! ids into a vector by `arithmetic` (floats) and `kernel` (integers, the only `unsafe`); `vector`
 //! stores and compares, `sketch` tells what need not be compared; `pack` makes the model's file from the published weights (`safetensors`),
-//! `model` reads it.
+//! `model` reads it. `whitening` prepares vectors for the search.
 
 mod arithmetic;
 mod encoder;
@@ -19,6 +19,7 @@ mod pack;
 mod safetensors;
 mod sketch;
 mod vector;
+mod whitening;
 mod wordpiece;
 
 pub use encoder::{Encoder, default_path};
@@ -27,6 +28,7 @@ pub use kernel::Kernel;
 pub use pack::{PACKED_SHA256, VOCABULARY_SHA256, WEIGHTS_SHA256, pack, pack_pinned};
 pub use sketch::Sketch;
 pub use vector::{Embedding, Quantized, Query, quantize, scores, scores_with};
+pub use whitening::{Pair, Whitening};
 pub use wordpiece::WordPiece;
 
 /// Name of the encoder whose vectors these are. Vectors of different names cannot be compared,

@@ -5,6 +5,7 @@ use crate::arithmetic::to_unit;
 use crate::error::Error;
 use crate::kernel::Kernel;
 use crate::sketch::{Bounds, Rough, Sketch};
+use std::sync::Arc;
 
 /// Largest magnitude of a stored value.
 const VALUE_MAX: f32 = 127.0;
@@ -16,6 +17,7 @@ const QUERY_MAX: f32 = 32767.0;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Embedding {
     values: Box<[f32; DIMENSIONS]>,
+    tokens: Arc<[Quantized]>,
 }
 
 impl Embedding {
@@ -23,7 +25,21 @@ impl Embedding {
     pub(crate) fn from_unit(values: [f32; DIMENSIONS]) -> Embedding {
         Embedding {
             values: Box::new(values),
+            tokens: Arc::default(),
         }
+    }
+
+    /// The same vector with the contextual vectors of its text's tokens.
+    #[must_use]
+    pub fn with_tokens(self, tokens: Arc<[Quantized]>) -> Embedding {
+        Embedding { tokens, ..self }
+    }
+
+    /// The contextual vectors of the text's tokens. Empty unless the vector comes from
+    /// [`Encoder::encode_question`](crate::Encoder::encode_question).
+    #[must_use]
+    pub fn tokens(&self) -> &[Quantized] {
+        &self.tokens
     }
 
     /// The direction of `values`, whatever their length. For vectors that come from elsewhere.
@@ -77,6 +93,18 @@ pub struct Quantized {
 impl Quantized {
     /// Length of [`Quantized::to_bytes`].
     pub const BYTES: usize = DIMENSIONS + 4;
+
+    /// Cosine similarity with another stored vector.
+    #[must_use]
+    pub fn cosine(&self, other: &Quantized) -> f32 {
+        let pairs = self.values.iter().zip(&other.values);
+        let steps: i32 = pairs.map(|(a, b)| i32::from(*a) * i32::from(*b)).sum();
+        steps as f32 * self.scale * other.scale
+    }
+
+    pub(crate) fn to_floats(&self) -> [f32; DIMENSIONS] {
+        self.values.map(|step| f32::from(step) * self.scale)
+    }
 
     /// The stored form: the scale as a little-endian f32, then the values.
     #[must_use]

@@ -164,3 +164,15 @@ fn a_question_finds_its_own_subject_first() {
         assert_eq!(best, Some(wanted), "{question}: {out:?}");
     }
 }
+
+#[test]
+fn a_question_has_the_same_vector_and_one_for_each_token() {
+    let Some(encoder) = model("a_question_has_the_same_vector_and_one_for_each_token") else {
+        return;
+    };
+    for Golden { text, ids, .. } in golden() {
+        let question = encoder.encode_question(&text);
+        assert_eq!(question.values(), encoder.encode(&text).values());
+        assert_eq!(question.tokens().len(), ids.len().min(128), "{text:?}");
+    }
+}

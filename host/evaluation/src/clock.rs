@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use kgents_encoder::Embedding;
+use kgents_encoder::{Embedding, Whitening};
 use kgents_mesh::registry::{Encode, EncodeError, Remote};
 
 /// How long a decision took.
@@ -59,6 +59,14 @@ impl Encode for Timed {
 
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
         self.timed(|encoder| encoder.encode(texts))
+    }
+
+    fn encode_question(&self, text: &str) -> Result<Vec<Embedding>, EncodeError> {
+        self.timed(|encoder| encoder.encode_question(text))
+    }
+
+    fn whitening(&self) -> Option<Arc<Whitening>> {
+        self.encoder.whitening()
     }
 
     fn remote(&self) -> Option<Remote> {

@@ -238,6 +238,11 @@ impl Block {
         greatest(&cosines, f32::NEG_INFINITY).map(|(at, cosine)| (first + at, cosine))
     }
 
+    /// The vector in a row.
+    pub(crate) fn row(&self, row: usize) -> Option<&Quantized> {
+        self.rows.get(row)
+    }
+
     /// What it costs to rebuild.
     pub(crate) fn weight(&self) -> usize {
         self.agents.len() + self.document_count() + self.rows.len()

@@ -6,9 +6,19 @@ use crate::block::Block;
 use crate::document::AgentKey;
 use crate::postings::{Corpus, Span};
 use crate::question::Question;
-use kgents_encoder::{Embedding, Query};
+use kgents_encoder::{Embedding, Quantized, Query};
 use std::cell::Cell;
 use std::sync::Arc;
+
+/// Added to a reranked score. Whitened cosines are lower than raw ones by about this much, so
+/// one calibration serves encoders with and without token vectors.
+const RERANKED_OFFSET: f32 = 0.08;
+
+/// Up to this many tokens the best token has no weight; from twice as many it has its full one.
+const SHORT_TOKENS: f32 = 10.0;
+
+/// Weight of the best token's cosine beside the whole request's. 0.3 and 0.7 cover less of MetaTool.
+const TOKEN_WEIGHT_MAX: f32 = 0.5;
 
 /// The scores of one agent's best skills.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,7 +33,8 @@ pub struct Hit {
     /// Rarity-weighted share of the question's words that this skill has, 0.0 to 1.0.
     pub coverage: f32,
     /// Best cosine, -1.0 to 1.0; `None` without a query vector, and for an agent
-    /// without vectors.
+    /// without vectors. Reranked when the query has token vectors: a weighted mean of this
+    /// cosine and the best token's, plus 0.08.
     pub vector: Option<f32>,
 }
 
@@ -66,6 +77,7 @@ impl Searched<'_> {
         let mut space = SPACE.take();
         let spans = std::mem::take(&mut space.spans);
         let mut question = Question::new(text, self.blocks, self.corpus, spans);
+        let tokens = query.map_or(&[][..], Embedding::tokens);
         let query = query.map(Query::new);
         let mut found = Found::new(limit);
         for (number, block) in self.blocks.iter().enumerate() {
@@ -86,14 +98,20 @@ impl Searched<'_> {
                 cosines: &space.cosines,
             });
         }
-        let hit = |candidate: &Candidate| self.hit(candidate, &question, query.as_ref());
+        let hit = |candidate: &Candidate| self.hit(candidate, &question, query.as_ref(), tokens);
         let hits = found.best().iter().filter_map(hit).collect();
         space.spans = question.into_spans();
         SPACE.set(space);
         hits
     }
 
-    fn hit(&self, found: &Candidate, question: &Question, query: Option<&Query>) -> Option<Hit> {
+    fn hit(
+        &self,
+        found: &Candidate,
+        question: &Question,
+        query: Option<&Query>,
+        tokens: &[Quantized],
+    ) -> Option<Hit> {
         let block = self.blocks.get(found.block)?;
         let agent = block.agents().get(found.agent)?;
         let by_words = found.by_words.map(|(document, _)| document);
@@ -107,9 +125,21 @@ impl Searched<'_> {
             skill: agent.skills.get(skill)?.clone(),
             lexical: found.by_words.map_or(0.0, |(_, score)| score),
             coverage: by_words.map_or(0.0, coverage),
-            vector: nearest.map(|(_, cosine)| cosine),
+            vector: nearest
+                .and_then(|(row, cosine)| Some(reranked(cosine, block.row(row)?, tokens))),
         })
     }
+}
+
+/// Late interaction: in a long request a few words name the task, and the mean of all token
+/// vectors dilutes them. In a short one, the best token is too often a misleading word.
+fn reranked(cosine: f32, row: &Quantized, tokens: &[Quantized]) -> f32 {
+    let cosines = tokens.iter().map(|token| token.cosine(row));
+    let Some(best) = cosines.reduce(f32::max) else {
+        return cosine;
+    };
+    let length = (tokens.len() as f32 / SHORT_TOKENS - 1.0).clamp(0.0, 1.0);
+    (cosine + TOKEN_WEIGHT_MAX * length * (best - cosine) + RERANKED_OFFSET).min(1.0)
 }
 
 /// The best of what was seen so far.

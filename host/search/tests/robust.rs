@@ -177,3 +177,27 @@ fn an_agent_with_too_many_vectors_is_refused() {
     assert_eq!(error.code(), "search-vectors-too-many");
     assert!(error.to_string().contains("`big`") && error.to_string().contains("131072"));
 }
+
+#[test]
+fn a_token_that_matches_a_skill_raises_its_score() {
+    let along = |name: &str, axis: usize| {
+        let mut skill = skill(name, "");
+        skill.vectors = vec![vector(axis).quantised()];
+        agent(name, vec![skill])
+    };
+    let agents = vec![along("a", 0), along("b", 10)];
+    let index = Index::default().change(&[], agents).unwrap();
+    let mut values = [0.0; DIMENSIONS];
+    (values[0], values[10], values[20]) = (1.0, 1.0, 2.0);
+    let query = Embedding::normalised(&values).unwrap();
+    let scores = |query: &Embedding| {
+        let hits = index.search("", Some(query), 2);
+        [0, 1].map(|at| hits[at].vector.unwrap())
+    };
+    let [a, b] = scores(&query);
+    assert!((a - b).abs() < 0.01);
+    let tokens = [10, 20].repeat(10).into_iter();
+    let tokens = tokens.map(|axis| vector(axis).quantised());
+    let [without_token, with_token] = scores(&query.with_tokens(tokens.collect()));
+    assert!(without_token < a && with_token > b + 0.3);
+}

@@ -3,7 +3,7 @@
 //! ```text
 //! cargo run --release --example fit -- \
 //!     --date 2026-11-24 --note "features by …" --out components/router/calibration.json \
-//!     features.jsonl
+//!     --thin thin.jsonl features.jsonl
 //! ```
 //!
 //! A line of features is one query in one mesh, with what search found for it:
@@ -14,11 +14,15 @@
 //! Lines whose query hashes to an even number fit; the others report, beside the
 //! calibration in force, and that report goes into the calibration.
 //!
+//! `--thin` names the features of small meshes without examples. They fit the weights `thin` of
+//! the tier `encoder`.
+//!
 //! Nothing is random: the same lines give the same weights.
 
 mod lines;
 mod logistic;
 mod metrics;
+mod thin;
 mod tier;
 
 use lines::{Line, WHOLE, meshes, weighed};
@@ -33,13 +37,16 @@ struct Arguments {
     note: String,
     out: PathBuf,
     features: PathBuf,
+    thin: PathBuf,
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments = arguments()?;
     let lines = lines::read(&arguments.features)?;
-    let encoder = fit(&lines, Which::Encoder)?;
-    let lexical = fit(&lines, Which::Lexical)?;
+    let mut thin = lines::read(&arguments.thin)?;
+    thin.retain(|line| Which::Encoder.is_of(line));
+    let encoder = fit(&lines, &thin, Which::Encoder)?;
+    let lexical = fit(&lines, &[], Which::Lexical)?;
     let root = json!({
         "provenance": provenance(&arguments, &lines),
         "encoder": encoder,
@@ -52,7 +59,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 fn arguments() -> Result<Arguments, String> {
     let (mut date, mut note, mut out) = (None, String::new(), None);
-    let mut features = None;
+    let (mut features, mut thin) = (None, None);
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         let mut value = || {
@@ -64,6 +71,7 @@ fn arguments() -> Result<Arguments, String> {
             "--date" => date = Some(value()?),
             "--note" => note = value()?,
             "--out" => out = Some(PathBuf::from(value()?)),
+            "--thin" => thin = Some(PathBuf::from(value()?)),
             other if other.starts_with('-') => return Err(format!("unknown option `{other}`")),
             file => {
                 if features.replace(PathBuf::from(file)).is_some() {
@@ -77,11 +85,12 @@ fn arguments() -> Result<Arguments, String> {
         note,
         out: out.ok_or("`--out FILE` is missing")?,
         features: features.ok_or("the file of features is missing")?,
+        thin: thin.ok_or("`--thin FILE` is missing")?,
     })
 }
 
 /// Fits one tier on the fitting half, and reports on the other, mesh by mesh.
-fn fit(lines: &[Line], which: Which) -> Result<Value, Box<dyn Error>> {
+fn fit(lines: &[Line], thin: &[Line], which: Which) -> Result<Value, Box<dyn Error>> {
     let half = |fits: bool| -> Vec<Line> {
         let of = |line: &&Line| which.is_of(line) && line.fits() == fits;
         weighed(lines.iter().filter(of).cloned().collect())
@@ -91,7 +100,10 @@ fn fit(lines: &[Line], which: Which) -> Result<Value, Box<dyn Error>> {
     if fitting.is_empty() || held_out.is_empty() {
         return Err(format!("there are too few lines for the tier `{name}`").into());
     }
-    let fitted = tier::fit(&fitting, which);
+    let mut fitted = tier::fit(&fitting, which);
+    if !thin.is_empty() {
+        fitted = thin::fit(fitted, thin);
+    }
     for mesh in meshes(&held_out) {
         let of = held_out.iter().filter(|line| line.one_in == mesh);
         let of: Vec<Line> = of.cloned().collect();
@@ -111,7 +123,14 @@ fn fit(lines: &[Line], which: Which) -> Result<Value, Box<dyn Error>> {
     }
     let (whole, smaller): (Vec<Line>, Vec<Line>) =
         held_out.into_iter().partition(|line| line.one_in == WHOLE);
-    Ok(tier::to_json(&fitted, which, &whole, &smaller))
+    let mut json = tier::to_json(&fitted, which, &whole, &smaller);
+    if let Some(json) = json.as_object_mut().filter(|_| !thin.is_empty()) {
+        json.insert(
+            "metrics_thin_cards".to_owned(),
+            thin::figures(&fitted, thin),
+        );
+    }
+    Ok(json)
 }
 
 fn provenance(arguments: &Arguments, lines: &[Line]) -> Value {
@@ -121,6 +140,7 @@ fn provenance(arguments: &Arguments, lines: &[Line]) -> Value {
         .collect();
     json!({
         "data": "calibration/cards.jsonl and calibration/queries.jsonl",
+        "data_thin_cards": "100 tools of MetaTool (Huang et al., ICLR 2024, MIT)",
         "lines": asked.len(),
         "lines_fit": asked.iter().filter(|line| line.fits()).count(),
         "lines_reported": asked.iter().filter(|line| !line.fits()).count(),

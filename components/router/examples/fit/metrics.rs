@@ -33,6 +33,8 @@ pub struct Metrics {
     pub precision: f64,
     /// Of the queries with a right agent, the share accepted at 0.8 and right.
     pub recall: f64,
+    /// Share of the queries in scope that are accepted, right or not.
+    pub coverage: f64,
 }
 
 /// The default threshold, at which precision and recall are told.
@@ -63,6 +65,7 @@ pub fn measure(outcomes: &[Outcome], others: &[Outcome]) -> Metrics {
         brier: share(squares, all),
         precision: share(accepted_right, accepted),
         recall: share(accepted_right, in_scope),
+        coverage: share(total(&|o| o.confidence >= ACCEPT && o.in_scope), in_scope),
     }
 }
 

@@ -96,6 +96,7 @@ pub fn fit(fitting: &[Line], which: Which) -> Tier {
         ranking,
         best,
         rest,
+        thin: best,
     }
 }
 
@@ -104,7 +105,14 @@ fn is_first(line: &Line, ranking: &Ranking) -> bool {
     line.route.is_some() && ranked.first().map(|r| &r.candidate.agent) == line.route.as_ref()
 }
 
-fn observe(line: &Line, ranking: &Ranking, weight: f64, best: &mut Vec<Row>, rest: &mut Vec<Row>) {
+/// Adds the rows of one line: its first agent to `best`, the next ones to `rest`.
+pub fn observe(
+    line: &Line,
+    ranking: &Ranking,
+    weight: f64,
+    best: &mut Vec<Row>,
+    rest: &mut Vec<Row>,
+) {
     let ranked = rank(&line.found, ranking);
     for (place, one) in ranked.iter().take(1 + ALTERNATIVES_MAX).enumerate() {
         let row = Row {
@@ -121,7 +129,7 @@ fn observe(line: &Line, ranking: &Ranking, weight: f64, best: &mut Vec<Row>, res
 }
 
 /// The model as the router knows it, with four digits.
-fn weights(model: &Model) -> Weights {
+pub fn weights(model: &Model) -> Weights {
     let digits = |value: f64| ((value * 1e4).round() / 1e4) as f32;
     let [
         cosine,
@@ -129,6 +137,7 @@ fn weights(model: &Model) -> Weights {
         coverage,
         coverage_margin,
         lexical_margin,
+        small_mesh,
     ] = model.weights.map(digits);
     Weights {
         intercept: digits(model.intercept),
@@ -137,6 +146,7 @@ fn weights(model: &Model) -> Weights {
         coverage,
         coverage_margin,
         lexical_margin,
+        small_mesh,
     }
 }
 
@@ -196,6 +206,7 @@ pub fn to_json(tier: &Tier, which: Which, whole: &[Line], smaller: &[Line]) -> V
         },
         "best": named(&tier.best),
         "rest": named(&tier.rest),
+        "thin": named(&tier.thin),
         "metrics": figures(tier, which, whole),
         "metrics_smaller_meshes": figures(tier, which, smaller),
     })
@@ -235,6 +246,6 @@ fn named(weights: &Weights) -> Value {
 }
 
 /// Four digits, without the noise of the float behind them.
-fn digits(value: impl Into<f64>) -> Value {
+pub fn digits(value: impl Into<f64>) -> Value {
     json!((value.into() * 1e4).round() / 1e4)
 }

@@ -6,6 +6,7 @@ use super::namings::{Naming, namings, short_examples};
 use super::renewal::Renewal;
 use super::sorted::{Sorted, Text};
 use crate::cards::Standing;
+use kgents_encoder::Whitening;
 use kgents_gateway::card::{Card, Skill};
 use kgents_search::{AgentDoc, AgentKey, Availability, Hit, Index, SkillDoc};
 use schemars::JsonSchema;
@@ -232,6 +233,8 @@ pub struct Directory {
     /// Examples on cards that are as short as names.
     examples: Sorted<Naming, ()>,
     index: Index,
+    /// Applied to the vectors in the index, and to each query.
+    whitening: Option<Arc<Whitening>>,
 }
 
 impl Directory {
@@ -291,6 +294,7 @@ impl Directory {
         let directory = Self {
             revision,
             index: self.index.change(&remove, documents)?,
+            whitening: embedder.whitening(),
             exact: self.exact.changed(exact),
             examples: self.examples.changed(examples),
             agents: self.agents.changed(agents.collect()),
@@ -341,8 +345,10 @@ impl Directory {
         query: Option<&kgents_encoder::Embedding>,
         limit: usize,
     ) -> Vec<(&Arc<Agent>, Hit)> {
+        let whitened = self.whitening.as_ref().zip(query);
+        let whitened = whitened.map(|(whitening, query)| whitening.request(query));
         self.index
-            .search(text, query, limit)
+            .search(text, whitened.as_ref().or(query), limit)
             .into_iter()
             .filter_map(|hit| Some((self.agent(&hit.agent)?, hit)))
             .collect()
@@ -389,6 +395,11 @@ fn document(key: &AgentKey, agent: &Arc<Agent>, embedder: &Embedder) -> (AgentDo
     let mut skills: Vec<SkillDoc> = agent.card.skills.iter().map(&mut skill).collect();
     if is_waiting {
         skills.iter_mut().for_each(|skill| skill.vectors.clear());
+    }
+    if let Some(whitening) = embedder.whitening() {
+        for skill in &mut skills {
+            skill.vectors = whitening.skill(&skill.vectors);
+        }
     }
     let availability = Arc::clone(agent);
     let document = AgentDoc {

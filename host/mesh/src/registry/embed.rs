@@ -4,7 +4,7 @@
 use super::encode::{Encode, EncodeError, Remote};
 use crate::store::Store;
 use crate::telemetry::EncoderMetrics;
-use kgents_encoder::{Embedding, Quantized};
+use kgents_encoder::{Embedding, Quantized, Whitening};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -75,6 +75,11 @@ impl Embedder {
         self.encoder.as_ref()?.name()
     }
 
+    /// See [`Encode::whitening`].
+    pub(super) fn whitening(&self) -> Option<Arc<Whitening>> {
+        self.encoder.as_ref()?.whitening()
+    }
+
     /// Whether there is an encoder, be it that it has not answered yet.
     pub fn is_there(&self) -> bool {
         self.encoder.is_some()
@@ -107,7 +112,7 @@ impl Embedder {
                 degraded: Some(NOT_YET),
             };
         }
-        match self.noted(encoder.encode(&[text])) {
+        match self.noted(encoder.encode_question(text)) {
             Ok(mut vectors) => Asked {
                 vector: vectors.pop(),
                 degraded: None,

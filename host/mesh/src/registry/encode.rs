@@ -1,7 +1,8 @@
 //! What an encoder is to the mesh, wherever it computes: texts in, vectors out,
 //! or the reason why there are none.
 
-use kgents_encoder::{Embedding, Encoder};
+use kgents_encoder::{Embedding, Encoder, Whitening};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Turns texts into vectors. Blocks: call it where that may take its time.
@@ -16,6 +17,19 @@ pub trait Encode: Send + Sync {
     /// # Errors
     /// Why there are none; never of an encoder that computes in this process.
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError>;
+
+    /// The vector of a question, with token vectors if the encoder has them.
+    ///
+    /// # Errors
+    /// As [`Encode::encode`].
+    fn encode_question(&self, text: &str) -> Result<Vec<Embedding>, EncodeError> {
+        self.encode(&[text])
+    }
+
+    /// The whitening that the search applies to this encoder's vectors, if one was fitted.
+    fn whitening(&self) -> Option<Arc<Whitening>> {
+        None
+    }
 
     /// How to treat an encoder that is asked elsewhere and may not answer;
     /// `None` for one that computes in this process.
@@ -141,5 +155,13 @@ impl Encode for Encoder {
 
     fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
         Ok(self.encode_all(texts))
+    }
+
+    fn encode_question(&self, text: &str) -> Result<Vec<Embedding>, EncodeError> {
+        Ok(vec![Encoder::encode_question(self, text)])
+    }
+
+    fn whitening(&self) -> Option<Arc<Whitening>> {
+        Whitening::shipped()
     }
 }

@@ -2,7 +2,7 @@
 //! the router's calibration.
 //!
 //! ```text
-//! cargo run --release --example features -- CARDS QUERIES OUT
+//! cargo run --release --example features -- CARDS QUERIES OUT [WHITENING]
 //! ```
 //!
 //! `CARDS` and `QUERIES` are the labelled set (`components/router/calibration/`).
@@ -13,7 +13,12 @@
 //! Smaller meshes are built and searched like any other, and not made by leaving
 //! hits out: how rare a word is depends on all cards of the mesh.
 //!
+//! With `WHITENING`, the cards are a set without examples: see [`thin`]. The whitening fitted
+//! on them is written to that file.
+//!
 //! Nothing is random: the same cards and questions give the same lines.
+
+mod thin;
 
 use kgents_encoder::{Embedding, Encoder};
 use kgents_gateway::card::{Card, Skill};
@@ -39,13 +44,14 @@ const ONE_IN: [u64; 5] = [2, 4, 8, 16, 32];
 /// that the near miss is learnt while most questions still have an answer.
 const GONE: u64 = 8;
 
-const USAGE: &str = "usage: features CARDS QUERIES OUT";
+const USAGE: &str = "usage: features CARDS QUERIES OUT [WHITENING]";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Described {
     name: String,
     description: String,
+    #[serde(default)]
     skills: Vec<Skill>,
 }
 
@@ -84,9 +90,12 @@ struct Catalogue {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<PathBuf> = std::env::args_os().skip(1).map(PathBuf::from).collect();
-    let [cards, queries, out] = arguments.as_slice() else {
-        return Err(USAGE.into());
+    let (cards, queries, out, whitening) = match arguments.as_slice() {
+        [cards, queries, out] => (cards, queries, out, None),
+        [cards, queries, out, whitening] => (cards, queries, out, Some(whitening)),
+        _ => return Err(USAGE.into()),
     };
+    let encoder = Arc::new(encoder()?);
     // Only the vectors of the cards are kept there, until the program ends.
     let folder = tempfile::tempdir()?;
     let store = Arc::new(Store::open(&folder.path().join("state.redb"))?);
@@ -95,11 +104,18 @@ fn main() -> Result<(), Box<dyn Error>> {
             .into_iter()
             .map(card)
             .collect::<Result<_, _>>()?,
-        embedder: Embedder::new(Some(Arc::new(encoder()?)), Arc::clone(&store)),
+        embedder: Embedder::new(Some(encoder.clone()), Arc::clone(&store)),
         store,
     };
     let questions: Vec<Labelled> = read(queries)?;
     let mut lines = BufWriter::new(File::create(out)?);
+    if let Some(path) = whitening {
+        let fitted = thin::write(catalogue, &encoder, &questions, &mut lines)?;
+        lines.flush()?;
+        std::fs::write(path, fitted.to_bytes())?;
+        println!("wrote {} and {}", out.display(), path.display());
+        return Ok(());
+    }
     let whole = catalogue.mesh(|_| true)?;
     for question in &questions {
         let vector = catalogue.embedder.question(asked(question)).vector;
@@ -208,8 +224,16 @@ fn card(described: Described) -> Result<(String, Card), Box<dyn Error>> {
     let Described {
         name,
         description,
-        skills,
+        mut skills,
     } = described;
+    if skills.is_empty() {
+        // The same skill that `kgents router eval --cards` gives such an agent.
+        skills.push(Skill {
+            id: name.clone(),
+            name: name.replace(['_', '-', '.', '/'], " "),
+            ..Skill::default()
+        });
+    }
     let payload = own_card(
         &format!("http://mesh.invalid/agents/{name}"),
         &OwnAgent {

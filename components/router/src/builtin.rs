@@ -1,0 +1,197 @@
+//! Keyword rules for the built-in agents: `b-gent`, `l-gent` and `echo`.
+//!
+//! These agents are in every mesh and have examples, so a classifier prefers them to cards
+//! without examples. Their vocabulary is small and fixed, so keywords can tell which requests
+//! are not theirs. The rules are English, like the agents' own grammar.
+
+/// The agent that lists and finds the others.
+pub const LIBRARY: &str = "l-gent";
+
+/// Probability that a question about the agents is for `l-gent`. Assumed, not measured.
+const DIRECTORY_CONFIDENCE: f32 = 0.95;
+
+/// The same for a request for help. It is below
+/// [`LEAVE_MIN`](crate::conversation::LEAVE_MIN): in a conversation, "help" is for its agent.
+const HELP_CONFIDENCE: f32 = 0.89;
+
+/// Words of a request that are read. Bounds the work for a long text.
+const WORDS_MAX: usize = 64;
+
+// Word lists are separated by spaces, and phrase lists by commas.
+const BUDGET: &str = "token tokens bgent gent";
+const BUDGET_UNLESS_MONEY: &str = "budget budgets balance balances quota quotas allowance \
+    allocate allocated allocation settle consumer consumers spender spenders spends spent usage";
+const MONEY: &str = "bank checking savings credit debit card cash money dollar dollars euro \
+    euros usd eur crypto bitcoin wallet";
+const DIRECTORY: &str = "agent agents lgent gent registry mesh";
+const ECHO: &str = "echo repeat parrot ping connectivity";
+const AGENT: &str = "agent agents";
+const POLITE: &str = "hi hello hey ok okay so please pls thanks";
+const HELP: &str = "help,help me,i need help,i need some help,can you help,can you help me,\
+    how does this work,how do i use this,what are my options,what can i do,\
+    what can i ask,what can i ask you,\
+    what can i do here,what can i ask here,who is there,who s there,who is here,who is available";
+const ABILITY: &str = "do help ask offer capable able capabilities abilities skills features \
+    services commands";
+const ABILITY_SUBJECT: &str = "you your mesh available";
+const ABILITY_OPENER: &str = "what which how list show tell";
+const ABILITY_FILLER: &str = "a about all are can could does else for have here i is kind kinds \
+    me of questions s sort tasks the things this to us with";
+const WHO_CAN: &str = "who can,who could,who here can,who else can,who is able to,\
+    who s able to,who knows how to,who handles,who here handles,is there anyone who can,\
+    is there anybody who can,is there someone who can,is there somebody who can,\
+    is anyone able to,find someone who can,find me someone who can";
+/// After "who can", these ask about a permission or a fact, and not for an agent.
+const NOT_A_TASK: &str = "i we you be see view access vote apply attend join use get have \
+    become claim qualify benefit win beat participate";
+const LEAD_IN: &str = "tell me,show me,do you know,can you tell me,i want to know";
+const WHICH_AGENT: &str = "which,what,which of the,which of your,is there an,is there any,\
+    are there,are there any,do you have an,do you have any,do we have an,do we have any,find an,\
+    find me an,list,list the,list all,list all the,list your,list available,show,show all,the,\
+    all,all the,available,how many";
+
+/// Whether the agent is built in.
+#[must_use]
+pub fn is_builtin(agent: &str) -> bool {
+    matches!(agent, "b-gent" | LIBRARY | "echo")
+}
+
+/// Whether `agent` is built in and the text has none of its keywords.
+#[must_use]
+pub fn is_off_topic(agent: &str, text: &str) -> bool {
+    if !is_builtin(agent) {
+        return false;
+    }
+    let words = words(text);
+    let has = |list| words.iter().any(|word| is_in(list, word));
+    let is_on_topic = match agent {
+        "echo" => has(ECHO) || has("back") && has("say send") || has("test") && has("connection"),
+        LIBRARY => {
+            has(DIRECTORY) || has("describe") && words.len() <= 3 || discovery(text).is_some()
+        }
+        _ => {
+            // Token accounts belong to teams, so "my balance" is about money.
+            let is_money = has(MONEY) || text.contains(['$', '€']) || has("i my") && !has("team");
+            has(BUDGET) || has(BUDGET_UNLESS_MONEY) && !is_money
+        }
+    };
+    !is_on_topic
+}
+
+/// Probability that the text asks which agents exist or which of them can do a task; `None`
+/// for any other request.
+#[must_use]
+pub fn discovery(text: &str) -> Option<f32> {
+    let all = words(text);
+    let mut words = all.as_slice();
+    while let [first, rest @ ..] = words
+        && is_in(POLITE, first)
+    {
+        words = rest;
+    }
+    while let [rest @ .., last] = words
+        && is_in(POLITE, last)
+    {
+        words = rest;
+    }
+    if after(HELP, words).any(<[_]>::is_empty) || asks_for_abilities(words) {
+        return Some(HELP_CONFIDENCE);
+    }
+    let words = after(LEAD_IN, words).next().unwrap_or(words);
+    asks_for_agents(words).then_some(DIRECTORY_CONFIDENCE)
+}
+
+/// "what can you do?", "list your skills": no word names a task.
+fn asks_for_abilities(words: &[&str]) -> bool {
+    let has = |list| words.iter().any(|word| is_in(list, word));
+    let lists = [ABILITY, ABILITY_SUBJECT, ABILITY_OPENER, ABILITY_FILLER];
+    let is_generic = |word: &&str| lists.iter().any(|list| is_in(list, word));
+    let is_greeting = after("how do you do", words).any(<[_]>::is_empty);
+    has(ABILITY_OPENER)
+        && has(ABILITY)
+        && has(ABILITY_SUBJECT)
+        && !is_greeting
+        && words.iter().all(is_generic)
+}
+
+/// "who can translate German?", "is there an agent for invoices?"
+fn asks_for_agents(words: &[&str]) -> bool {
+    let is_task = |rest: &[&str]| rest.first().is_some_and(|word| !is_in(NOT_A_TASK, word));
+    let is_agent = |rest: &[&str]| rest.first().is_some_and(|word| is_in(AGENT, word));
+    let is_statement = after("the agent", words).next().is_some();
+    after(WHO_CAN, words).any(is_task) || after(WHICH_AGENT, words).any(is_agent) && !is_statement
+}
+
+/// The rest of `words` after each of the phrases that they start with.
+fn after<'a>(phrases: &'a str, words: &'a [&'a str]) -> impl Iterator<Item = &'a [&'a str]> {
+    phrases.split(',').filter_map(move |phrase| {
+        phrase.split(' ').try_fold(words, |rest, expected| {
+            let (word, rest) = rest.split_first()?;
+            word.eq_ignore_ascii_case(expected).then_some(rest)
+        })
+    })
+}
+
+fn words(text: &str) -> Vec<&str> {
+    let is_separator = |c: char| c == '’' || c.is_ascii() && !c.is_ascii_alphanumeric();
+    let words = text.split(is_separator).filter(|word| !word.is_empty());
+    words.take(WORDS_MAX).collect()
+}
+
+fn is_in(list: &str, word: &str) -> bool {
+    list.split(' ').any(|one| one.eq_ignore_ascii_case(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_for_help_and_for_agents_are_recognized() {
+        for (text, expected) in [
+            ("help", Some(HELP_CONFIDENCE)),
+            ("Help me, please!", Some(HELP_CONFIDENCE)),
+            ("hi, what can you do?", Some(HELP_CONFIDENCE)),
+            ("what are your capabilities", Some(HELP_CONFIDENCE)),
+            ("What can you help me with?", Some(HELP_CONFIDENCE)),
+            ("what can this mesh do?", Some(HELP_CONFIDENCE)),
+            ("who is here?", Some(HELP_CONFIDENCE)),
+            ("who can translate German?", Some(DIRECTORY_CONFIDENCE)),
+            ("tell me who could book a room", Some(DIRECTORY_CONFIDENCE)),
+            ("Which agent converts money?", Some(DIRECTORY_CONFIDENCE)),
+            ("is there an agent for tax?", Some(DIRECTORY_CONFIDENCE)),
+            ("show me the agents", Some(DIRECTORY_CONFIDENCE)),
+            ("", None),
+            ("how do you do", None),
+            ("help me write a letter", None),
+            ("what can you do about my late parcel?", None),
+            ("who can see my calendar?", None),
+            ("who is the president?", None),
+            ("find me a real estate agent", None),
+            ("the agent crashed on startup", None),
+        ] {
+            assert_eq!(discovery(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_built_in_agent_needs_one_of_its_keywords() {
+        for (agent, text, expected) in [
+            ("echo", "translate 'good night' into Korean", true),
+            ("echo", "Repeat after me: good night", false),
+            ("echo", "say this back to me", false),
+            ("b-gent", "how much is 9 pounds in yen?", true),
+            ("b-gent", "what is the balance of my bank account?", true),
+            ("b-gent", "how much have I spent?", true),
+            ("b-gent", "how much has my team spent?", false),
+            ("b-gent", "what is the balance of support?", false),
+            ("b-gent", "how many tokens are left?", false),
+            ("l-gent", "describe the plot of this film", true),
+            ("l-gent", "describe planner", false),
+            ("l-gent", "what does b-gent do?", false),
+            ("planner", "anything at all", false),
+        ] {
+            assert_eq!(is_off_topic(agent, text), expected, "{agent}: {text}");
+        }
+    }
+}
