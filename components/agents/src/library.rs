@@ -77,6 +77,41 @@ const ANY: [&str; 51] = [
     "you",
 ];
 
+/// Words that ask what the mesh can do.
+const HELP: [&str; 14] = [
+    "abilities",
+    "able",
+    "ask",
+    "capabilities",
+    "capable",
+    "commands",
+    "do",
+    "features",
+    "help",
+    "offer",
+    "options",
+    "services",
+    "skills",
+    "work",
+];
+
+/// Words beside [`ANY`] that such a question may have.
+const HELP_FILLER: [&str; 13] = [
+    "else",
+    "for",
+    "kind",
+    "kinds",
+    "my",
+    "need",
+    "questions",
+    "s",
+    "sort",
+    "tasks",
+    "things",
+    "this",
+    "your",
+];
+
 /// Words that may stand before the object in "tell me about X".
 const LEADS: [&[&str]; 20] = [
     &["describe"],
@@ -134,7 +169,7 @@ pub fn operation(text: &str) -> Result<Operation, Unclear> {
     if is_about_me(words) {
         return Ok(Operation::Describe(String::from("l-gent")));
     }
-    if asks_for_all(words) {
+    if asks_for_help(words) || asks_for_all(words) {
         return Ok(Operation::ListAgents);
     }
     match described(words) {
@@ -164,16 +199,18 @@ fn without_politeness(words: &[Token]) -> &[Token] {
     rest
 }
 
-/// "who are you", "what can you do", "help"
+/// "who are you"
 fn is_about_me(words: &[Token]) -> bool {
     let said: Vec<&str> = words.iter().filter_map(Token::word).collect();
-    matches!(
-        said.as_slice(),
-        ["help"]
-            | ["who", "are", "you"]
-            | ["what", "are", "you"]
-            | ["what", "can" | "do", "you", "do"]
-    )
+    matches!(said.as_slice(), ["who" | "what", "are", "you"])
+}
+
+/// "help", "what can you do": no word names a task.
+fn asks_for_help(words: &[Token]) -> bool {
+    let is_generic = |token: &Token| {
+        token.is_one_of(&HELP) || token.is_one_of(&HELP_FILLER) || token.is_one_of(&ANY)
+    };
+    words.iter().any(|token| token.is_one_of(&HELP)) && words.iter().all(is_generic)
 }
 
 /// Nothing in it says which agents.

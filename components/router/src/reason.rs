@@ -143,6 +143,12 @@ pub fn accepted(judged: &Judgement) -> String {
     format!("`{agent}` fits{skill} at {confidence}{}", scores(judged))
 }
 
+/// A question about the agents themselves.
+#[must_use]
+pub fn discovery(agent: &str) -> String {
+    format!("the request asks what the agents can do, which `{agent}` answers")
+}
+
 /// One of several agents of one name that the text fits best.
 #[must_use]
 pub fn told_apart(question: &Question, shared_by: usize, judged: &Judgement) -> String {

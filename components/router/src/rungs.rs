@@ -1,8 +1,10 @@
 //! The rungs that weigh what a question says: cache, similar, classifier, search.
 
 use crate::best::larger;
+use crate::builtin::{self, LIBRARY, is_builtin};
 use crate::classify::{Classed, Classified};
 use crate::exact::agents;
+use crate::features::has_vectors;
 use crate::order::ordered;
 use crate::question::{
     Alternative, Candidate, Decision, Evidence, Found, Method, Named, Question, Remembered, Rung,
@@ -10,6 +12,13 @@ use crate::question::{
 };
 use crate::reason;
 use crate::search::{Judgement, judge, judge_among};
+
+/// Static-encoder cosine from which a request counts as a paraphrase of an example. Operators
+/// can teach a built-in agent requests that have none of its keywords.
+const PARAPHRASE_MIN: f32 = 0.85;
+
+/// Static-encoder cosine from which a request counts as the example itself.
+const SAME_MIN: f32 = 0.98;
 
 /// How far they led.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,7 +66,9 @@ impl Rungs<'_> {
         let Some(similar) = &self.evidence.similar else {
             return Climbed::Need(Rung::Similar);
         };
-        if let Some(decision) = similar.as_ref().and_then(|found| self.liken(found)) {
+        // "who can translate this?" and "translate this" are similar, and go to different agents.
+        let similar = similar.as_ref().filter(|_| self.discovery().is_none());
+        if let Some(decision) = similar.and_then(|found| self.liken(found)) {
             return Climbed::Chose(decision);
         }
         self.weigh()
@@ -69,25 +80,119 @@ impl Rungs<'_> {
         let Some(classified) = &self.evidence.classifier else {
             return Climbed::Need(Rung::Classifier);
         };
-        if let Some(decision) = classified.as_ref().and_then(|all| self.classify(all)) {
-            return Climbed::Chose(decision);
-        }
+        let chosen = classified.as_ref().and_then(|all| self.classify(all));
+        let chosen = match chosen {
+            Some(decision) if !self.needs_search(&decision) => return Climbed::Chose(decision),
+            chosen => chosen,
+        };
         let Some(found) = &self.evidence.search else {
             return Climbed::Need(Rung::Search);
         };
+        if let Some(decision) = self.discover(found) {
+            return Climbed::Chose(decision);
+        }
+        let found = &self.on_topic(found);
         let judged = match agents(&self.meant) {
             0 => judge(found),
             _ => judge_among(&self.meant, found.clone()),
         };
+        let judged = judged.map(|mut judged| {
+            judged
+                .alternatives
+                .retain(|one| !self.is_off_topic(&one.agent));
+            judged
+        });
         match judged {
             Some(judged)
                 if judged.confidence >= self.question.accept
+                    && !self.is_off_topic(&judged.agent)
                     && !self.is_settled(found, &judged.agent, &judged.cluster) =>
             {
                 Climbed::Chose(self.search(judged))
             }
-            judged => Climbed::Missed(self.near(found, judged.as_ref())),
+            judged => chosen.map_or_else(
+                || Climbed::Missed(self.near(found, judged.as_ref())),
+                Climbed::Chose,
+            ),
         }
+    }
+
+    /// Whether the search may overrule the classifier's choice: for a question about the agents,
+    /// and when a built-in agent won against a card without examples.
+    fn needs_search(&self, chosen: &Decision) -> bool {
+        let Some(all) = self.classified() else {
+            return false;
+        };
+        let is_thin = |one: &Classed| !one.is_taught && !is_builtin(&one.agent);
+        let agent = chosen.agent.as_deref().unwrap_or_default();
+        let is_contested = match self.discovery() {
+            Some(_) => agent != LIBRARY,
+            None => is_builtin(agent) && all.agents.iter().any(is_thin),
+        };
+        is_contested && all.features.plain_best < SAME_MIN
+    }
+
+    /// See [`builtin::discovery`]; `None` below the threshold, and for a shared name.
+    fn discovery(&self) -> Option<f32> {
+        let confidence = builtin::discovery(&self.question.text)?;
+        (self.meant.is_empty() && confidence >= self.question.accept).then_some(confidence)
+    }
+
+    /// Sends a question about the agents to `l-gent`, if the caller may use it.
+    fn discover(&self, found: &Found) -> Option<Decision> {
+        let library = found.candidates.iter().filter(|one| one.agent == LIBRARY);
+        let cluster = library.map(|one| &one.cluster).min()?;
+        let confidence = self.discovery()?;
+        let mut others = judge(found).map_or_else(Vec::new, |judged| judged.misses());
+        for other in &mut others {
+            other.confidence *= 1.0 - confidence;
+        }
+        Some(self.decision(Decision {
+            agent: Some(LIBRARY.to_owned()),
+            cluster: Some(cluster.clone()),
+            method: Method::Search,
+            confidence,
+            in_scope: confidence,
+            fallback: false,
+            reason: reason::discovery(LIBRARY),
+            alternatives: alternatives(others, Some((LIBRARY, cluster))),
+        }))
+    }
+
+    /// Whether a built-in agent is left out because the request has none of its keywords.
+    fn is_off_topic(&self, agent: &str) -> bool {
+        let has_conversation = || {
+            let mut holder = self.evidence.conversation.iter().flatten();
+            holder.any(|holder| holder.agent == agent)
+        };
+        let is_paraphrase = |all: &Classified| {
+            let is_best = all.agents.first().is_some_and(|best| best.agent == agent);
+            is_best && all.features.plain_best >= PARAPHRASE_MIN
+        };
+        builtin::is_off_topic(agent, &self.question.text)
+            && self.meant.is_empty()
+            && !has_conversation()
+            && !self.classified().is_some_and(is_paraphrase)
+    }
+
+    /// Whether the classifier's best agent is left out. Its probabilities are void then.
+    fn is_void(&self, all: &Classified) -> bool {
+        let best = all.agents.first();
+        best.is_some_and(|best| self.is_off_topic(&best.agent))
+    }
+
+    /// The candidates without the built-in agents that are off topic. Without vectors they stay
+    /// as rivals: in a small mesh only their texts show that words like "a" and "to" are common.
+    fn on_topic(&self, found: &Found) -> Found {
+        let mut kept = found.clone();
+        if has_vectors(found) {
+            kept.candidates.retain(|one| !self.is_off_topic(&one.agent));
+        }
+        kept
+    }
+
+    fn classified(&self) -> Option<&Classified> {
+        self.evidence.classifier.as_ref()?.as_ref()
     }
 
     /// Whether this agent may be meant: where the caller gave a name that several
@@ -129,6 +234,7 @@ impl Rungs<'_> {
             found.probability >= found.probability_min && found.cosine >= found.cosine_min;
         let counts = is_safe
             && self.is_meant(&found.agent, &found.cluster)
+            && !builtin::is_off_topic(&found.agent, &self.question.text)
             && confidence >= self.question.accept;
         counts.then(|| {
             self.decision(Decision {
@@ -170,10 +276,13 @@ impl Rungs<'_> {
 
     /// The model's agents that may be meant, best first.
     fn classes<'a>(&self, all: &'a Classified) -> Vec<&'a Classed> {
+        if self.is_void(all) {
+            return Vec::new();
+        }
         let may = all
             .agents
             .iter()
-            .filter(|c| self.is_meant(&c.agent, &c.cluster));
+            .filter(|c| self.is_meant(&c.agent, &c.cluster) && !self.is_off_topic(&c.agent));
         ordered(may, |a, b| {
             probability(b.confidence).total_cmp(&probability(a.confidence))
         })
@@ -209,7 +318,10 @@ impl Rungs<'_> {
 
     /// Probability that anybody here does this, by what was learnt; none where nothing was.
     pub(crate) fn in_scope(&self) -> Option<f32> {
-        let classified = self.evidence.classifier.as_ref()?.as_ref()?;
+        let classified = self.classified()?;
+        if self.is_void(classified) {
+            return Some(0.0);
+        }
         Some(probability(classified.in_scope))
     }
 
@@ -239,6 +351,7 @@ impl Rungs<'_> {
         let classes = classified.flat_map(|all| self.classes(all));
         let mut classes: Vec<&Classed> = classes.collect();
         let mut all = judged.map_or_else(Vec::new, Judgement::misses);
+        all.retain(|miss| !self.is_off_topic(&miss.agent));
         all.retain(|miss| !self.is_settled(found, &miss.agent, &miss.cluster));
         if classes.first().is_none_or(|best| !best.is_taught) {
             let holder = self.evidence.conversation.iter().flatten().next();

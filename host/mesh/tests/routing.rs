@@ -1356,3 +1356,24 @@ fn history_keeps_all_evidence_once_and_no_word() {
         assert_eq!(boats.text.is_some(), has_text);
     }
 }
+
+#[test]
+fn a_question_about_the_agents_goes_to_l_gent_which_then_finds_the_agent() {
+    let world = world_of(kgents_mesh::own::cards().unwrap(), None, None);
+    let agent = |routed: Routed| routed.decision.agent;
+    let question = "who can fold paper boats?";
+    // "help" has no word in common with any card.
+    for text in ["help", "what can you do?", question] {
+        let routed = world.decide(text);
+        assert_eq!(agent(routed).as_deref(), Some("l-gent"), "{text}");
+    }
+    let asking = Asking {
+        text: question,
+        without: Some("l-gent"),
+        ..Asking::default()
+    };
+    let mut climb = world.routing.ask(&user("ada"), &asking);
+    let found = world.routing.decide(&mut climb).unwrap();
+    assert_eq!(agent(found).as_deref(), Some("boats"));
+    assert_eq!(agent(world.decide(question)).as_deref(), Some("l-gent"));
+}

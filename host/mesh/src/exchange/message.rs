@@ -85,6 +85,7 @@ impl Exchange {
             rule: led.map(rule),
             explain: false,
             event: &it.event,
+            without: None,
         };
         let routed = self.route(who, &asking).await?;
         self.at_hand(it, who, &message.text, &routed);

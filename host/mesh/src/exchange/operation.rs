@@ -223,6 +223,7 @@ impl Exchange {
             rule: led.as_ref().map(rule),
             explain: asked.explain,
             event: &it.event,
+            without: None,
         };
         let routed = self.route(who, &asking).await?;
         self.at_hand(it, who, &asked.text, &routed);

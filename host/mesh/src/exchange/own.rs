@@ -38,6 +38,8 @@ impl Exchange {
         if let Operation::Find(text) = operation {
             let asking = Asking {
                 text,
+                // The question that was routed to l-gent would find l-gent again.
+                without: Some("l-gent"),
                 ..Asking::default()
             };
             let routed = self.route(who, &asking).await?;

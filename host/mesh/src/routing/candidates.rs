@@ -25,6 +25,9 @@ const ENOUGH: usize = 6;
 /// So far down it is looked for that many; further only while nobody at all is left.
 const FAR: usize = 2_048;
 
+/// The built-in agent that lists and finds the others.
+const LIBRARY: &str = "l-gent";
+
 /// An agent, and how the words name it.
 type Named<'a> = (&'a Arc<Agent>, Via);
 
@@ -141,6 +144,7 @@ impl Routing {
             let by_meaning = cosine(b).total_cmp(&cosine(a));
             by_meaning.then(b.lexical.total_cmp(&a.lexical))
         });
+        found.extend(self.unfound_library(climb, &found, query.is_some())?);
         let learnt = climb.learnt.as_ref();
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
             agent: agent.name.clone(),
@@ -155,6 +159,29 @@ impl Routing {
             candidates: found.into_iter().map(candidate).collect(),
             encoder,
         }))
+    }
+
+    /// `l-gent` with scores of zero, if the search missed it and the caller may use it. The
+    /// router sends it questions about the agents, whatever their scores.
+    fn unfound_library<'a>(
+        &self,
+        climb: &'a Climb,
+        found: &[(&Arc<Agent>, Hit)],
+        has_vector: bool,
+    ) -> Result<Option<(&'a Arc<Agent>, Hit)>, Failure> {
+        let is_found = found.iter().any(|(agent, _)| agent.name == LIBRARY);
+        let Some(library) = climb.asked.directory.agent(LIBRARY).filter(|_| !is_found) else {
+            return Ok(None);
+        };
+        let hit = Hit {
+            agent: LIBRARY.into(),
+            skill: String::new(),
+            lexical: 0.0,
+            coverage: 0.0,
+            vector: has_vector.then_some(0.0),
+        };
+        let eligible = self.eligible(climb, &[library])?;
+        Ok(eligible.contains(&true).then_some((library, hit)))
     }
 }
 

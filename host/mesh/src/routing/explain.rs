@@ -6,7 +6,9 @@ use super::climb::RUNGS;
 use super::routed::{method_name, rounded};
 use super::usable::PassedOver;
 use super::{Climb, Routing, undecided};
-use kgents_engine::deciders::router::{Decision, Evidence, Method, Question, Rung, Step};
+use kgents_engine::deciders::router::{
+    Candidate, Decision, Evidence, Method, Question, Rung, Step,
+};
 use kgents_gateway::call::Failure;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -104,7 +106,7 @@ impl Routing {
                 overruled = "; the classifier, which knows it by examples, is not sure";
             }
         }
-        let says = match silent(all, rung) {
+        let says = match silent(all, rung).filter(|_| !decided) {
             Some(_) if rung == Rung::Classifier && climb.learnt.is_none() => {
                 "nothing is learnt from the cards yet".to_owned()
             }
@@ -232,6 +234,11 @@ fn in_vain() -> Evidence {
     }
 }
 
+/// Whether a candidate has no score at all, as `l-gent` has where the search missed it.
+fn is_unscored(candidate: &Candidate) -> bool {
+    candidate.lexical == 0.0 && candidate.vector.is_none_or(|cosine| cosine == 0.0)
+}
+
 /// What is to be said of a rung that has nothing to say.
 fn silent(all: &Evidence, rung: Rung) -> Option<&'static str> {
     let is_silent = |is_empty: bool, says| is_empty.then_some(says);
@@ -263,7 +270,7 @@ fn silent(all: &Evidence, rung: Rung) -> Option<&'static str> {
         Rung::Search => is_silent(
             all.search
                 .as_ref()
-                .is_none_or(|found| found.candidates.is_empty()),
+                .is_none_or(|found| found.candidates.iter().all(is_unscored)),
             "no skill has a word or a meaning in common with it",
         ),
         Rung::Fallback => is_silent(

@@ -62,6 +62,8 @@ pub struct Asking<'a> {
     pub explain: bool,
     /// Name of the audit event under which history keeps it; empty: it does not.
     pub event: &'a str,
+    /// An agent to leave out. Such a decision is not cached.
+    pub without: Option<&'a str>,
 }
 
 /// A rule that leads a request to an agent; whether the caller may go there is asked
@@ -151,7 +153,7 @@ impl Routing {
         let version = learnt.as_deref().map(|learnt| learnt.version(is_settled));
         let scope = self.scope(who, &says, version.as_deref());
         let text = tidy(asking.text);
-        let key = Key::new(scope, &text);
+        let key = Key::new(scope, &text).filter(|_| asking.without.is_none());
         let known = key.as_ref().map(|key| key.text().to_owned());
         let asked = Asked {
             who: who.clone(),
@@ -167,7 +169,7 @@ impl Routing {
             scope,
             accept: parts.accept,
             event: asking.event.to_owned(),
-            without: None,
+            without: asking.without.map(str::to_owned),
         };
         Climb::new(asked, learnt, parts.teacher.rejections())
     }
