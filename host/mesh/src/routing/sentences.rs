@@ -7,7 +7,7 @@ use crate::ports::Evidence;
 use crate::registry;
 use std::convert::Infallible;
 
-/// Questions whose vectors are kept, of some two kilobytes each.
+/// Questions whose vectors are kept, of 2 to 50 KB each with their token vectors.
 const QUESTIONS: usize = 256;
 
 /// By scope too: how soon an answer comes tells nobody what others have asked.
