@@ -1377,3 +1377,11 @@ fn a_question_about_the_agents_goes_to_l_gent_which_then_finds_the_agent() {
     assert_eq!(agent(found).as_deref(), Some("boats"));
     assert_eq!(agent(world.decide(question)).as_deref(), Some("l-gent"));
 }
+
+#[test]
+fn a_description_that_the_skill_repeats_is_embedded_once() {
+    let entry = entry("kites", "Fly kites", "Builds kites");
+    let texts: Vec<String> = registry::all_texts(&entry.card).collect();
+    assert_eq!(entry.card.skills[0].description, entry.card.description);
+    assert_eq!(texts[0].matches("Builds kites").count(), 1);
+}

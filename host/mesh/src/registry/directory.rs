@@ -199,11 +199,13 @@ pub fn all_texts(card: &Card) -> impl Iterator<Item = String> {
 
 /// What a skill is found by: everything that is said of it, then each example.
 fn texts(card: &Card, skill: &Skill) -> Vec<String> {
+    // A description that is said twice drowns the skill's name in the vector.
+    let is_repeated = skill.description.trim() == card.description.trim();
     let all = format!(
         "{}. {}. {}. {}. {}",
         card.description,
         skill.name,
-        skill.description,
+        if is_repeated { "" } else { &skill.description },
         skill.tags.join(" "),
         skill.examples.join(". ")
     );
