@@ -77,7 +77,7 @@ impl std::str::FromStr for Source {
     }
 }
 
-/// Whom a new agent's policy lets use it.
+/// The principals that a new agent's policy permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Allow {
     /// Every identified principal.

@@ -42,6 +42,7 @@ mod parts;
 mod permit;
 mod push;
 mod reflex;
+mod registration;
 mod rights;
 mod seal;
 mod shown;

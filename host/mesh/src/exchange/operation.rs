@@ -3,21 +3,18 @@
 
 use super::interaction::Interaction;
 use super::reflex::rule;
-use super::shown::{AgentList, RegisteredAgent, RemovedAgent};
+use super::shown::AgentList;
 use super::{Done, Exchange, bug, stopping};
-use crate::cards::{Standing, endpoint};
+use crate::cards::Standing;
 use crate::openapi;
 use crate::ports::{Action, Ask, Judgement, Resource};
 use crate::principal::Principal;
-use crate::registry::{Agent, Entry, Freshness, unknown};
+use crate::registry::{Agent, unknown};
 use crate::routing::Asking;
+use kgents_gateway::Address;
 use kgents_gateway::call::{
-    Call, Failure, FailureKind, Operation, Payload, PheromoneDraft, Registration, RouteCall,
-    SenseFilter, Target,
+    Call, Failure, FailureKind, Operation, Payload, PheromoneDraft, RouteCall, SenseFilter, Target,
 };
-use kgents_gateway::card::Card;
-use kgents_gateway::interface::STARTED;
-use kgents_gateway::{Address, Binding};
 use std::sync::Arc;
 
 /// What the mesh's own card says of it.
@@ -280,157 +277,6 @@ impl Exchange {
         let agent = self.visible(it, who, target)?;
         Ok(Payload::of(&self.shown(&agent)))
     }
-
-    async fn register(
-        &self,
-        it: &mut Interaction,
-        who: &Principal,
-        registration: &Registration,
-    ) -> Result<Payload, Failure> {
-        // May they at all? Asked before anything is fetched for them.
-        let wanted = registration.name.as_deref().unwrap_or("*").to_owned();
-        let ask = Ask::new(Action::Register, Resource::AgentName(&wanted));
-        self.allow(it, who, ask, &wanted)?;
-        self.intend(it).await?;
-        let entry = self.entry(registration).await?;
-        self.cards.admit(&entry.card).await?;
-        if entry.name != wanted {
-            let ask = Ask::new(Action::Register, Resource::AgentName(&entry.name));
-            self.allow(it, who, ask, &entry.name)?;
-        }
-        it.target.clone_from(&entry.name);
-        self.registry.check_unfiled(&entry.name)?;
-        let (registry, name) = (Arc::clone(&self.registry), entry.name.clone());
-        let (revision, created) = blocking(move || registry.put(vec![entry])).await?;
-        self.metrics.count_agents(self.registry.directory().len());
-        let created = created.first().copied().unwrap_or(false);
-        let warnings = match registration.probe {
-            true => self.endpoint_warnings(&name).await,
-            false => Vec::new(),
-        };
-        Ok(Payload::of(&RegisteredAgent {
-            name: &name,
-            revision,
-            created,
-            warnings,
-        }))
-    }
-
-    /// Reads a card from elsewhere, which may ask for less than one in the mesh folder.
-    ///
-    /// # Errors
-    /// `Refused`, with what it may not.
-    pub fn foreign_card(&self, raw: Payload) -> Result<Card, Failure> {
-        let card = Card::parse(raw)?;
-        for interface in &card.interfaces {
-            self.dial.admits(&interface.url)?;
-        }
-        if card.interfaces.iter().any(|i| i.url.starts_with(STARTED)) {
-            return Err(refused("`program` would be started on the mesh's machine")
-                .hint("put such a card into agents/ of the mesh folder"));
-        }
-        if !card.credentials.is_empty() {
-            return Err(refused("`credentials` name secrets of the mesh's machine")
-                .hint("put such a card into agents/ of the mesh folder"));
-        }
-        Ok(card)
-    }
-
-    /// Fetches a card by its URL or its agent's base URL, and resolves its endpoints.
-    ///
-    /// # Errors
-    /// When no card is found there.
-    pub async fn fetch_card(
-        &self,
-        url: &str,
-        given_endpoint: Option<&str>,
-    ) -> Result<Payload, Failure> {
-        let (card, _) = self.dial.fetch_newer(url, &Freshness::default()).await?;
-        let card = card.ok_or_else(|| refused(&format!("`url`: `{url}` answered 304")))?;
-        Ok(endpoint::resolve(card, Some(url), given_endpoint))
-    }
-
-    /// Why calls to an agent that was just registered may fail.
-    async fn endpoint_warnings(&self, name: &str) -> Vec<String> {
-        let directory = self.registry.directory();
-        let agent = directory.agent(name);
-        let Some((agent, interface)) =
-            agent.and_then(|agent| Some((agent, agent.card.interface()?)))
-        else {
-            return Vec::new();
-        };
-        let url = &interface.url;
-        let is_elsewhere = |source: &&str| {
-            agent.card.endpoint.is_none()
-                && interface.binding != Binding::Grpc
-                && !endpoint::is_same_origin(source, url)
-        };
-        let problem = match agent.origin.url().filter(is_elsewhere) {
-            _ if !self.health.is_reachable(agent).await => "cannot be reached".to_owned(),
-            Some(source) => format!("is not where its card came from, `{source}`"),
-            None => return Vec::new(),
-        };
-        vec![format!(
-            "its endpoint `{url}` {problem}; if it is wrong, add the agent again with --url URL"
-        )]
-    }
-
-    async fn entry(&self, registration: &Registration) -> Result<Entry, Failure> {
-        let (url, server) = (&registration.url, &registration.mcp);
-        let endpoint = registration.endpoint.as_deref();
-        let (raw, source) = match (url, &registration.card, server) {
-            (Some(url), None, None) => (self.fetch_card(url, endpoint).await?, url.clone()),
-            (None, Some(card), None) => (card.clone(), "api".to_owned()),
-            (None, None, Some(url)) => (self.dial.fetch_server(url).await?, url.clone()),
-            _ => return Err(refused("give one of `url`, `card` and `mcp`")),
-        };
-        let mut card = self.foreign_card(raw)?;
-        card.endpoint.clone_from(&registration.endpoint);
-        let name = match &registration.name {
-            Some(name) => name.clone(),
-            None => card.label().ok_or_else(|| {
-                refused("`name`: the card's name gives no RFC 1123 label")
-                    .hint("give one: --name NAME")
-            })?,
-        };
-        if !kgents_gateway::is_label(&name) {
-            return Err(
-                refused(&format!("`name`: `{name}` is not an RFC 1123 label"))
-                    .hint("lower-case letters, digits and `-`, at most 63, for example `my-agent`"),
-            );
-        }
-        Ok(Entry { name, card, source })
-    }
-
-    async fn remove(
-        &self,
-        it: &mut Interaction,
-        who: &Principal,
-        target: &Target,
-    ) -> Result<Payload, Failure> {
-        let agent = self.visible(it, who, target)?;
-        let name = agent.name.clone();
-        self.allow(
-            it,
-            who,
-            Ask::new(Action::Remove, Resource::Agent(&agent)),
-            &name,
-        )?;
-        it.target.clone_from(&name);
-        self.intend(it).await?;
-        let registry = Arc::clone(&self.registry);
-        let gone = name.clone();
-        let revision = blocking(move || registry.remove(&gone)).await?;
-        self.metrics.count_agents(self.registry.directory().len());
-        Ok(Payload::of(&RemovedAgent {
-            name: &name,
-            revision,
-        }))
-    }
-}
-
-fn refused(text: &str) -> Failure {
-    Failure::new(FailureKind::Refused, text)
 }
 
 /// Runs what blocks off the async threads.

@@ -5,28 +5,15 @@ use super::Reflexes;
 use super::deployed::Deployed;
 use crate::ports::{Action, Ask, Resource};
 use crate::registry::Directory;
+use kgents_engine::deciders::pheromone;
 use kgents_engine::reflexes::{Deed, Trigger};
 
 /// The most reflexes that are reported; each costs a policy query for every agent.
 const REPORTED_MAX: usize = 20;
-/// The types of pheromones.
-const PHEROMONES: [&str; 12] = [
-    "METAPHOR",
-    "WARNING",
-    "MEMORY",
-    "NARRATIVE",
-    "OPPORTUNITY",
-    "SCARCITY",
-    "CAPABILITY",
-    "STATE",
-    "TEST",
-    "INTENT",
-    "DREAM",
-    "CHAOS",
-];
 
 impl Reflexes {
-    /// One sentence for each such reflex, and for each whose latest reaction was refused, with the policy that it lacks.
+    /// One sentence for each such reflex, and for each whose latest reaction was refused,
+    /// with the policy that it lacks.
     pub fn unpermitted(&self) -> Vec<String> {
         let deployed: Vec<_> = self.deployed.read().values().cloned().collect();
         let directory = self.hands.registry.directory();
@@ -72,7 +59,7 @@ impl Reflexes {
             (Action::Sense, Trigger::Sense { kind, .. }) => {
                 is_allowed(Ask::new(*action, Resource::Pheromone(kind)))
             }
-            (Action::Emit, _) => PHEROMONES
+            (Action::Emit, _) => pheromone::KINDS
                 .iter()
                 .any(|kind| is_allowed(Ask::emit(kind, None, Some(0.0)))),
             (Action::Screen, Trigger::Request { to: Some(to), .. }) => directory

@@ -148,7 +148,7 @@ async fn wait_for_tools(
     Err(failure.hint("nothing was added; correct the cause and add it again"))
 }
 
-/// What the mesh knows to be wrong with an agent.
+/// The problems that the mesh reports for an agent.
 async fn problems_of(name: &str, context: &Context) -> Result<Vec<String>, Failure> {
     let page = context.mesh()?.admin("/problems").await?;
     let problems: Vec<Problem> = serde_json::from_str(&page)
