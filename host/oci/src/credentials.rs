@@ -230,6 +230,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_credential_store_is_asked_first_unless_its_name_is_empty() {
+        let config = |store: &str| {
+            let auths = r#"{"ghcr.io": {"auth": "YWRhOnBhc3M6d29yZA=="}}"#;
+            format!("\u{feff}{{\"auths\": {auths}, \"credsStore\": \"{store}\"}}")
+        };
+        assert_eq!(login(&config(""), "ghcr.io/a/b").await, ada());
+        let error = login(&config("no-such-helper"), "ghcr.io/a/b").await;
+        assert!(error.unwrap_err().contains("is it on the PATH?"));
+    }
+
+    #[tokio::test]
     async fn without_a_configuration_one_is_nobody() {
         let folder = tempfile::tempdir().unwrap();
         let reference = "ghcr.io/a/b".parse().unwrap();

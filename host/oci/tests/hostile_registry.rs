@@ -397,6 +397,22 @@ async fn an_application_that_cannot_be_used_says_why() {
 }
 
 #[tokio::test]
+async fn a_request_that_gets_429_is_sent_again() {
+    let requests = std::sync::atomic::AtomicUsize::new(0);
+    let registry = Fake::with(move |_, _, _| {
+        match requests.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
+            0..3 => Fault::Say(429, vec![("retry-after", "0".to_owned())], vec![]),
+            _ => Fault::No,
+        }
+    })
+    .await;
+    let reference = registry.reference("shop:1");
+    let settings = Settings::default();
+    push(&shop(), &reference, &settings).await.unwrap();
+    pull(&reference, &settings).await.unwrap();
+}
+
+#[tokio::test]
 async fn refusals_are_passed_on() {
     for (status, code) in [
         (401, "denied"),
@@ -405,7 +421,10 @@ async fn refusals_are_passed_on() {
         (500, "refused"),
     ] {
         let said = br#"{"errors":[{"code":"X","message":"not today"}]}"#;
-        let registry = Fake::with(move |_, _, _| Fault::Say(status, vec![], said.to_vec())).await;
+        // Too long to wait for.
+        let headers = vec![("retry-after", "3600".to_owned())];
+        let registry =
+            Fake::with(move |_, _, _| Fault::Say(status, headers.clone(), said.to_vec())).await;
         let reference = registry.reference("shop:1");
         let error = pull(&reference, &Settings::default()).await.unwrap_err();
         let said = if status == 401 {

@@ -14,12 +14,17 @@ struct Process {
 impl Process {
     /// `None` where the program is not installed.
     fn start(port: u16) -> Option<Self> {
+        Self::with(port, &[])
+    }
+
+    fn with(port: u16, options: &[&str]) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         let started = Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
             .args(["--requirepass", "hidden"])
             .args(["--save", "", "--appendonly", "no", "--dir"])
             .arg(folder.path())
+            .args(options)
             .stdout(Stdio::null())
             .spawn();
         let Ok(process) = started else {
@@ -134,6 +139,18 @@ fn a_server_that_answers_is_told_from_one_that_is_gone() {
     };
     let there = client(&server.url());
     until(|| there.check().is_ok());
+}
+
+#[test]
+fn the_check_names_a_cluster_as_unsupported() {
+    let bus = free_port().to_string();
+    let options = ["--cluster-enabled", "yes", "--cluster-port", &bus];
+    let Some(node) = Process::with(free_port(), &options) else {
+        return;
+    };
+    // A cluster has database 0 only.
+    let url = format!("redis://:hidden@127.0.0.1:{}", node.port);
+    assert_eq!(client(&url.parse().unwrap()).check(), Err(CLUSTER));
 }
 
 #[test]

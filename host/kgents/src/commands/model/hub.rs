@@ -202,8 +202,7 @@ mod tests {
                 while !head.ends_with(b"\r\n\r\n") {
                     head.push(stream.read_u8().await.unwrap());
                 }
-                let head = String::from_utf8(head).unwrap();
-                asked.push(head.lines().next().unwrap().to_owned());
+                asked.push(String::from_utf8(head).unwrap());
                 stream.write_all(answer.as_bytes()).await.unwrap();
             }
             asked
@@ -224,8 +223,26 @@ mod tests {
             .unwrap();
         assert_eq!(&file[..], b"words");
         let asked = asked.await.unwrap();
-        assert_eq!(asked[0], format!("GET /{FILES}/vocab.txt HTTP/1.1"));
-        assert_eq!(asked[1], "GET /cdn/file?signed=1 HTTP/1.1");
+        assert!(asked[0].starts_with(&format!("GET /{FILES}/vocab.txt HTTP/1.1")));
+        assert!(asked[1].starts_with("GET /cdn/file?signed=1 HTTP/1.1"));
+    }
+
+    #[tokio::test]
+    async fn the_token_is_not_sent_to_another_host() {
+        let (cdn, at_cdn) = mirror(&["HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"]).await;
+        let redirect =
+            format!("HTTP/1.1 302 Found\r\nlocation: {cdn}/file\r\ncontent-length: 0\r\n\r\n");
+        let (hub, at_hub) = mirror(Box::leak(Box::new([&*redirect.leak()]))).await;
+        let token = HeaderValue::from_static("Bearer hf_1");
+        fetch(
+            (Some(&hub), Some(&token)),
+            "vocab.txt",
+            &ProgressBar::hidden(),
+        )
+        .await
+        .unwrap();
+        assert!(at_hub.await.unwrap()[0].contains("authorization: Bearer hf_1"));
+        assert!(!at_cdn.await.unwrap()[0].contains("hf_1"));
     }
 
     #[tokio::test]
