@@ -282,7 +282,7 @@ impl Rungs<'_> {
         let may = all
             .agents
             .iter()
-            .filter(|c| self.is_meant(&c.agent, &c.cluster) && !self.is_off_topic(&c.agent));
+            .filter(|c| self.is_meant(&c.agent, &c.cluster));
         ordered(may, |a, b| {
             probability(b.confidence).total_cmp(&probability(a.confidence))
         })
@@ -349,7 +349,8 @@ impl Rungs<'_> {
     fn near(&self, found: &Found, judged: Option<&Judgement>) -> Near {
         let classified = self.evidence.classifier.iter().flatten();
         let classes = classified.flat_map(|all| self.classes(all));
-        let mut classes: Vec<&Classed> = classes.collect();
+        let on_topic = classes.filter(|one| !self.is_off_topic(&one.agent));
+        let mut classes: Vec<&Classed> = on_topic.collect();
         let mut all = judged.map_or_else(Vec::new, Judgement::misses);
         all.retain(|miss| !self.is_off_topic(&miss.agent));
         all.retain(|miss| !self.is_settled(found, &miss.agent, &miss.cluster));
