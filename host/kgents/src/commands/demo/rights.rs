@@ -35,9 +35,10 @@ pub async fn show(stage: &mut Stage, callers: &Callers, has_model: bool) {
 
     let sum = Question {
         title: "They are only ever routed to what they may call",
-        text: "how much is 12 plus 30?",
+        // One of the card's examples, so it is found at every stage of the classifier's training.
+        text: "multiply twelve by seven and then subtract 4",
         agent: "calc",
-        says: "42",
+        says: "80",
         needs_model: false,
     };
     questions::ask(stage, visitor, &sum, has_model).await;
