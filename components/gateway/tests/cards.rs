@@ -394,8 +394,10 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         let (message, _) = parse(&card).unwrap_err();
         assert!(message.contains(expected), "{expected}: {message}");
     }
-    let old = json!({"name": "a", "url": "http://a/", "protocolVersion": "0.2.6"});
-    assert!(parse(&old).unwrap_err().1.unwrap().contains("0.3"));
+    let future = json!({"name": "a", "url": "http://a/", "protocolVersion": "9.0"});
+    let (message, hint) = parse(&future).unwrap_err();
+    assert!(message.contains("`protocolVersion` is 9.0"), "{message}");
+    assert!(hint.unwrap().contains("0.3"));
     let mut named = card();
     named["supportedInterfaces"][0]["url"] = json!("dns:///agent:50051");
     let others = parse(&named).unwrap().interfaces;
@@ -636,10 +638,10 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         let (message, _) = parse(&resource).unwrap_err();
         assert!(message.contains(expected), "{expected}: {message}");
     }
-    let mut old = resource();
-    old["spec"]["interfaces"] = json!([{"url": "http://a/", "version": "0.2"}]);
+    let mut future = resource();
+    future["spec"]["interfaces"] = json!([{"url": "http://a/", "version": "9.0"}]);
     assert!(
-        parse(&old)
+        parse(&future)
             .unwrap_err()
             .0
             .contains("`spec.interfaces` has none that the mesh speaks")

@@ -112,13 +112,16 @@ fn situation() -> impl Strategy<Value = (Vec<Pheromone>, Vec<Entry>)> {
     })
 }
 
-fn manifest(condition: &str) -> Manifest {
-    let text = format!(
+fn rule(condition: &str) -> String {
+    format!(
         "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: {{ name: a }}\nspec:\n  \
          trigger: {{ sense: {{ type: WARNING }} }}\n  memory: {{ n: {{ type: int }}, last: {{ type: timestamp }} }}\n  \
          when: >-\n    {condition}\n  then: [ {{ log: {{ text: a }} }} ]\n"
-    );
-    let checked = check(&text).unwrap_or_else(|found| panic!("{condition}: {found:?}"));
+    )
+}
+
+fn manifest(condition: &str) -> Manifest {
+    let checked = check(&rule(condition)).unwrap_or_else(|found| panic!("{condition}: {found:?}"));
     checked.manifest
 }
 
@@ -137,8 +140,10 @@ fn a_condition_is_false_where_less_is_in_the_air_than_it_needs_and_while_it_paus
     let cells = vec![cell("n", Scalar::Int), cell("last", Scalar::Timestamp)];
     let mut batch = Batch::new(trigger, cells);
     let mut conditions = Vec::new();
+    // `check` rejects a condition with a comparison that can never hold.
+    let valid = condition().prop_filter("impossible", |text| check(&rule(text)).is_ok());
     for _ in 0..CONDITIONS {
-        let text = condition().new_tree(&mut runner).unwrap().current();
+        let text = valid.new_tree(&mut runner).unwrap().current();
         let (number, _) = batch.add(&text).unwrap();
         conditions.push((number, manifest(&text), text));
     }
