@@ -76,10 +76,10 @@ pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<
     let value = serde_json::to_value(&item).map_err(|error| format!("`{own:.64}`: {error}"))?;
     if let Some((at, _)) = RULES.iter().find(|(at, rule)| !holds(&value, at, *rule)) {
         Err(format!("`{own:.64}`: `{at}` is not as the protocol has it"))
-    } else if let Some(flaw) = SCHEMAS
-        .iter()
-        .find_map(|name| Some(format!("`{name}` {}", schema::flaw(value.get(name)?)?)))
-    {
+    } else if let Some(flaw) = SCHEMAS.iter().find_map(|name| {
+        let flaw = schema::flaw(value.get(name)?, *name == "inputSchema")?;
+        Some(format!("`{name}` {flaw}"))
+    }) {
         Err(format!("`{own:.64}`: {flaw}"))
     } else if list == "tools" && !item.has("inputSchema") {
         Err(format!("`{own:.64}`: it has no `inputSchema`"))

@@ -38,8 +38,9 @@ const NUMBERS: [&str; 8] = [
     "minimum",
 ];
 
-/// The first fault of a schema, as a phrase.
-pub(crate) fn flaw(root: &Value) -> Option<String> {
+/// The first fault of a schema, as a phrase. An input schema may have the boolean bounds of
+/// draft 4, as servers made from OpenAPI 3.0 write them.
+pub(crate) fn flaw(root: &Value, is_input: bool) -> Option<String> {
     // References relative to an `$id` or `$anchor` are left to the client.
     let text = root.to_string();
     let has_bases = text.contains(r#""$id":"#) || text.contains(r#""$anchor":"#);
@@ -59,6 +60,7 @@ pub(crate) fn flaw(root: &Value) -> Option<String> {
             let is_valid = match keyword {
                 "type" => one_or_many(value).all(|name| TYPES.iter().any(|known| name == known)),
                 "$ref" => has_bases || value.as_str().is_some_and(|to| resolves(root, to)),
+                "exclusiveMaximum" | "exclusiveMinimum" if value.is_boolean() => is_input,
                 _ if LISTS.contains(&keyword) => value.is_array(),
                 _ if NUMBERS.contains(&keyword) => value.is_number(),
                 _ if MAPS.contains(&keyword) => value.is_object(),
@@ -103,6 +105,13 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn boolean_bounds_are_accepted_in_input_schemas_only() {
+        let schema = json!({"properties": {"n": {"minimum": 0, "exclusiveMinimum": true}}});
+        assert_eq!(flaw(&schema, true), None);
+        assert!(flaw(&schema, false).unwrap().contains("exclusiveMinimum"));
+    }
+
+    #[test]
     fn faults_are_found_in_schemas_but_not_in_data_or_property_names() {
         for (property, fault) in [
             (json!({"$ref": "#/$defs/Missing"}), Some("$ref")),
@@ -128,7 +137,7 @@ mod tests {
             ),
         ] {
             let schema = json!({"properties": {"p": property}, "$defs": {"A B": {}}});
-            match (flaw(&schema), fault) {
+            match (flaw(&schema, true), fault) {
                 (Some(found), Some(fault)) => assert!(found.contains(fault), "{found}"),
                 (found, fault) => assert_eq!(found.as_deref(), fault, "{property}"),
             }
