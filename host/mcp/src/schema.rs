@@ -1,5 +1,5 @@
 //! Finds the faults in a tool's JSON Schema that stop a client from compiling it. The official
-//! clients compile every schema in a list, and fail the whole list for one.
+//! TypeScript client compiles every output schema in a list, and fails the whole list for one.
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;

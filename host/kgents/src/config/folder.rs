@@ -377,7 +377,7 @@ pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileMist
     }
 }
 
-/// What is wrong in a folder although it loads: files that are not read, and contradictions.
+/// Warnings for a folder that loads: ignored files and contradictory settings.
 pub fn warnings(dir: &Path, mesh: &MeshFile, cards: &[Card]) -> Vec<String> {
     [
         super::ignored::files(dir, mesh),

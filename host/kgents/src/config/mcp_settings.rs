@@ -29,7 +29,7 @@ pub struct Entry {
     pub name: String,
     /// The server, `None` if it is disabled, or why it cannot be imported.
     pub server: Result<Option<Server>, String>,
-    /// What was not imported, a sentence each.
+    /// One warning for each setting that was not imported.
     pub notes: Vec<String>,
 }
 

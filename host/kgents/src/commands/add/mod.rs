@@ -32,7 +32,7 @@ enum Item {
     File(Box<AgentCard>),
 }
 
-/// What to add: each item, or why it cannot be added, under a name for messages.
+/// The items to add, each with a name for messages. An invalid item is its error.
 struct Plan {
     items: Vec<(String, Result<Item, Failure>)>,
     /// Whether the result is a [`Report`] rather than one [`Added`].
