@@ -16,6 +16,8 @@ mod bad_input;
 mod bindings;
 mod cards;
 mod clients;
+#[path = "../compatibility/mod.rs"]
+mod compatibility;
 mod crash;
 mod damage;
 mod deviating_agents;

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::http::{Answer, Client};
 use crate::{Agent, Ran, binary, until};
 
-/// The local operator of every mesh here.
+/// The local operator, unless [`Setup::operator`] names another.
 pub const OPERATOR: &str = "tester";
 
 /// How a mesh is started.
@@ -30,6 +30,8 @@ pub struct Setup {
     /// Whether the user's language model is used; without it words decide,
     /// everywhere alike.
     pub model: bool,
+    /// The local operator; [`OPERATOR`] when none.
+    pub operator: Option<String>,
 }
 
 /// A mesh and its folders. Dropping it kills it.
@@ -341,7 +343,7 @@ impl Mesh {
             .current_dir(self.folder.path())
             .arg("--data")
             .arg(self.data())
-            .env("USER", OPERATOR)
+            .env("USER", self.setup.operator.as_deref().unwrap_or(OPERATOR))
             .env_remove("KGENTS_DATA")
             .env_remove("KGENTS_LOG");
         if !self.setup.model {

@@ -78,7 +78,14 @@ pub struct Scripted {
 impl Scripted {
     /// Starts a server that calls `answer` on a thread of its own for each request.
     pub fn start(answer: impl Fn(&Received, &mut Reply) + Send + Sync + 'static) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        Self::on(TcpListener::bind("127.0.0.1:0").unwrap(), answer)
+    }
+
+    /// Like [`Scripted::start`], on a listener that is already bound.
+    pub fn on(
+        listener: TcpListener,
+        answer: impl Fn(&Received, &mut Reply) + Send + Sync + 'static,
+    ) -> Self {
         let server = Self {
             url: format!("http://{}", listener.local_addr().unwrap()),
             received: Arc::default(),

@@ -1,0 +1,20 @@
+//! Checks the current binary against the fixtures of every earlier release. See `README.md`.
+
+mod stored;
+mod surface;
+
+use std::fs;
+use std::path::PathBuf;
+
+/// The `release-N` folders.
+fn releases() -> Vec<PathBuf> {
+    let entries = fs::read_dir(kgents_tests::root().join("tests/compatibility")).unwrap();
+    let mut releases: Vec<PathBuf> = entries
+        .map(Result::unwrap)
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with("release-"))
+        .map(|entry| entry.path())
+        .collect();
+    releases.sort();
+    assert!(!releases.is_empty());
+    releases
+}

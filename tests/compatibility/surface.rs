@@ -1,0 +1,200 @@
+//! Every name in a release's `surface.txt` is still offered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use kgents_tests::{Agent, Client, Mesh, Setup, root, until};
+use serde_json::{Value, json};
+
+/// Names, grouped by what they belong to.
+type Groups = BTreeMap<String, BTreeSet<String>>;
+
+/// The lines of all releases.
+#[derive(Default)]
+struct Surface {
+    /// Flags by command. The root command is the empty string.
+    flags: Groups,
+    /// Members by schema.
+    members: Groups,
+    /// Methods by path.
+    routes: Groups,
+    /// Functions by WIT package.
+    functions: Groups,
+    metrics: BTreeSet<String>,
+    actions: BTreeSet<String>,
+}
+
+impl Surface {
+    fn read() -> Self {
+        let mut surface = Self::default();
+        for release in super::releases() {
+            let text = fs::read_to_string(release.join("surface.txt")).unwrap();
+            assert!(!text.is_empty(), "{}", release.display());
+            text.lines().for_each(|line| surface.add(line));
+        }
+        surface
+    }
+
+    fn add(&mut self, line: &str) {
+        let insert = |groups: &mut Groups, group: &str, name: &str| {
+            let names = groups.entry(group.to_owned()).or_default();
+            names.insert(name.to_owned());
+        };
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["command", ref command @ ..] => insert(&mut self.flags, &command.join(" "), "--help"),
+            ["flag", ref command @ .., flag] => insert(&mut self.flags, &command.join(" "), flag),
+            ["member", schema, member] => insert(&mut self.members, schema, member),
+            ["route", method, path] => insert(&mut self.routes, path, method),
+            ["wit", package, function] => insert(&mut self.functions, package, function),
+            ["metric", metric] => self.metrics.extend([metric.to_owned()]),
+            ["action", action] => self.actions.extend([action.to_owned()]),
+            _ => panic!("unknown kind of line: `{line}`"),
+        }
+    }
+}
+
+/// Fails with every released name that `offered` does not return for its group.
+#[track_caller]
+fn check(released: &Groups, offered: impl Fn(&str) -> BTreeSet<String>) {
+    assert!(!released.is_empty());
+    let mut missing = Vec::new();
+    for (group, names) in released {
+        let offered = offered(group);
+        let lost = names.difference(&offered);
+        missing.extend(lost.map(|name| format!("{group} {name}")));
+    }
+    assert!(missing.is_empty(), "no longer offered: {missing:#?}");
+}
+
+#[test]
+#[should_panic(expected = "unknown kind of line")]
+fn an_unknown_kind_of_line_fails() {
+    Surface::default().add("header kgents-event");
+}
+
+#[test]
+fn every_command_and_flag_is_still_offered() {
+    let mesh = Mesh::folders(Setup::default());
+    check(&Surface::read().flags, |command| {
+        // Unlike `COMMAND --help`, this fails if the last word is not a subcommand.
+        let mut args = vec!["help"];
+        args.extend(command.split_whitespace());
+        let help = mesh.cli(&args).ended(0).stdout;
+        help.lines().filter_map(defined_flag).collect()
+    });
+}
+
+/// The long flag that a line of help defines. Descriptions are indented further.
+fn defined_flag(line: &str) -> Option<String> {
+    let (short, long) = line.split_at_checked(6)?;
+    let is_definition = short.trim().is_empty() || short.starts_with("  -");
+    let flag = long.split([' ', '.', '=', '[']).next()?;
+    (is_definition && flag.starts_with("--")).then(|| flag.to_owned())
+}
+
+#[test]
+fn every_schema_member_is_still_offered() {
+    let mesh = Mesh::folders(Setup::default());
+    check(&Surface::read().members, |schema| {
+        properties(&mesh.cli(&["schema", schema]).ended(0).json())
+    });
+}
+
+/// The property names at any depth of a JSON Schema.
+fn properties(schema: &Value) -> BTreeSet<String> {
+    match schema {
+        Value::Object(fields) => {
+            let own = schema["properties"].as_object().into_iter().flatten();
+            let own = own.map(|(name, _)| name.clone());
+            own.chain(fields.values().flat_map(properties)).collect()
+        }
+        Value::Array(items) => items.iter().flat_map(properties).collect(),
+        _ => BTreeSet::new(),
+    }
+}
+
+#[test]
+fn every_route_is_still_documented_and_served() {
+    let mesh = Mesh::start();
+    let operator = mesh.client();
+    assert!(!is_served(&operator, "get", "/v1/absent"));
+    assert!(!is_served(&operator, "delete", "/v1/route"));
+    let openapi = operator.get("/v1/openapi.json").json();
+    check(&Surface::read().routes, |path| {
+        let documented = openapi["paths"][path].as_object().into_iter().flatten();
+        let methods = documented.map(|(method, _)| method.clone());
+        methods
+            .filter(|method| is_served(&operator, method, path))
+            .collect()
+    });
+}
+
+/// Whether the request reaches a handler. The handler may reject it: the body is empty and
+/// the path parameters name nothing that exists.
+fn is_served(client: &Client, method: &str, template: &str) -> bool {
+    let path = template.replace(['{', '}'], "");
+    let request = client.request(&method.to_uppercase(), &path);
+    let response = match method {
+        "post" => request.json(&json!({})).send(),
+        _ => request.send(),
+    };
+    match response.status {
+        404 => response.refusal().reason != "METHOD_NOT_FOUND",
+        405 | 500.. => false,
+        _ => true,
+    }
+}
+
+#[test]
+fn every_metric_is_still_exported() {
+    let (mesh, agent) = (Mesh::start(), Agent::start());
+    // A family with labels is exported once it has a sample.
+    mesh.add(&agent);
+    mesh.json(&["call", "parrot", "use 5"]);
+    mesh.json(&["route", "parrot"]);
+    for metric in Surface::read().metrics {
+        let declaration = format!("# TYPE {metric} ");
+        until(&format!("metric {metric}"), || {
+            mesh.metrics().contains(&declaration).then_some(())
+        });
+    }
+}
+
+#[test]
+fn every_cedar_action_still_validates() {
+    let permit = |action: &str| {
+        format!(
+            "@id(\"may-{action}\") permit (principal, action in [Action::\"{action}\"], resource);\n"
+        )
+    };
+    // Policies take effect only if all of them pass validation against the Cedar schema.
+    let validate = |policies: String| {
+        let mesh = Mesh::with(Setup {
+            files: vec![("policies/released.cedar".to_owned(), policies)],
+            ..Setup::default()
+        });
+        let is_allowed = mesh.client_of("ada").get("/v1/reflexes").status == 200;
+        is_allowed.then_some(()).ok_or_else(|| mesh.log())
+    };
+    let actions = Surface::read().actions;
+    let policies: String = actions.iter().map(|action| permit(action)).collect();
+    assert_eq!(validate(policies.clone()), Ok(()));
+    assert!(validate(policies + &permit("absent")).is_err());
+}
+
+#[test]
+fn every_wit_function_is_still_exported() {
+    check(&Surface::read().functions, |name| {
+        let mut resolve = wit_parser::Resolve::default();
+        let (package, _) = resolve.push_dir(root().join("wit").join(name)).unwrap();
+        let world = resolve.select_world(&[package], Some(name)).unwrap();
+        let mut functions = BTreeSet::new();
+        for export in resolve.worlds[world].exports.values() {
+            if let wit_parser::WorldItem::Interface { id, .. } = export {
+                let exported = resolve.interfaces[*id].functions.values();
+                functions.extend(exported.map(|function| function.item_name().to_owned()));
+            }
+        }
+        functions
+    });
+}
