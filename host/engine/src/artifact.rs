@@ -26,7 +26,7 @@ pub struct Artifact<'a> {
 /// Machine code of a component and the stamp that vouches for it.
 #[derive(Clone, Copy, Debug)]
 pub struct Precompiled<'a> {
-    /// What [`crate::precompile::compile`] returned (`NAME.cwasm`).
+    /// What `precompile::compile` returned (`NAME.cwasm`).
     pub cwasm: &'a [u8],
     /// Text of the [`Stamp`] written with it (`NAME.cwasm.sha256`).
     pub stamp: &'a str,
@@ -44,7 +44,7 @@ pub struct Precompiled<'a> {
 pub struct Stamp {
     /// Name of the decider.
     pub name: String,
-    /// [`Engine::compatibility`] of the engine that made it.
+    /// `Engine::compatibility` of the engine that made it.
     pub engine: String,
     /// Hex SHA-256 of the component.
     pub wasm: String,
@@ -54,6 +54,7 @@ pub struct Stamp {
 
 impl Stamp {
     /// The stamp of this code.
+    #[cfg(feature = "compile")]
     pub fn new(engine: &Engine, name: &str, wasm: &[u8], cwasm: &[u8]) -> Self {
         Self {
             name: name.to_owned(),
@@ -144,18 +145,38 @@ pub(crate) fn prepare(engine: &Engine, artifact: &Artifact<'_>) -> Result<Prepar
 }
 
 fn machine_code(engine: &Engine, artifact: &Artifact<'_>) -> Result<(Component, Origin), Error> {
-    let distrust = match precompiled(engine, artifact) {
-        Ok(component) => return Ok((component, Origin::Precompiled)),
-        Err(distrust) => distrust,
+    match precompiled(engine, artifact) {
+        Ok(component) => Ok((component, Origin::Precompiled)),
+        Err(reason) => Ok((compile(engine, artifact, reason)?, reason)),
+    }
+}
+
+#[cfg(not(feature = "compile"))]
+fn compile(_: &Engine, artifact: &Artifact<'_>, reason: Origin) -> Result<Component, Error> {
+    let problem = match reason {
+        Origin::Unstamped => "belongs to another component",
+        Origin::Corrupt => "does not match its checksum",
+        Origin::Foreign | Origin::Refused => "was built for another wasmtime version or CPU",
+        Origin::Absent | Origin::Precompiled | Origin::Remote => "is missing",
     };
+    Err(Error::Artifact {
+        decider: artifact.name.to_owned(),
+        detail: format!(
+            "its precompiled code {problem}, and this build has no compiler; \
+             run `cargo xtask build` for this platform"
+        ),
+    })
+}
+
+#[cfg(feature = "compile")]
+fn compile(engine: &Engine, artifact: &Artifact<'_>, reason: Origin) -> Result<Component, Error> {
     tracing::warn!(
         decider = artifact.name,
-        reason = ?distrust,
+        ?reason,
         "no usable precompiled code: compiling at start, which takes seconds for the policy decider",
     );
-    let component = Component::from_binary(engine.wasmtime(), artifact.wasm)
-        .map_err(|error| unloadable(artifact, &error))?;
-    Ok((component, distrust))
+    Component::from_binary(engine.wasmtime(), artifact.wasm)
+        .map_err(|error| unloadable(artifact, &error))
 }
 
 fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Origin> {
@@ -164,6 +185,8 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     if stamp.wasm != sha256(artifact.wasm) {
         return Err(Origin::Unstamped);
     }
+    // Only a compiler can compute the fingerprint. Without one, the check is `deserialize`'s.
+    #[cfg(feature = "compile")]
     if stamp.engine != engine.compatibility() {
         return Err(Origin::Foreign);
     }
@@ -174,7 +197,8 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
     // `precompile_component` of a compatible engine, unchanged. The stamp is
     // written beside them by our own build and embedded in the same binary (who
     // can replace both can replace the binary); it was just found to name this
-    // component, this engine's compatibility hash and exactly these bytes.
+    // component and exactly these bytes. `deserialize` itself rejects intact code
+    // for another wasmtime version, target, CPU feature set or configuration.
     #[expect(unsafe_code, reason = "the only way to load precompiled code")]
     unsafe { Component::deserialize(engine.wasmtime(), cwasm) }.map_err(|error| {
         tracing::warn!(
@@ -195,7 +219,7 @@ fn unloadable(artifact: &Artifact<'_>, error: &wasmtime::Error) -> Error {
 
 /// Hex SHA-256 of these bytes.
 pub(crate) fn sha256(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+    hex::encode(Sha256::digest(bytes))
 }
 
 #[cfg(test)]

@@ -110,7 +110,7 @@ impl Cache {
         let mut hash = Sha256::new();
         hash.update(compatibility);
         hash.update(digest.0);
-        self.folder.join(format!("{:x}.cwasm", hash.finalize()))
+        self.folder.join(hex::encode(hash.finalize()) + ".cwasm")
     }
 
     fn prune(&self, now: SystemTime) {
@@ -169,6 +169,7 @@ fn remove(path: &Path) {
 }
 
 #[cfg(test)]
+#[cfg(feature = "compile")]
 mod tests {
     use super::*;
 

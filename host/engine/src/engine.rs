@@ -2,14 +2,13 @@
 //! needs: the tick that makes deadlines come true, and the loader that replaces
 //! lost instances.
 
-use std::hash::{Hash, Hasher};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-use sha2::{Digest, Sha256};
-use wasmtime::{Config, EngineWeak, OptLevel};
+use wasmtime::{Config, EngineWeak};
 
+#[cfg(feature = "compile")]
+pub use crate::compiler::fingerprint;
 use crate::config::{EngineConfig, TICK};
 use crate::error::Error;
 
@@ -33,7 +32,8 @@ pub struct Engine {
     wasmtime: wasmtime::Engine,
     config: EngineConfig,
     loader: Sender<Job>,
-    compatibility: Arc<str>,
+    #[cfg(feature = "compile")]
+    compatibility: std::sync::Arc<str>,
 }
 
 impl Engine {
@@ -42,7 +42,7 @@ impl Engine {
     /// # Errors
     /// [`Error::Setup`] when the machine cannot run it.
     pub fn new(config: EngineConfig) -> Result<Self, Error> {
-        let wasmtime = compiler().map_err(setup)?;
+        let wasmtime = new_wasmtime().map_err(setup)?;
         let (loader, jobs) = channel();
         spawn("kgents-tick", {
             let engine = wasmtime.weak();
@@ -50,6 +50,7 @@ impl Engine {
         })?;
         spawn("kgents-loader", move || load(&jobs))?;
         Ok(Self {
+            #[cfg(feature = "compile")]
             compatibility: fingerprint(&wasmtime).into(),
             wasmtime,
             config,
@@ -64,6 +65,7 @@ impl Engine {
 
     /// Hex SHA-256 over everything that machine code must agree on to be run by
     /// this engine: wasmtime's version, target and settings.
+    #[cfg(feature = "compile")]
     pub fn compatibility(&self) -> &str {
         &self.compatibility
     }
@@ -78,19 +80,18 @@ impl Engine {
 }
 
 /// The one configuration, for precompiling and for running alike.
-fn compiler() -> wasmtime::Result<wasmtime::Engine> {
+fn new_wasmtime() -> wasmtime::Result<wasmtime::Engine> {
     let mut config = Config::new();
     // The target is named, so that the compiler does not use all that this processor
     // has: code precompiled on the build machine then runs on others.
     config.target(&target_lexicon::HOST.to_string())?;
-    #[cfg(target_arch = "x86_64")]
-    second_level(&mut config);
+    #[cfg(feature = "compile")]
+    crate::compiler::configure(&mut config);
+    #[cfg(all(feature = "compile", target_arch = "x86_64"))]
+    crate::compiler::enable_x86_64_v2(&mut config);
     config
         .wasm_component_model(true)
         .epoch_interruption(true)
-        .cranelift_opt_level(OptLevel::Speed)
-        // Replay: the bits of a NaN may not depend on the processor.
-        .cranelift_nan_canonicalization(true)
         .wasm_relaxed_simd(false)
         .max_wasm_stack(STACK_BYTES_MAX)
         .memory_reservation(ADDRESS_BYTES)
@@ -98,32 +99,6 @@ fn compiler() -> wasmtime::Result<wasmtime::Engine> {
         .generate_address_map(false)
         .wasm_backtrace_max_frames(None);
     wasmtime::Engine::new(&config)
-}
-
-/// Lets the compiler use x86-64-v2, which processors have had since 2011: without it a
-/// shuffle of vectors is a call into the engine. One that lacks it has another
-/// [`Engine::compatibility`], and so compiles the deciders at start.
-#[cfg(target_arch = "x86_64")]
-fn second_level(config: &mut Config) {
-    use std::arch::is_x86_feature_detected as has;
-    if has!("sse3") && has!("ssse3") && has!("sse4.1") && has!("sse4.2") && has!("popcnt") {
-        for flag in [
-            "has_sse3",
-            "has_ssse3",
-            "has_sse41",
-            "has_sse42",
-            "has_popcnt",
-        ] {
-            // SAFETY: they name instructions that this processor has, as was just asked.
-            #[expect(
-                unsafe_code,
-                reason = "the only way to name a level of the architecture"
-            )]
-            unsafe {
-                config.cranelift_flag_enable(flag);
-            }
-        }
-    }
 }
 
 fn setup(error: impl std::fmt::Display) -> Error {
@@ -156,37 +131,11 @@ fn load(jobs: &Receiver<Job>) {
     }
 }
 
-/// Collects the compatibility hash, which wasmtime gives as something to feed a
-/// hasher, under a hash that is the same in every process.
-struct Fingerprint(Sha256);
-
-impl Hasher for Fingerprint {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
-    }
-
-    fn finish(&self) -> u64 {
-        let digest = self.0.clone().finalize();
-        digest
-            .iter()
-            .take(8)
-            .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
-    }
-}
-
-/// Hex SHA-256 over everything that machine code must agree on to be run by this
-/// engine; the same in every process.
-#[must_use]
-pub fn fingerprint(engine: &wasmtime::Engine) -> String {
-    let mut hasher = Fingerprint(Sha256::new());
-    engine.precompile_compatibility_hash().hash(&mut hasher);
-    format!("{:x}", hasher.0.finalize())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    #[cfg(feature = "compile")]
     #[test]
     fn two_engines_agree_on_what_code_they_run() {
         let first = Engine::new(EngineConfig::default()).unwrap();
@@ -201,7 +150,12 @@ mod tests {
         let weak = engine.wasmtime().weak();
         drop(engine);
         // The tick holds the engine only while it adds one.
+        let began = std::time::Instant::now();
         while weak.upgrade().is_some() {
+            assert!(
+                began.elapsed().as_secs() < 60,
+                "watchdog: the engine is still alive"
+            );
             thread::yield_now();
         }
     }

@@ -24,12 +24,15 @@
 pub mod artifact;
 mod bound;
 pub mod cache;
+#[cfg(feature = "compile")]
+mod compiler;
 pub mod config;
 pub mod deciders;
 pub mod engine;
 pub mod error;
 pub mod files;
 mod pool;
+#[cfg(feature = "compile")]
 pub mod precompile;
 pub mod reflexes;
 pub mod sealed;

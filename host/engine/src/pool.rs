@@ -319,6 +319,9 @@ mod tests {
     use super::*;
     use crate::config::EngineConfig;
 
+    /// Turns a hang into a failure.
+    const WATCHDOG: Duration = Duration::from_secs(60);
+
     fn engine() -> Engine {
         Engine::new(EngineConfig {
             instances: NonZeroUsize::MIN,
@@ -363,7 +366,12 @@ mod tests {
     #[test]
     fn a_call_that_finds_all_instances_in_use_says_so() {
         let pool = pool(&engine(), |_| false);
-        let answer = pool.call(|_, _| Ok(pool.call(|_, _| Ok(number(&pool)))));
+        let (done, wait) = mpsc::channel();
+        let caller = pool.clone();
+        std::thread::spawn(move || {
+            done.send(caller.call(|_, _| Ok(caller.call(|_, _| Ok(number(&caller))))))
+        });
+        let answer = wait.recv_timeout(WATCHDOG).unwrap();
         let busy = Error::Busy {
             decider: "test".into(),
             deadline_ms: 1,
@@ -384,7 +392,7 @@ mod tests {
             .loader()
             .send(Box::new(move || done.send(()).unwrap()))
             .unwrap();
-        wait.recv().unwrap();
+        wait.recv_timeout(WATCHDOG).unwrap();
         assert_eq!(pool.0.lock().warm.len(), 2);
         assert_eq!(pool.0.lock().missing, 0);
     }
@@ -427,7 +435,7 @@ mod tests {
             .loader()
             .send(Box::new(move || done.send(()).unwrap()))
             .unwrap();
-        wait.recv().unwrap();
+        wait.recv_timeout(WATCHDOG).unwrap();
         assert!(weak.upgrade().is_none());
     }
 }

@@ -29,7 +29,7 @@ impl Digest {
 
 impl std::fmt::Display for Digest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -37,20 +37,10 @@ impl std::str::FromStr for Digest {
     type Err = &'static str;
 
     /// Reads 64 hexadecimal digits.
-    fn from_str(hex: &str) -> Result<Self, Self::Err> {
-        let wrong = "a digest has 64 hexadecimal digits";
-        // A number may have a sign; digits have none.
-        let is_digits = hex.len() == 2 * SUM_BYTES && hex.bytes().all(|b| b.is_ascii_hexdigit());
-        let halves = hex.split_at_checked(SUM_BYTES).filter(|_| is_digits);
-        let (left, right) = halves.ok_or(wrong)?;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut digest = [0; SUM_BYTES];
-        for (half, bytes) in [left, right]
-            .into_iter()
-            .zip(digest.chunks_mut(SUM_BYTES / 2))
-        {
-            let number = u128::from_str_radix(half, 16).map_err(|_| wrong)?;
-            bytes.copy_from_slice(&number.to_be_bytes());
-        }
+        hex::decode_to_slice(text, &mut digest)
+            .map_err(|_| "expected a digest of 64 hexadecimal digits")?;
         Ok(Self(digest))
     }
 }

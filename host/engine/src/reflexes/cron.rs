@@ -5,6 +5,8 @@ use std::cmp::Ordering;
 
 use croner::parser::{CronParser, Seconds, Year};
 use croner::{CivilDate, CivilDateTime, CivilTime, CronDateTime, CronError, Resolution, Weekday};
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 
 /// A line of cron such as `0 3 * * *`.
 #[derive(Clone, Debug)]
@@ -56,27 +58,16 @@ pub(super) struct Utc(pub i64);
 
 const DAY: i64 = 86_400;
 
+/// Civil arithmetic, because `jiff::Timestamp` ends a day before the year 9999 does.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+
 impl CronDateTime for Utc {
     fn to_civil(&self) -> CivilDateTime {
-        // Source: H. Hinnant, "chrono-Compatible Low-Level Date Algorithms",
-        // `civil_from_days`; a year begins in March there.
-        let days = self.0.div_euclid(DAY) + 719_468;
-        let of_era = days.rem_euclid(146_097);
-        let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-        let of_year = of_era - (365 * year + year / 4 - year / 100);
-        let month = (5 * of_year + 2) / 153;
-        let day = of_year - (153 * month + 2) / 5 + 1;
-        let month = if month < 10 { month + 3 } else { month - 9 };
-        let year = year + days.div_euclid(146_097) * 400 + i64::from(month <= 2);
-        let second = self.0.rem_euclid(DAY);
-        // In range by the arithmetic above.
+        let at = EPOCH.saturating_add(SignedDuration::from_secs(self.0));
+        let part = |part: i8| u32::from(part.unsigned_abs());
         CivilDateTime::new(
-            CivilDate::from_parts_unchecked(year as i32, month as u32, day as u32),
-            CivilTime::from_parts_unchecked(
-                (second / 3_600) as u32,
-                (second / 60 % 60) as u32,
-                (second % 60) as u32,
-            ),
+            CivilDate::from_parts_unchecked(at.year().into(), part(at.month()), part(at.day())),
+            CivilTime::from_parts_unchecked(part(at.hour()), part(at.minute()), part(at.second())),
         )
     }
 
@@ -86,13 +77,19 @@ impl CronDateTime for Utc {
     }
 
     fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
-        let year = i64::from(civil.year());
-        let leaps = |year: i64| year / 4 - year / 100 + year / 400;
-        let days = (year - 1) * 365 + leaps(year - 1) + i64::from(civil.date().day_of_year());
-        // 719,163 days from the first of year 1 to the epoch.
-        let seconds = (days - 719_163) * DAY
-            + i64::from(civil.hour() * 3_600 + civil.minute() * 60 + civil.second());
-        Ok(Resolution::Single(Self(seconds)))
+        let year = i16::try_from(civil.year()).map_err(|_| CronError::InvalidDate)?;
+        // croner keeps these below 60.
+        let [month, day, hour, minute, second] = [
+            civil.month(),
+            civil.day(),
+            civil.hour(),
+            civil.minute(),
+            civil.second(),
+        ]
+        .map(|part| part as i8);
+        let at = DateTime::new(year, month, day, hour, minute, second, 0)
+            .map_err(|_| CronError::InvalidDate)?;
+        Ok(Resolution::Single(Self(at.duration_since(EPOCH).as_secs())))
     }
 
     fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {

@@ -3,20 +3,16 @@
 
 use std::sync::Arc;
 
-use wasmtime::component::Component;
-use wasmtime::{
-    Config, Enabled, InstanceAllocationStrategy, Module, OptLevel, PoolingAllocationConfig,
-};
+use wasmtime::{Config, Enabled, InstanceAllocationStrategy, PoolingAllocationConfig};
 
 use super::config::ReflexConfig;
 use super::error::Error;
 use super::manifest::Manifest;
 use super::reflex::Reflex;
-use super::shell;
 use super::usage::Usage;
 use super::world::{Compiled, World};
 use crate::cache::Cache;
-use crate::engine::{fingerprint, spawn, tick};
+use crate::engine::{spawn, tick};
 use crate::sealed::{self, Code, Digest};
 
 /// Stack that a reflex may use, in bytes: the calling thread has two mebibytes, and
@@ -36,6 +32,9 @@ pub struct ReflexEngine {
     wasmtime: wasmtime::Engine,
     config: ReflexConfig,
     compatibility: Arc<str>,
+    /// False for an engine made by `without_compiler`.
+    #[cfg(feature = "compile")]
+    can_compile: bool,
     usage: Arc<Usage>,
 }
 
@@ -44,14 +43,32 @@ impl ReflexEngine {
     ///
     /// # Errors
     /// [`Error::Setup`] when the machine cannot run it.
+    #[cfg(feature = "compile")]
     pub fn new(config: ReflexConfig) -> Result<Self, Error> {
+        let engine = Self::without_compiler(config, "")?;
+        Ok(Self {
+            compatibility: crate::compiler::fingerprint(&engine.wasmtime).into(),
+            can_compile: true,
+            ..engine
+        })
+    }
+
+    /// Creates an engine that loads only code precompiled by another engine, whose
+    /// [`compatibility`](Self::compatibility) is given. Code that does not suit this
+    /// machine or `config` is rejected when it is loaded.
+    ///
+    /// # Errors
+    /// [`Error::Setup`] when the machine cannot run it.
+    pub fn without_compiler(config: ReflexConfig, compatibility: &str) -> Result<Self, Error> {
         let setup = |detail: String| Error::Setup { detail };
-        let wasmtime = compiler(&config).map_err(|error| setup(format!("{error:#}")))?;
+        let wasmtime = new_wasmtime(&config).map_err(|error| setup(format!("{error:#}")))?;
         let weak = wasmtime.weak();
         spawn("kgents-reflex-tick", move || tick(&weak))
             .map_err(|error| setup(error.to_string()))?;
         Ok(Self {
-            compatibility: fingerprint(&wasmtime).into(),
+            compatibility: compatibility.into(),
+            #[cfg(feature = "compile")]
+            can_compile: false,
             wasmtime,
             config,
             usage: Arc::default(),
@@ -75,13 +92,17 @@ impl ReflexEngine {
     /// [`Error::Manifest`] or [`Error::Component`].
     pub fn precompile(&self, component: &[u8]) -> Result<Vec<u8>, Error> {
         let manifest = Manifest::read(component)?;
-        let code = match shell::module(component) {
-            Some(module) => self.wasmtime.precompile_module(module),
-            None => self.wasmtime.precompile_component(component),
-        };
-        let code = code.map_err(|error| broken(&manifest, &error))?;
-        let digest = Digest::of(component);
-        Ok(sealed::seal(&self.compatibility, &digest, &code))
+        #[cfg(feature = "compile")]
+        if self.can_compile {
+            let code = match super::shell::module(component) {
+                Some(module) => self.wasmtime.precompile_module(module),
+                None => self.wasmtime.precompile_component(component),
+            };
+            let code = code.map_err(|error| broken(&manifest, &error))?;
+            let digest = Digest::of(component);
+            return Ok(sealed::seal(&self.compatibility, &digest, &code));
+        }
+        Err(no_compiler(&manifest))
     }
 
     /// Loads a reflex: from `code` if [`precompile`](Self::precompile) made it for this
@@ -94,10 +115,15 @@ impl ReflexEngine {
         let manifest = Manifest::read(component)?;
         let digest = Digest::of(component);
         let code = code.and_then(|code| sealed::open(code, &self.compatibility, &digest));
-        let compiled = match (code, shell::module(component)) {
-            (Some(code), _) => self.compiled(code),
-            (None, Some(module)) => Module::new(&self.wasmtime, module).map(Compiled::Own),
-            (None, None) => Component::new(&self.wasmtime, component).map(Compiled::Foreign),
+        let compiled = match code {
+            Some(code) => self.compiled(code),
+            #[cfg(feature = "compile")]
+            None if self.can_compile => match super::shell::module(component) {
+                Some(module) => wasmtime::Module::new(&self.wasmtime, module).map(Compiled::Own),
+                None => wasmtime::component::Component::new(&self.wasmtime, component)
+                    .map(Compiled::Foreign),
+            },
+            None => return Err(no_compiler(&manifest)),
         };
         let compiled = compiled.map_err(|error| broken(&manifest, &error))?;
         self.fit(manifest.into(), &compiled)
@@ -153,6 +179,13 @@ impl ReflexEngine {
     }
 }
 
+fn no_compiler(manifest: &Manifest) -> Error {
+    Error::Component {
+        reflex: manifest.name.clone(),
+        detail: "it has no matching precompiled code, and this engine has no compiler".to_owned(),
+    }
+}
+
 fn broken(manifest: &Manifest, error: &wasmtime::Error) -> Error {
     Error::Component {
         reflex: manifest.name.clone(),
@@ -162,7 +195,7 @@ fn broken(manifest: &Manifest, error: &wasmtime::Error) -> Error {
 
 /// Set for many small instances: a mapping costs more than a bounds check, since a process
 /// may have few of them (see [`Usage`]). So no guards, and no images of first memories.
-fn compiler(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
+fn new_wasmtime(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
     let slots = config.instances_max;
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(slots)
@@ -185,13 +218,12 @@ fn compiler(config: &ReflexConfig) -> wasmtime::Result<wasmtime::Engine> {
     // The target is named, so that the compiler uses only what every processor of the
     // architecture has: code made on the build machine then runs on any other.
     settings.target(&target_lexicon::HOST.to_string())?;
+    #[cfg(feature = "compile")]
+    crate::compiler::configure(&mut settings);
     settings
         .wasm_component_model(true)
         .concurrency_support(false)
         .epoch_interruption(true)
-        .cranelift_opt_level(OptLevel::Speed)
-        // Replay: the bits of a NaN may not depend on the processor.
-        .cranelift_nan_canonicalization(true)
         .wasm_relaxed_simd(false)
         .max_wasm_stack(STACK_BYTES_MAX)
         .allocation_strategy(InstanceAllocationStrategy::Pooling(pool))

@@ -49,12 +49,14 @@ fn trapped(detail: &str) -> Error {
 
 #[test]
 fn an_endless_loop_ends_at_its_deadline() {
-    let deadline = Error::Deadline {
-        decider: "health".into(),
-        deadline_ms: HASTE_MS,
-    };
-    assert_eq!(deadline.code(), "decider-deadline");
-    check(&hostile_in(&hasty_engine()), 1, &deadline);
+    super::with_watchdog(|| {
+        let deadline = Error::Deadline {
+            decider: "health".into(),
+            deadline_ms: HASTE_MS,
+        };
+        assert_eq!(deadline.code(), "decider-deadline");
+        check(&hostile_in(&hasty_engine()), 1, &deadline);
+    });
 }
 
 #[test]

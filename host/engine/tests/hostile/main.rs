@@ -17,11 +17,28 @@ mod shelf;
 mod wrapped;
 
 use std::num::NonZeroUsize;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use kgents_engine::config::CallLimits;
 use kgents_engine::{Engine, EngineConfig};
 use wrapped::{artifact, component};
+
+/// Runs a test whose guest loops forever, and fails it if the engine never stops the guest.
+fn with_watchdog(test: impl FnOnce() + Send + 'static) {
+    let (running, finished) = mpsc::channel::<()>();
+    let test = std::thread::spawn(move || {
+        let _running = running;
+        test();
+    });
+    let ended = finished.recv_timeout(Duration::from_secs(120));
+    assert_ne!(
+        ended,
+        Err(mpsc::RecvTimeoutError::Timeout),
+        "the test hangs"
+    );
+    test.join().unwrap();
+}
 
 /// One instance and a spare, and a deadline that only an endless loop misses.
 fn engine() -> Engine {

@@ -50,25 +50,27 @@ fn a_set_knows_its_ids_and_answers() {
 
 #[test]
 fn a_failed_load_leaves_the_set_in_use_untouched() {
-    let policy = hostile_in(&hasty_engine());
-    let set = policy.load(&[]).unwrap();
-    let cases = [
-        (1, "policy-problems"),
-        (2, "decider-trapped"),
-        (3, "decider-deadline"),
-        (4, "decider-memory"),
-    ];
-    for (count, code) in cases {
-        let Err(error) = policy.load(&sources(count)) else {
-            panic!("{count} sources were loaded");
+    super::with_watchdog(|| {
+        let policy = hostile_in(&hasty_engine());
+        let set = policy.load(&[]).unwrap();
+        let cases = [
+            (1, "policy-problems"),
+            (2, "decider-trapped"),
+            (3, "decider-deadline"),
+            (4, "decider-memory"),
+        ];
+        for (count, code) in cases {
+            let Err(error) = policy.load(&sources(count)) else {
+                panic!("{count} sources were loaded");
+            };
+            assert_eq!(error.code(), code, "{error}");
+            assert_eq!(evaluate(&set, 0), Ok(Vec::new()));
+        }
+        let Err(LoadError::Problems(problems)) = policy.load(&sources(1)) else {
+            panic!("one source was loaded");
         };
-        assert_eq!(error.code(), code, "{error}");
-        assert_eq!(evaluate(&set, 0), Ok(Vec::new()));
-    }
-    let Err(LoadError::Problems(problems)) = policy.load(&sources(1)) else {
-        panic!("one source was loaded");
-    };
-    assert_eq!(problems, []);
+        assert_eq!(problems, []);
+    });
 }
 
 #[test]

@@ -104,12 +104,14 @@ fn check(fault: u32, code: &str, told: &str) {
 
 #[test]
 fn looping_allocating_and_trapping_are_told_apart_and_cost_one_instance() {
-    check(1, "reflex-deadline", "after 20 ms of processor time");
-    check(2, "reflex-memory", "more than 1048576 bytes");
-    check(3, "reflex-trapped", "unreachable");
-    check(4, "reflex-trapped", "call stack exhausted");
-    check(5, "reflex-trapped", "reflex `hostile` trapped");
-    check(6, "reflex-trapped", "fuel");
+    super::with_watchdog(|| {
+        check(1, "reflex-deadline", "after 20 ms of processor time");
+        check(2, "reflex-memory", "more than 1048576 bytes");
+        check(3, "reflex-trapped", "unreachable");
+        check(4, "reflex-trapped", "call stack exhausted");
+        check(5, "reflex-trapped", "reflex `hostile` trapped");
+        check(6, "reflex-trapped", "fuel");
+    });
 }
 
 #[test]
@@ -124,15 +126,19 @@ fn an_instance_that_did_well_is_used_again_unless_it_grew() {
 
 #[test]
 fn neighbours_of_a_reflex_that_loops_are_served() {
-    let engine = engine();
-    let component = built(TEXT);
-    let code = engine.precompile(&component).unwrap();
-    let [bad, good_one] = [(); 2].map(|()| engine.load(&component, Some(&code)).unwrap());
-    std::thread::scope(|scope| {
-        scope.spawn(|| (0..5).for_each(|_| assert!(react(&bad, 1).is_err())));
-        for _ in 0..4 {
-            scope.spawn(|| (0..200).for_each(|_| assert_eq!(react(&good_one, 0), Ok(good(true)))));
-        }
+    super::with_watchdog(|| {
+        let engine = engine();
+        let component = built(TEXT);
+        let code = engine.precompile(&component).unwrap();
+        let [bad, good_one] = [(); 2].map(|()| engine.load(&component, Some(&code)).unwrap());
+        std::thread::scope(|scope| {
+            scope.spawn(|| (0..5).for_each(|_| assert!(react(&bad, 1).is_err())));
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    (0..200).for_each(|_| assert_eq!(react(&good_one, 0), Ok(good(true))))
+                });
+            }
+        });
     });
 }
 

@@ -62,25 +62,27 @@ fn a_model_answers() {
 
 #[test]
 fn a_failed_load_leaves_the_model_in_use_untouched() {
-    let router = hostile_in(&hasty_engine());
-    let model = router.model(&tables(0)).unwrap();
-    let cases = [
-        (1, "router-tables"),
-        (2, "decider-trapped"),
-        (3, "decider-deadline"),
-        (4, "decider-memory"),
-    ];
-    for (how, code) in cases {
-        let Err(error) = router.model(&tables(how)) else {
-            panic!("{how}: it was loaded");
+    super::with_watchdog(|| {
+        let router = hostile_in(&hasty_engine());
+        let model = router.model(&tables(0)).unwrap();
+        let cases = [
+            (1, "router-tables"),
+            (2, "decider-trapped"),
+            (3, "decider-deadline"),
+            (4, "decider-memory"),
+        ];
+        for (how, code) in cases {
+            let Err(error) = router.model(&tables(how)) else {
+                panic!("{how}: it was loaded");
+            };
+            assert_eq!(error.code(), code, "{error}");
+            assert_eq!(rank(&model, 0), Ok(Vec::new()));
+        }
+        let Err(LoadModelError::Tables(problem)) = router.model(&tables(1)) else {
+            panic!("it was loaded");
         };
-        assert_eq!(error.code(), code, "{error}");
-        assert_eq!(rank(&model, 0), Ok(Vec::new()));
-    }
-    let Err(LoadModelError::Tables(problem)) = router.model(&tables(1)) else {
-        panic!("it was loaded");
-    };
-    assert_eq!(problem, "`words.biases` is wrong");
+        assert_eq!(problem, "`words.biases` is wrong");
+    });
 }
 
 #[test]
@@ -96,9 +98,11 @@ fn a_trap_in_a_question_costs_one_loaded_instance() {
 
 #[test]
 fn a_question_without_end_is_ended() {
-    let model = hostile_in(&hasty_engine()).model(&tables(0)).unwrap();
-    assert_eq!(rank(&model, 2).unwrap_err().code(), "decider-deadline");
-    assert_eq!(rank(&model, 0), Ok(Vec::new()));
+    super::with_watchdog(|| {
+        let model = hostile_in(&hasty_engine()).model(&tables(0)).unwrap();
+        assert_eq!(rank(&model, 2).unwrap_err().code(), "decider-deadline");
+        assert_eq!(rank(&model, 0), Ok(Vec::new()));
+    });
 }
 
 #[test]

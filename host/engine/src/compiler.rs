@@ -1,0 +1,68 @@
+//! Cranelift settings, and the fingerprint of an engine that compiles.
+
+use std::hash::{Hash, Hasher};
+
+use sha2::{Digest, Sha256};
+use wasmtime::{Config, OptLevel};
+
+/// Applies the settings that deciders and reflexes share. None of them affects loading, so an
+/// engine without a compiler accepts the resulting code.
+pub(crate) fn configure(config: &mut Config) {
+    config
+        .cranelift_opt_level(OptLevel::Speed)
+        // Replay: the bits of a NaN may not depend on the processor.
+        .cranelift_nan_canonicalization(true);
+}
+
+/// Lets the compiler use x86-64-v2, which processors have had since 2011: without it a
+/// shuffle of vectors is a call into the engine. One that lacks it has another
+/// [`fingerprint`], and so compiles the deciders at start.
+#[cfg(target_arch = "x86_64")]
+pub(crate) fn enable_x86_64_v2(config: &mut Config) {
+    use std::arch::is_x86_feature_detected as has;
+    if has!("sse3") && has!("ssse3") && has!("sse4.1") && has!("sse4.2") && has!("popcnt") {
+        for flag in [
+            "has_sse3",
+            "has_ssse3",
+            "has_sse41",
+            "has_sse42",
+            "has_popcnt",
+        ] {
+            // SAFETY: they name instructions that this processor has, as was just asked.
+            #[expect(
+                unsafe_code,
+                reason = "the only way to name a level of the architecture"
+            )]
+            unsafe {
+                config.cranelift_flag_enable(flag);
+            }
+        }
+    }
+}
+
+/// Collects the compatibility hash, which wasmtime gives as something to feed a
+/// hasher, under a hash that is the same in every process.
+struct Fingerprint(Sha256);
+
+impl Hasher for Fingerprint {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        let digest = self.0.clone().finalize();
+        digest
+            .iter()
+            .take(8)
+            .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+    }
+}
+
+/// Hex SHA-256 over everything that machine code must agree on to be run by this
+/// engine; the same in every process.
+#[must_use]
+pub fn fingerprint(engine: &wasmtime::Engine) -> String {
+    let mut hasher = Fingerprint(Sha256::new());
+    engine.precompile_compatibility_hash().hash(&mut hasher);
+    hex::encode(hasher.0.finalize())
+}
