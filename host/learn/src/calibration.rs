@@ -4,10 +4,11 @@
 //! Kept apart, because a route that was held out is near others and looks certain. A fifth
 //! of the requests is taken to be for nobody here, nine tenths of those far from anything.
 
+use kgents_classifier::tables::{Calibration, Features, Logistic};
+
 use crate::folds::{Kind, Seen};
 use crate::learner::Calibrations;
-use crate::logistic::{Case, Pull, fit, log_odds};
-use crate::tables::{Calibration, Features, Logistic};
+use crate::logistic::{Case, Pull, fit, log_odds, predict};
 
 /// Share of requests that are taken to be for nobody here.
 const OUT_OF_SCOPE: f64 = 0.2;
@@ -117,7 +118,7 @@ pub(crate) fn fitted(tier: Tier, seen: &[Seen], is_right: impl Fn(&Seen) -> bool
     };
     let cases: Vec<Case> = seen.iter().zip(&weights).map(case).collect();
     let in_scope = rising(cases, &prior.in_scope, pull);
-    let probability = |seen: &Seen| in_scope.probability(&tier.in_scope_features(&seen.features));
+    let probability = |seen: &Seen| predict(&in_scope, &tier.in_scope_features(&seen.features));
     let case = |(seen, weight): (&Seen, &f64)| Case {
         features: vec![log_odds(probability(seen)), seen.share],
         is_one: is_right(seen),
@@ -137,15 +138,14 @@ pub(crate) fn fitted(tier: Tier, seen: &[Seen], is_right: impl Fn(&Seen) -> bool
     }
 }
 
-impl Calibration {
-    /// The probabilities of being in scope, and of the first agent's being right.
-    pub(crate) fn probabilities(&self, tier: Tier, seen: &Seen) -> (f64, f64) {
-        let in_scope = self
-            .in_scope
-            .probability(&tier.in_scope_features(&seen.features));
-        let right = self.right.probability(&[log_odds(in_scope), seen.share]);
-        (in_scope, right)
-    }
+/// The probabilities of being in scope, and of the first agent's being right.
+pub(crate) fn probabilities(calibration: &Calibration, tier: Tier, seen: &Seen) -> (f64, f64) {
+    let in_scope = predict(
+        &calibration.in_scope,
+        &tier.in_scope_features(&seen.features),
+    );
+    let right = predict(&calibration.right, &[log_odds(in_scope), seen.share]);
+    (in_scope, right)
 }
 
 /// How many lines of routes that were learnt this is worth: all of them where they weigh
@@ -289,7 +289,7 @@ mod tests {
             let fitted = fitted(tier, &all(), |seen| seen.right == Some(seen.best));
             for calibration in [fitted.calibration, tier.shipped()] {
                 let at = |alike: f32, share: f64| {
-                    calibration.probabilities(tier, &seen(Kind::Own, alike, share, true))
+                    probabilities(&calibration, tier, &seen(Kind::Own, alike, share, true))
                 };
                 for step in 0..20 {
                     let alike = step as f32 / 20.0;
@@ -307,7 +307,7 @@ mod tests {
         let fitted = fitted(Tier::Words, &all, |seen| seen.right == Some(seen.best));
         let (mut said, mut is) = (0.0, 0.0);
         for (seen, weight) in all.iter().zip(weights(&all)) {
-            said += weight * fitted.calibration.probabilities(Tier::Words, seen).1;
+            said += weight * probabilities(&fitted.calibration, Tier::Words, seen).1;
             is += weight * f64::from(u8::from(seen.right == Some(seen.best)));
         }
         assert!((said - is).abs() < 0.02, "{said} for {is}");

@@ -8,14 +8,17 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use kgents_classifier::Classifier;
+use kgents_classifier::{Error, RouteReport};
+
 use crate::fit::Fit;
 use crate::learner::{Calibrations, Choice, Learnt};
+use crate::lesson::Lesson;
 use crate::material::Material;
 use crate::model::{Model, version};
 use crate::ports::{Judge, Sentences};
 use crate::random::Random;
 use crate::tuning::{Pace, RATE};
-use crate::{Error, Lesson, RouteReport};
 
 /// Times that the lines are gone through.
 const EPOCHS: usize = 2;
@@ -61,45 +64,63 @@ impl Model {
             _ => false,
         };
         if !same_encoder || self.material.lesson.lines.is_empty() {
-            return Model::train(lesson, Arc::clone(&self.table), sentences, judge, &());
+            return Model::train(
+                lesson,
+                Arc::clone(&self.classifier.table),
+                sentences,
+                judge,
+                &(),
+            );
         }
         let known = Some(self.material.as_ref());
-        let material = Material::new(lesson, &self.table, sentences, known)?;
+        let material = Material::new(lesson, &self.classifier.table, sentences, known)?;
         if material.sentences.is_none() && encoder.is_some() {
             let lesson = material.lesson;
-            return Model::train(lesson, Arc::clone(&self.table), sentences, judge, &());
+            return Model::train(
+                lesson,
+                Arc::clone(&self.classifier.table),
+                sentences,
+                judge,
+                &(),
+            );
         }
         let difference = Difference::between(&self.material, &material);
         let choice = Choice::all(&material);
         let learnt = self.relearnt(&material, &choice, &difference);
         let calibrations = Calibrations {
-            words: self.tables.words_calibration.clone(),
-            sentences: match &self.tables.sentences {
+            words: self.classifier.tables.words_calibration.clone(),
+            sentences: match &self.classifier.tables.sentences {
                 Some(sentences) => sentences.calibration.clone(),
                 None => crate::calibration::shipped().sentences,
             },
         };
         let (tables, tuned) = learnt.tables(&material, &choice, calibrations);
-        let mut report = self.report.clone();
-        report.version = version(&material, &self.table, Some(&self.report.version));
+        let mut report = self.classifier.report.clone();
+        report.version = version(
+            &material,
+            &self.classifier.table,
+            Some(&self.classifier.report.version),
+        );
         report.routes = material.lesson.routes.len();
         report.lines = material.lesson.lines.len();
         report.taught = tables.routes.iter().filter(|route| route.is_taught).count();
         report.changes += 1;
-        report.by_route = difference.reports(&material, &self.report.by_route);
+        report.by_route = difference.reports(&material, &self.classifier.report.by_route);
         let mut model = Model {
-            table: Arc::clone(&self.table),
+            classifier: Classifier {
+                table: Arc::clone(&self.classifier.table),
+                tuned,
+                tables,
+                report,
+            },
             material: Arc::new(material),
             learnt,
-            tuned,
-            tables,
-            report,
             fit: Fit::default(),
         };
-        model.fit = model.fit(judge, Some(&self.fit))?;
-        model.report.fit = model.fit.share();
-        model.report.lost = model.fit.lost_since(&self.fit);
-        model.report.lost_in_all = model.fit.lost_in_all();
+        model.fit = Fit::measure(&model.material, &model.classifier, judge, Some(&self.fit))?;
+        model.classifier.report.fit = model.fit.share();
+        model.classifier.report.lost = model.fit.lost_since(&self.fit);
+        model.classifier.report.lost_in_all = model.fit.lost_in_all();
         Ok(model)
     }
 
@@ -107,7 +128,7 @@ impl Model {
     fn relearnt(&self, material: &Material, choice: &Choice, difference: &Difference) -> Learnt {
         let mut learnt = self.learnt.clone();
         let starts = difference.starts(
-            |line| Some(self.tuned.vector(material.bags.get(line)?)),
+            |line| Some(self.classifier.tuned.vector(material.bags.get(line)?)),
             material,
         );
         learnt.tuning.head = self.learnt.tuning.head.rearranged(&starts);
@@ -115,7 +136,7 @@ impl Model {
             let vector = |line| spoken.lines.vector(line, spoken.dimensions);
             learnt.sentences = Some(head.rearranged(&difference.starts(vector, material)));
         }
-        let seed = 1 + self.report.changes as u64;
+        let seed = 1 + self.classifier.report.changes as u64;
         let (lines, changed) = difference.to_learn(material, seed, REPEATED);
         if changed == 0 {
             return learnt;
@@ -191,11 +212,11 @@ impl Difference {
             };
             let Some(vector) = vector(at) else { continue };
             sum.resize(vector.len(), 0.0);
-            crate::lanes::add(sum, line.weight, &vector);
+            kgents_classifier::simd::add(sum, line.weight, &vector);
         }
         for start in &mut starts {
             if let Err(sum) = start {
-                crate::lanes::unit(sum);
+                kgents_classifier::simd::unit(sum);
             }
         }
         starts
@@ -267,7 +288,8 @@ fn is_mostly_new(old: &[(&str, u32)], new: &[(&str, u32)]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Line, Route, Table};
+    use crate::lesson::{Line, Route};
+    use kgents_classifier::Table;
 
     fn material(routes: &[(&str, &[&str])]) -> Material {
         let route = |(agent, _): &(&str, &[&str])| Route {

@@ -1,10 +1,11 @@
 //! A report's figures, from what the folds saw.
 
-use crate::calibration::{Fitted, Tier};
+use kgents_classifier::{RouteReport, TakenBy, TierReport};
+
+use crate::calibration::{Fitted, Tier, probabilities};
 use crate::folds::{Kind, Seen};
 use crate::material::Material;
 use crate::measures::{self, Outcome};
-use crate::report::{RouteReport, TakenBy, TierReport};
 
 /// One tier's figures. Out of scope are background lines, repeated or left out so that they
 /// are a fifth of all: the figures are those of the mix that the calibration assumes.
@@ -21,7 +22,7 @@ pub(crate) fn tier(
     let outcomes: Vec<Outcome> = own
         .chain(background.cycle().take(in_scope / 4))
         .map(|seen| {
-            let (in_scope, confidence) = fitted.calibration.probabilities(tier, seen);
+            let (in_scope, confidence) = probabilities(&fitted.calibration, tier, seen);
             let right = seen.right.map(|route| route as u32);
             Outcome {
                 right,

@@ -3,11 +3,14 @@
 
 use std::collections::HashMap;
 
+use kgents_classifier::Classifier;
+use kgents_classifier::Error;
+use kgents_classifier::bag::digested;
+
 use crate::folds;
-use crate::model::Model;
+use crate::lesson::Line;
+use crate::material::Material;
 use crate::ports::Judge;
-use crate::random::digested;
-use crate::{Error, Line};
 
 /// Lines that are looked at, at most; half as many at least, where there are so many.
 const LINES: usize = 1_000;
@@ -54,30 +57,34 @@ fn lost(lines: impl Iterator<Item = (bool, bool)>) -> f64 {
     f64::from(lost) / all.max(1) as f64
 }
 
-impl Model {
+impl Fit {
     /// Has the router judge some of the model's own lines, which also makes sure that it
     /// takes the tables. `before` is that of the model this one was changed from.
-    pub(crate) fn fit(&self, judge: &dyn Judge, before: Option<&Fit>) -> Result<Fit, Error> {
-        let lines = &self.material.lesson.lines;
+    pub(crate) fn measure(
+        material: &Material,
+        classifier: &Classifier,
+        judge: &dyn Judge,
+        before: Option<&Fit>,
+    ) -> Result<Fit, Error> {
+        let lines = &material.lesson.lines;
         // Powers of two, so that with more lines some of the same ones stay.
         let every = lines.len().div_ceil(LINES).next_power_of_two() as u64;
         let chosen: Vec<(u64, usize, &Line)> = lines
             .iter()
             .enumerate()
-            .map(|(at, line)| (self.named(line), at, line))
+            .map(|(at, line)| (Self::key(material, line), at, line))
             .filter(|(name, ..)| name % every == 0)
             .collect();
         let question =
-            |(_, at, _): &(u64, usize, &Line)| self.material.question(*at, &self.tuned, true);
+            |(_, at, _): &(u64, usize, &Line)| material.question(*at, &classifier.tuned, true);
         let questions: Vec<_> = chosen.iter().filter_map(question).collect();
         if questions.is_empty() {
             return Ok(Fit::default());
         }
-        let answers = folds::asked(judge, &self.tables, &questions)?;
+        let answers = folds::asked(judge, &classifier.tables, &questions)?;
         let led = chosen.iter().zip(answers).map(|((name, _, line), answer)| {
             let best = answer.map(|answer| answer.route as usize);
-            let now =
-                best.is_some_and(|best| self.material.is_same_agent(line.route as usize, best));
+            let now = best.is_some_and(|best| material.is_same_agent(line.route as usize, best));
             let known = before.and_then(|before| before.0.get(name));
             let first = known.map_or(now, |known| known.first);
             (*name, Led { now, first })
@@ -86,8 +93,8 @@ impl Model {
     }
 
     /// A line with its route, whatever its place.
-    fn named(&self, line: &Line) -> u64 {
-        let route = self.material.lesson.routes.get(line.route as usize);
+    fn key(material: &Material, line: &Line) -> u64 {
+        let route = material.lesson.routes.get(line.route as usize);
         let key = route.map(|route| [&*route.agent, &*route.cluster, &*route.skill]);
         let parts = key.into_iter().flatten().chain([line.text.as_str()]);
         // No text has this byte: it is none of UTF-8.

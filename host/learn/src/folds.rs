@@ -4,15 +4,16 @@
 //! without a fifth of the routes, whose lines then play what nobody here does. More of
 //! that are the table's background lines, judged by the model that learnt everything.
 
-use crate::Error;
+use kgents_classifier::Error;
+use kgents_classifier::Table;
+use kgents_classifier::tables::{Calibration, Features, Logistic, Tables, Vectors};
+
 use crate::learner::{Calibrations, Choice, Learnt};
 use crate::logistic::log_odds;
 use crate::material::Material;
 use crate::ports::{Judge, Judged};
 use crate::random::Random;
 use crate::similar::{self, Pair};
-use crate::table::Table;
-use crate::tables::{Calibration, Features, Logistic, Tables, Vectors};
 
 /// Folds when training is cheap.
 pub(crate) const FOLDS: usize = 5;

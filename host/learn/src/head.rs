@@ -5,8 +5,8 @@
 //! per row instead of per number. The sums stay with the head: with them a later change
 //! moves what was learnt long ago as little as the last epoch did.
 
-use crate::lanes::{self, dot, fade};
-use crate::tables::LOGIT_SCALE;
+use kgents_classifier::simd::{self, dot, fade};
+use kgents_classifier::tables::LOGIT_SCALE;
 
 /// Keeps the first rates finite.
 const FIRST: f32 = 1e-8;
@@ -73,7 +73,7 @@ impl Head {
         for (share, (row, bias)) in shares.iter_mut().zip(rows) {
             *share = LOGIT_SCALE * dot(row, vector) + bias;
         }
-        lanes::softmax(shares);
+        simd::softmax(shares);
     }
 
     /// One step for a vector. `errors` are this head's shares for it, less what is right;
@@ -96,7 +96,7 @@ impl Head {
                 continue;
             }
             if let Some(back) = back.as_deref_mut() {
-                lanes::add(back, error, row);
+                simd::add(back, error, row);
             }
             let gradient = error * LOGIT_SCALE;
             *sum += gradient * gradient * square;
@@ -108,13 +108,13 @@ impl Head {
 
     /// The head as the router takes it: the mean over the routes taken away, which changes
     /// no share and gives the energy a meaning.
-    pub(crate) fn centred(&self) -> crate::tables::Head {
+    pub(crate) fn centred(&self) -> kgents_classifier::tables::Head {
         let (mean, mean_bias) = self.mean();
         let mut weights = self.weights.clone();
         for row in weights.chunks_exact_mut(self.dimensions) {
-            lanes::add(row, -1.0, &mean);
+            simd::add(row, -1.0, &mean);
         }
-        crate::tables::Head {
+        kgents_classifier::tables::Head {
             dimensions: self.dimensions as u32,
             weights,
             biases: self.biases.iter().map(|bias| bias - mean_bias).collect(),
@@ -126,7 +126,7 @@ impl Head {
         let share = 1.0 / self.biases.len().max(1) as f32;
         let mut mean = vec![0.0; self.dimensions];
         for row in self.weights.chunks_exact(self.dimensions) {
-            lanes::add(&mut mean, share, row);
+            simd::add(&mut mean, share, row);
         }
         (mean, self.biases.iter().sum::<f32>() * share)
     }
@@ -152,7 +152,7 @@ impl Head {
             let (row, bias, sum) = known.unwrap_or_else(|| {
                 let mut row = mean.clone();
                 if let Err(direction) = from {
-                    lanes::add(&mut row, far, direction);
+                    simd::add(&mut row, far, direction);
                 }
                 (row, mean_bias, median)
             });
@@ -168,7 +168,7 @@ impl Head {
         let mut sum = 0.0;
         for row in self.weights.chunks_exact(self.dimensions) {
             let mut row = row.to_vec();
-            lanes::add(&mut row, -1.0, mean);
+            simd::add(&mut row, -1.0, mean);
             sum += dot(&row, &row).sqrt();
         }
         let mean = sum / self.biases.len().max(1) as f32;

@@ -1,11 +1,13 @@
 //! Learns from some of a lesson's lines and routes, and makes the router's tables of it.
 
+use kgents_classifier::Table;
+use kgents_classifier::Tuned;
+use kgents_classifier::tables::{self, Calibration, Examples, Tables, WORDS_DIMENSIONS};
+
 use crate::head::{Head, Whose};
 use crate::material::Material;
 use crate::sentence_head::{self, Sentence};
-use crate::table::Table;
-use crate::tables::{self, Calibration, Examples, Tables, WORDS_DIMENSIONS};
-use crate::tuning::{self, Pace, Taught, Tuned, Tuning};
+use crate::tuning::{self, Pace, Taught, Tuning};
 
 /// Times that every line is gone through.
 const EPOCHS: usize = 8;

@@ -1,8 +1,7 @@
 //! What is learnt from: routes, and lines that belong to them.
 
+use kgents_classifier::Error;
 use sha2::{Digest, Sha256};
-
-use crate::Error;
 
 /// Routes that a model is trained for. Training costs routes × lines; with more, one
 /// core would be busy for many minutes after each start.

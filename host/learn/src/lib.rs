@@ -15,15 +15,12 @@
 //! to that, `figures` reports it; `change` learns what differs, and `fit` tells what that cost.
 //! `lanes`, `steps` and `random` are the arithmetic.
 
-mod bag;
 mod calibration;
 mod change;
-mod error;
 mod figures;
 mod fit;
 mod folds;
 mod head;
-mod lanes;
 mod learner;
 mod lesson;
 mod logistic;
@@ -32,18 +29,14 @@ pub mod measures;
 mod model;
 mod ports;
 mod random;
-mod report;
 mod sentence_head;
 mod similar;
-mod steps;
-mod table;
-pub mod tables;
 mod tuning;
 
-pub use error::Error;
+pub use kgents_classifier::{
+    Calibrated, Classifier, Error, Features, RANKED_MAX, Report, RouteReport, Table, Tables,
+    TakenBy, TierReport, Vectors, WORDS_DIMENSIONS, tables,
+};
 pub use lesson::{LINES_MAX, Lesson, Line, ROUTES_MAX, Route};
 pub use model::Model;
 pub use ports::{Judge, Judged, Progress, Sentences};
-pub use report::{Calibrated, Report, RouteReport, TakenBy, TierReport};
-pub use table::Table;
-pub use tables::{Features, RANKED_MAX, Tables, Vectors, WORDS_DIMENSIONS};

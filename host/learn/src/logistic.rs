@@ -1,6 +1,6 @@
 //! Logistic regression with weights on its lines, drawn towards what is known beforehand.
 
-use crate::tables::Logistic;
+use kgents_classifier::tables::Logistic;
 
 /// Features, and the intercept behind them.
 const TERMS_MAX: usize = 6;
@@ -101,15 +101,12 @@ pub(crate) fn log_odds(probability: f64) -> f64 {
     libm::log(p / (1.0 - p))
 }
 
-impl Logistic {
-    /// The probability for these features.
-    pub(crate) fn probability(&self, features: &[f64]) -> f64 {
-        let sum = self.weights.iter().zip(features);
-        let sum = sum.fold(f64::from(self.intercept), |sum, (w, x)| {
-            sum + f64::from(*w) * x
-        });
-        sigmoid(sum)
-    }
+/// The model's probability for these features.
+pub(crate) fn predict(model: &Logistic, features: &[f64]) -> f64 {
+    let terms = model.weights.iter().zip(features);
+    sigmoid(terms.fold(f64::from(model.intercept), |sum, (w, x)| {
+        sum + f64::from(*w) * x
+    }))
 }
 
 /// Mean and standard deviation of each feature.
@@ -214,8 +211,8 @@ mod tests {
             case(1.0, false, 1.0),
         ];
         let found = fit(&cases, &prior(&[0.0]), FREE);
-        assert!((found.probability(&[0.0]) - 0.25).abs() < 1e-4);
-        assert!((found.probability(&[1.0]) - 0.9).abs() < 1e-4);
+        assert!((predict(&found, &[0.0]) - 0.25).abs() < 1e-4);
+        assert!((predict(&found, &[1.0]) - 0.9).abs() < 1e-4);
     }
 
     #[test]
@@ -233,7 +230,7 @@ mod tests {
         };
         let found = fit(&cases, &prior, pull);
         let features = [3.0, 5.0];
-        let off = found.probability(&features) - prior.probability(&features);
+        let off = predict(&found, &features) - predict(&prior, &features);
         assert!(off.abs() < 1e-4, "{found:?}");
     }
 

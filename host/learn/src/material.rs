@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::bag::Bag;
-use crate::lanes;
+use kgents_classifier::Error;
+use kgents_classifier::Table;
+use kgents_classifier::Tuned;
+use kgents_classifier::bag::Bag;
+use kgents_classifier::simd;
+use kgents_classifier::tables::{Examples, Vectors, WORDS_DIMENSIONS};
+
+use crate::lesson::Lesson;
 use crate::ports::Sentences;
-use crate::table::Table;
-use crate::tables::{Examples, Vectors, WORDS_DIMENSIONS};
-use crate::tuning::Tuned;
-use crate::{Error, Lesson};
 
 /// Numbers that a sentence vector may have; the router takes no more.
 const DIMENSIONS_MAX: usize = 4_096;
@@ -101,13 +103,13 @@ impl Material {
         let sentence = || {
             let spoken = self.sentences.as_ref().filter(|_| with_sentence)?;
             let mut vector = spoken.lines.vector(at, spoken.dimensions)?;
-            lanes::unit(&mut vector);
+            simd::unit(&mut vector);
             vector.iter().any(|x| *x != 0.0).then_some(vector)
         };
         Some(Vectors {
             words: tuned.vector(self.bags.get(at)?),
             plain: self.plain.vector(at, WORDS_DIMENSIONS).map(|mut plain| {
-                lanes::unit(&mut plain);
+                simd::unit(&mut plain);
                 plain
             })?,
             sentence: sentence(),
@@ -161,7 +163,7 @@ pub(crate) fn encoded(encoder: &dyn Sentences, text: &str) -> Result<Option<Vec<
             ),
         });
     }
-    lanes::unit(&mut vector);
+    simd::unit(&mut vector);
     Ok(vector.iter().any(|x| *x != 0.0).then_some(vector))
 }
 

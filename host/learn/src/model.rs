@@ -2,21 +2,20 @@
 
 use std::sync::Arc;
 
+use kgents_classifier::Classifier;
+use kgents_classifier::tables::{Tables, Vectors};
+use kgents_classifier::{Calibrated, Error, Report, Table, TierReport};
 use sha2::{Digest, Sha256};
 
-use crate::bag::Bag;
 use crate::calibration::{self, Fitted, Tier};
 use crate::figures;
 use crate::fit::Fit;
 use crate::folds::{self, Evidence, Kind, Known, Seen, Split};
-use crate::lanes::{self, Work};
 use crate::learner::{Calibrations, Choice, Learnt};
+use crate::lesson::Lesson;
 use crate::material::{self, Material};
 use crate::ports::{Judge, Progress, Sentences};
 use crate::similar;
-use crate::tables::{Tables, Vectors};
-use crate::tuning::Tuned;
-use crate::{Calibrated, Error, Lesson, Report, Table, TierReport};
 
 /// Background lines that the sentence encoder is asked for: 300 gave the same figures as
 /// 2,000, and each costs a millisecond.
@@ -25,14 +24,10 @@ const BACKGROUND_SENTENCES: usize = 500;
 /// What was learnt from a lesson. Immutable: a change makes another.
 #[derive(Debug, Clone)]
 pub struct Model {
-    pub(crate) table: Arc<Table>,
+    pub(crate) classifier: Classifier,
     pub(crate) material: Arc<Material>,
     /// In the form in which learning can go on.
     pub(crate) learnt: Learnt,
-    /// In the form that judges.
-    pub(crate) tuned: Tuned,
-    pub(crate) tables: Tables,
-    pub(crate) report: Report,
     /// Which of its own lines it leads right.
     pub(crate) fit: Fit,
 }
@@ -69,26 +64,28 @@ impl Model {
         let learnt = Learnt::anew(&table, &material, &choice);
         let (tables, tuned) = learnt.tables(&material, &choice, folds::bare_calibrations());
         let mut model = Model {
-            report: Report::of(&material, version(&material, &table, None)),
-            table,
+            classifier: Classifier {
+                report: initial_report(&material, version(&material, &table, None)),
+                table,
+                tuned,
+                tables,
+            },
             material: Arc::new(material),
             learnt,
-            tuned,
-            tables,
             fit: Fit::default(),
         };
         if split.count > 0 {
             model.see_background(sentences, judge, &mut evidence)?;
-            model.report.calibrated = Calibrated::Folds;
+            model.classifier.report.calibrated = Calibrated::Folds;
         }
         (
-            model.report.similar_probability_min,
-            model.report.similar_cosine_min,
+            model.classifier.report.similar_probability_min,
+            model.classifier.report.similar_cosine_min,
         ) = similar::bounds(&evidence.pairs);
         model.take_in(&evidence);
-        model.report.by_route = figures::by_route(&model.material, evidence.best_tier());
-        model.fit = model.fit(judge, None)?;
-        model.report.fit = model.fit.share();
+        model.classifier.report.by_route = figures::by_route(&model.material, evidence.best_tier());
+        model.fit = Fit::measure(&model.material, &model.classifier, judge, None)?;
+        model.classifier.report.fit = model.fit.share();
         told.at(parts, parts);
         Ok(model)
     }
@@ -155,7 +152,7 @@ impl Model {
             model.see_background(sentences, judge, &mut evidence)?;
         }
         model.take_in(&evidence);
-        model.report.calibrated = Calibrated::Lines;
+        model.classifier.report.calibrated = Calibrated::Lines;
         Ok(model)
     }
 
@@ -163,25 +160,19 @@ impl Model {
     /// any length but zero. Some microseconds.
     #[must_use]
     pub fn vectors(&self, text: &str, sentence: Option<Vec<f32>>) -> Vectors {
-        let bag = Bag::of(text, self.table.pieces());
-        let (words, plain) = lanes::run(Directions {
-            of: self,
-            bag: &bag,
-        });
-        Vectors {
-            words,
-            plain,
-            sentence: sentence.map(|mut sentence| {
-                lanes::unit(&mut sentence);
-                sentence
-            }),
-        }
+        self.classifier.vectors(text, sentence)
+    }
+
+    /// The part of the model that routing needs.
+    #[must_use]
+    pub fn classifier(&self) -> &Classifier {
+        &self.classifier
     }
 
     /// What the router is to load.
     #[must_use]
     pub fn tables(&self) -> &Tables {
-        &self.tables
+        &self.classifier.tables
     }
 
     /// The lesson learnt, its lines in the order of their routes.
@@ -193,17 +184,14 @@ impl Model {
     /// How good it is.
     #[must_use]
     pub fn report(&self) -> &Report {
-        &self.report
+        &self.classifier.report
     }
 
     /// Smallest probability and smallest cosine (of [`Vectors::words`]) at which a
     /// paraphrase may go where its like went; the probability is above 1.0 when never.
     #[must_use]
     pub fn similar(&self) -> (f32, f32) {
-        (
-            self.report.similar_probability_min,
-            self.report.similar_cosine_min,
-        )
+        self.classifier.similar()
     }
 
     /// The same model with calibrations under which the router shows shares.
@@ -214,8 +202,8 @@ impl Model {
     }
 
     pub(crate) fn set_calibrations(&mut self, calibrations: Calibrations) {
-        self.tables.words_calibration = calibrations.words;
-        if let Some(sentences) = &mut self.tables.sentences {
+        self.classifier.tables.words_calibration = calibrations.words;
+        if let Some(sentences) = &mut self.classifier.tables.sentences {
             sentences.calibration = calibrations.sentences;
         }
     }
@@ -232,7 +220,7 @@ impl Model {
             right: None,
             weight: 1.0,
         };
-        let texts = self.table.background().iter();
+        let texts = self.classifier.table.background().iter();
         let asked: Vec<(&str, Known)> = texts.map(|text| (text.as_str(), known)).collect();
         self.see(&asked, BACKGROUND_SENTENCES, sentences, judge, evidence)
     }
@@ -252,9 +240,9 @@ impl Model {
             .iter()
             .map(|(text, known)| (self.vectors(text, None), *known));
         let (questions, known): (Vec<Vectors>, Vec<Known>) = words.collect();
-        let seen = folds::judged(judge, &self.tables, &questions, &known, &choice)?;
+        let seen = folds::judged(judge, &self.classifier.tables, &questions, &known, &choice)?;
         evidence.words.extend(seen);
-        let Some(encoder) = encoder.filter(|_| self.tables.sentences.is_some()) else {
+        let Some(encoder) = encoder.filter(|_| self.classifier.tables.sentences.is_some()) else {
             return Ok(());
         };
         let (mut questions, mut known) = (Vec::new(), Vec::new());
@@ -266,7 +254,7 @@ impl Model {
                 known.push(*of_text);
             }
         }
-        let seen = folds::judged(judge, &self.tables, &questions, &known, &choice)?;
+        let seen = folds::judged(judge, &self.classifier.tables, &questions, &known, &choice)?;
         evidence.sentences.extend(seen);
         Ok(())
     }
@@ -289,25 +277,13 @@ impl Model {
             words: words.calibration,
             sentences: sentences.calibration,
         });
-        self.report.words = words_report;
-        self.report.sentences = self.tables.sentences.is_some().then_some(sentences_report);
-    }
-}
-
-/// A text in both static encoders.
-struct Directions<'a> {
-    of: &'a Model,
-    bag: &'a Bag,
-}
-
-impl Work for Directions<'_> {
-    type Output = (Vec<f32>, Vec<f32>);
-
-    #[inline(always)]
-    fn done(self) -> Self::Output {
-        let Model { tuned, table, .. } = self.of;
-        tuned.fetch(table, self.bag);
-        (tuned.vector(self.bag), table.vector(self.bag))
+        self.classifier.report.words = words_report;
+        self.classifier.report.sentences = self
+            .classifier
+            .tables
+            .sentences
+            .is_some()
+            .then_some(sentences_report);
     }
 }
 
@@ -321,30 +297,28 @@ impl Evidence {
     }
 }
 
-impl Report {
-    /// Of a lesson, before anything was measured.
-    fn of(material: &Material, version: String) -> Report {
-        let lesson = &material.lesson;
-        Report {
-            version,
-            routes: lesson.routes.len(),
-            lines: lesson.lines.len(),
-            taught: lesson.routes.iter().filter(|route| route.is_taught).count(),
-            encoder: material
-                .sentences
-                .as_ref()
-                .map(|spoken| spoken.encoder.clone()),
-            calibrated: Calibrated::Shipped,
-            changes: 0,
-            fit: None,
-            lost: 0.0,
-            lost_in_all: 0.0,
-            words: TierReport::default(),
-            sentences: None,
-            by_route: Vec::new(),
-            similar_probability_min: similar::NEVER,
-            similar_cosine_min: 0.0,
-        }
+/// The report of a training set, before anything is measured.
+fn initial_report(material: &Material, version: String) -> Report {
+    let lesson = &material.lesson;
+    Report {
+        version,
+        routes: lesson.routes.len(),
+        lines: lesson.lines.len(),
+        taught: lesson.routes.iter().filter(|route| route.is_taught).count(),
+        encoder: material
+            .sentences
+            .as_ref()
+            .map(|spoken| spoken.encoder.clone()),
+        calibrated: Calibrated::Shipped,
+        changes: 0,
+        fit: None,
+        lost: 0.0,
+        lost_in_all: 0.0,
+        words: TierReport::default(),
+        sentences: None,
+        by_route: Vec::new(),
+        similar_probability_min: similar::NEVER,
+        similar_cosine_min: 0.0,
     }
 }
 
@@ -359,10 +333,7 @@ pub(crate) fn version(material: &Material, table: &Table, changed_from: Option<&
         hash.update((text.len() as u64).to_le_bytes());
         hash.update(text);
     }
-    let digest = hash.finalize();
+    let mut digest = hex::encode(hash.finalize());
+    digest.truncate(16);
     digest
-        .iter()
-        .take(8)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
 }

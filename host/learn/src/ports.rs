@@ -1,6 +1,6 @@
 //! What training asks of others: sentence vectors, the router's judgement, and an ear.
 
-use crate::tables::{Features, Tables, Vectors};
+use kgents_classifier::tables::{Features, Tables, Vectors};
 
 /// A sentence encoder: the quality tier.
 pub trait Sentences: Send + Sync {

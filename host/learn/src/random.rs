@@ -27,18 +27,6 @@ impl Random {
     }
 }
 
-/// A number that looks like chance and depends on the bytes alone: FNV-1a, folded so that
-/// its lower bits are as good as the upper ones.
-#[inline]
-pub(crate) fn digested(bytes: impl IntoIterator<Item = u8>) -> u64 {
-    let hash = bytes
-        .into_iter()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-    hash ^ (hash >> 32)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,9 +1,10 @@
 //! The head over the sentence encoder's vectors in training.
 
+use kgents_classifier::simd::{self, Work};
+use kgents_classifier::tables::Examples;
+
 use crate::head::{Head, Step, Whose, take_right};
-use crate::lanes::{self, Work};
 use crate::random::Random;
-use crate::tables::Examples;
 
 /// The learning rate at the beginning; it falls to zero evenly.
 pub(crate) const RATE: f32 = 0.03;
@@ -36,7 +37,7 @@ pub(crate) struct Lessons<'a> {
 impl Lessons<'_> {
     /// Goes through the lines, each epoch in another order.
     pub(crate) fn learn(self) {
-        lanes::run(self);
+        simd::run(self);
     }
 }
 
@@ -66,7 +67,7 @@ impl Work for Lessons<'_> {
                     continue;
                 }
                 vector.fill(0.0);
-                lanes::add_steps(&mut vector, *scale, steps);
+                simd::add_steps(&mut vector, *scale, steps);
                 self.head.shares(&vector, &mut shares);
                 let step = Step {
                     rate,

@@ -1,8 +1,8 @@
 //! When may a paraphrase go where its like went? Where the head itself says that it goes
 //! there, and both texts are near: by far the best of the criteria measured.
 
-use crate::lanes::{self, Work, dot};
-use crate::tables::{Head, LOGIT_SCALE, WORDS_DIMENSIONS};
+use kgents_classifier::simd::{self, Work, dot};
+use kgents_classifier::tables::{Head, LOGIT_SCALE, WORDS_DIMENSIONS};
 
 /// Share of what is answered that may be wrong on the model's own held-out lines. Others
 /// are harder: on lines of a later file it was three times as many.
@@ -57,7 +57,7 @@ pub(crate) fn bounds(pairs: &[Pair]) -> (f32, f32) {
 
 /// Every line with the nearest other one. Lines are vectors and their routes in the head.
 pub(crate) fn pairs(head: &Head, lines: &[(Vec<f32>, usize)]) -> Vec<Pair> {
-    lanes::run(Pairs { head, lines })
+    simd::run(Pairs { head, lines })
 }
 
 struct Pairs<'a> {
@@ -90,7 +90,7 @@ impl Work for Pairs<'_> {
             for (share, (row, bias)) in shares.iter_mut().zip(rows) {
                 *share = LOGIT_SCALE * dot(row, line) + bias;
             }
-            lanes::softmax(&mut shares);
+            simd::softmax(&mut shares);
             pairs.push(Pair {
                 cosine,
                 probability: shares.get(route).copied().unwrap_or(0.0),

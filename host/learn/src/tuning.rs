@@ -3,14 +3,14 @@
 //! Per line: leave out a fifth of its rows, sum the rest, take the direction, judge it
 //! with the head, and move head and rows against the error.
 
-use std::hint::black_box;
+use kgents_classifier::Table;
+use kgents_classifier::Tuned;
+use kgents_classifier::bag::{Bag, PAIR_ROWS};
+use kgents_classifier::simd::{self, Work, dot};
+use kgents_classifier::tables::{LOGIT_SCALE, WORDS_DIMENSIONS};
 
-use crate::bag::{Bag, PAIR_ROWS};
 use crate::head::{Head, Step, Whose, take_right};
-use crate::lanes::{self, Work, dot};
 use crate::random::Random;
-use crate::table::Table;
-use crate::tables::{LOGIT_SCALE, WORDS_DIMENSIONS};
 
 /// The learning rate of rows and head, at the beginning; it falls to zero evenly.
 pub(crate) const RATE: f32 = 0.01;
@@ -56,10 +56,10 @@ pub(crate) struct Tuning {
 impl Tuning {
     /// As shipped, with a head that knows nothing of so many routes.
     pub(crate) fn new(table: &Table, routes: usize) -> Tuning {
-        let mut rows = vec![[0.0; WORDS_DIMENSIONS]; table.len() + PAIR_ROWS];
+        let mut rows = vec![[0.0; WORDS_DIMENSIONS]; table.rows() + PAIR_ROWS];
         for (row, token) in rows.iter_mut().zip(0u32..) {
             if let Some((steps, scale)) = table.row(token) {
-                lanes::add_steps(row, scale, steps);
+                simd::add_steps(row, scale, steps);
             }
         }
         Tuning {
@@ -71,7 +71,7 @@ impl Tuning {
 
     /// Goes through the lines at this pace, each epoch in another order.
     pub(crate) fn learn(&mut self, lines: &[Taught<'_>], pace: Pace) {
-        lanes::run(Lessons {
+        simd::run(Lessons {
             tuning: self,
             lines,
             pace,
@@ -82,7 +82,7 @@ impl Tuning {
     pub(crate) fn tuned(&self) -> Tuned {
         let mut tuned = Tuned::default();
         for row in &self.rows {
-            let scale = crate::steps::in_steps(row, &mut tuned.steps);
+            let scale = kgents_classifier::quantize::in_steps(row, &mut tuned.steps);
             tuned.scales.push(scale);
         }
         tuned
@@ -139,11 +139,11 @@ impl Tuning {
         let mut vector = [0.0f32; WORDS_DIMENSIONS];
         for (row, weight) in &scratch.kept {
             if let Some(row) = self.rows.get(*row) {
-                lanes::add(&mut vector, *weight, row);
+                simd::add(&mut vector, *weight, row);
             }
         }
         let shorten = 1.0 / (dot(&vector, &vector) + 1e-12).sqrt();
-        lanes::scale(&mut vector, shorten);
+        simd::scale(&mut vector, shorten);
         self.head.shares(&vector, &mut scratch.shares);
         let mut back = [0.0f32; WORDS_DIMENSIONS];
         let step = Step {
@@ -156,11 +156,11 @@ impl Tuning {
         self.head
             .learn(&vector, &scratch.shares, step, Some(&mut back));
         if pace.rows > 0.0 {
-            lanes::scale(&mut back, LOGIT_SCALE);
+            simd::scale(&mut back, LOGIT_SCALE);
             // What would only change the length changes nothing.
             let along = dot(&back, &vector);
-            lanes::add(&mut back, -along, &vector);
-            lanes::scale(&mut back, shorten);
+            simd::add(&mut back, -along, &vector);
+            simd::scale(&mut back, shorten);
             self.move_rows(&back, pace.rows * left, &scratch.kept);
         }
     }
@@ -173,60 +173,8 @@ impl Tuning {
                 continue;
             };
             *sum += weight * weight * square;
-            lanes::add(row, -(rate / (*sum + FIRST).sqrt()) * weight, back);
+            simd::add(row, -(rate / (*sum + FIRST).sqrt()) * weight, back);
         }
-    }
-}
-
-/// The static encoder, tuned, in steps.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Tuned {
-    steps: Vec<i8>,
-    scales: Vec<f32>,
-}
-
-impl Tuned {
-    /// Brings a text's rows, these and the table's, into the processor's cache. A loop that does
-    /// nothing else waits for all of them at once; one that adds them up, for few at a time.
-    #[inline(always)]
-    pub(crate) fn fetch(&self, table: &Table, bag: &Bag) {
-        let tuned = bag.rows().filter_map(|(row, _)| {
-            let first = self.steps.get(row as usize * WORDS_DIMENSIONS)?;
-            Some((*first, *self.scales.get(row as usize)?))
-        });
-        let plain = bag.words().iter().filter_map(|token| table.row(*token));
-        let all = tuned.chain(plain.map(|([first, ..], scale)| (*first, scale)));
-        black_box(all.fold(0, |bits, (first, scale)| {
-            bits ^ first as u32 ^ scale.to_bits()
-        }));
-    }
-
-    /// The direction of a text; zeros for one without a known row.
-    #[inline(always)]
-    pub(crate) fn vector(&self, bag: &Bag) -> Vec<f32> {
-        let mut vector = vec![0.0f32; WORDS_DIMENSIONS];
-        for (row, weight) in bag.rows() {
-            let from = row as usize * WORDS_DIMENSIONS;
-            let steps = self.steps.get(from..from + WORDS_DIMENSIONS);
-            if let (Some(steps), Some(scale)) = (steps, self.scales.get(row as usize)) {
-                lanes::add_steps(&mut vector, weight * scale, steps);
-            }
-        }
-        lanes::unit(&mut vector);
-        vector
-    }
-}
-
-impl Table {
-    /// The direction of a text in the encoder as shipped, which knows no pairs.
-    #[inline(always)]
-    pub(crate) fn vector(&self, bag: &Bag) -> Vec<f32> {
-        let mut vector = vec![0.0f32; WORDS_DIMENSIONS];
-        for (steps, scale) in bag.words().iter().filter_map(|token| self.row(*token)) {
-            lanes::add_steps(&mut vector, scale, steps);
-        }
-        lanes::unit(&mut vector);
-        vector
     }
 }
 
@@ -272,7 +220,7 @@ mod tests {
         let table = Table::shipped().unwrap();
         let tuned = learnt(&lines, 1).tuned();
         let cosine = |encode: &dyn Fn(&Bag) -> Vec<f32>| {
-            lanes::dot(&encode(&lines[0].0), &encode(&lines[2].0))
+            simd::dot(&encode(&lines[0].0), &encode(&lines[2].0))
         };
         assert!(cosine(&|bag| tuned.vector(bag)) > cosine(&|bag| table.vector(bag)));
         let mut shares = Vec::new();

@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn nearly_all_texts_find_what_comparing_one_by_one_finds() {
         let table = kgents_learn::Table::shipped().unwrap();
-        let lines = include_str!("../../../learn/table/background.txt").lines();
+        let lines = include_str!("../../../classifier/table/background.txt").lines();
         let all: Vec<Steps> = lines
             .filter_map(|line| Steps::of(&table.encode(line)))
             .collect();

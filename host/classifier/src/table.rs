@@ -8,8 +8,9 @@ use std::sync::{Arc, OnceLock};
 use kgents_encoder::WordPiece;
 use sha2::{Digest, Sha256};
 
-use crate::Error;
 use crate::bag::Bag;
+use crate::error::Error;
+use crate::simd;
 use crate::tables::WORDS_DIMENSIONS;
 
 static ROWS: &[u8] = include_bytes!("../table/static64.bin");
@@ -104,19 +105,31 @@ impl Table {
         self.vector(&Bag::of(text, &self.pieces))
     }
 
+    /// The direction of a text in the encoder as shipped, which knows no pairs.
+    #[inline(always)]
+    pub fn vector(&self, bag: &Bag) -> Vec<f32> {
+        let mut vector = vec![0.0f32; WORDS_DIMENSIONS];
+        for (steps, scale) in bag.words().iter().filter_map(|token| self.row(*token)) {
+            simd::add_steps(&mut vector, scale, steps);
+        }
+        simd::unit(&mut vector);
+        vector
+    }
+
     /// Number of rows, one a token.
-    pub(crate) fn len(&self) -> usize {
+    pub fn rows(&self) -> usize {
         self.scales.len()
     }
 
     /// The steps and the scale of a token's row.
-    pub(crate) fn row(&self, token: u32) -> Option<(&[i8; WORDS_DIMENSIONS], f32)> {
+    #[inline]
+    pub fn row(&self, token: u32) -> Option<(&[i8; WORDS_DIMENSIONS], f32)> {
         let at = token as usize;
         Some((self.steps.get(at)?, *self.scales.get(at)?))
     }
 
     /// What splits texts into tokens.
-    pub(crate) fn pieces(&self) -> &WordPiece {
+    pub fn pieces(&self) -> &WordPiece {
         &self.pieces
     }
 
@@ -126,7 +139,7 @@ impl Table {
     }
 
     /// SHA-256 of all its parts.
-    pub(crate) fn digest(&self) -> [u8; 32] {
+    pub fn digest(&self) -> [u8; 32] {
         self.digest
     }
 }
@@ -169,7 +182,7 @@ mod tests {
     #[test]
     fn the_shipped_table_is_whole_and_fits_its_vocabulary() {
         let table = Table::shipped().unwrap();
-        assert_eq!(table.len(), 30_522);
+        assert_eq!(table.rows(), 30_522);
         assert_eq!(table.background().len(), 2_000);
         assert!(table.row(30_521).is_some() && table.row(30_522).is_none());
     }

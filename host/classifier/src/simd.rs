@@ -10,7 +10,7 @@ const LANES: usize = 8;
 /// Code that is compiled once for each set of instructions. A trait rather than a
 /// closure, because only a named function can be told to always become part of its
 /// caller; its own callees have to be `#[inline(always)]` as well.
-pub(crate) trait Work {
+pub trait Work {
     /// What the work is for.
     type Output;
     /// Does it. To be declared `#[inline(always)]`.
@@ -18,7 +18,7 @@ pub(crate) trait Work {
 }
 
 /// Does the work with the widest instructions of this processor.
-pub(crate) fn run<W: Work>(work: W) -> W::Output {
+pub fn run<W: Work>(work: W) -> W::Output {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
         // SAFETY: the processor has AVX2, as was just asked.
@@ -35,7 +35,7 @@ fn with_avx2<W: Work>(work: W) -> W::Output {
 
 /// Σ a·b over the shorter of both.
 #[inline(always)]
-pub(crate) fn dot(a: &[f32], b: &[f32]) -> f32 {
+pub fn dot(a: &[f32], b: &[f32]) -> f32 {
     let (a, a_rest) = a.as_chunks::<LANES>();
     let (b, b_rest) = b.as_chunks::<LANES>();
     let mut lanes = [0.0f32; LANES];
@@ -55,7 +55,7 @@ fn folded([a, b, c, d, e, f, g, h]: [f32; LANES]) -> f32 {
 
 /// to += factor · from
 #[inline(always)]
-pub(crate) fn add(to: &mut [f32], factor: f32, from: &[f32]) {
+pub fn add(to: &mut [f32], factor: f32, from: &[f32]) {
     for (to, from) in to.iter_mut().zip(from) {
         *to += factor * from;
     }
@@ -63,7 +63,7 @@ pub(crate) fn add(to: &mut [f32], factor: f32, from: &[f32]) {
 
 /// to = keep · to + factor · from
 #[inline(always)]
-pub(crate) fn fade(to: &mut [f32], keep: f32, factor: f32, from: &[f32]) {
+pub fn fade(to: &mut [f32], keep: f32, factor: f32, from: &[f32]) {
     for (to, from) in to.iter_mut().zip(from) {
         *to = *to * keep + factor * from;
     }
@@ -71,19 +71,20 @@ pub(crate) fn fade(to: &mut [f32], keep: f32, factor: f32, from: &[f32]) {
 
 /// to += factor · steps
 #[inline(always)]
-pub(crate) fn add_steps(to: &mut [f32], factor: f32, steps: &[i8]) {
+pub fn add_steps(to: &mut [f32], factor: f32, steps: &[i8]) {
     for (to, step) in to.iter_mut().zip(steps) {
         *to += factor * f32::from(*step);
     }
 }
 
+/// to *= factor
 #[inline(always)]
-pub(crate) fn scale(to: &mut [f32], factor: f32) {
+pub fn scale(to: &mut [f32], factor: f32) {
     to.iter_mut().for_each(|to| *to *= factor);
 }
 
 /// Makes a vector one of length 1, and one of no or no finite length all zeros.
-pub(crate) fn unit(vector: &mut [f32]) {
+pub fn unit(vector: &mut [f32]) {
     let length = dot(vector, vector).sqrt();
     if length > 1e-12 && length.is_finite() {
         scale(vector, 1.0 / length);
@@ -97,7 +98,7 @@ const NEGLIGIBLE: f32 = -17.0;
 
 /// Turns logits into shares that sum to 1.
 #[inline(always)]
-pub(crate) fn softmax(logits: &mut [f32]) {
+pub fn softmax(logits: &mut [f32]) {
     let best = logits.iter().copied().fold(f32::MIN, f32::max);
     let mut sum = 0.0f32;
     for logit in logits.iter_mut() {

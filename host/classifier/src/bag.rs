@@ -4,28 +4,26 @@ use std::sync::Arc;
 
 use kgents_encoder::WordPiece;
 
-use crate::random::digested;
-
 /// Rows for pairs of neighbouring pieces. Two pairs may share one; 16,384 rows were not
 /// measurably better than these.
-pub(crate) const PAIR_ROWS: usize = 8_192;
+pub const PAIR_ROWS: usize = 8_192;
 
 /// How much a pair counts beside a piece, which counts 1.0.
-pub(crate) const PAIR_WEIGHT: f32 = 0.5;
+const PAIR_WEIGHT: f32 = 0.5;
 
 /// Pieces of a text that are looked at, `[CLS]` and `[SEP]` among them.
 const PIECES_MAX: usize = 256;
 
 /// The rows of a text. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Bag {
+pub struct Bag {
     rows: Arc<[u32]>,
     words: usize,
 }
 
 impl Bag {
     /// Of a text; the rows of pairs come behind those of the vocabulary.
-    pub(crate) fn of(text: &str, pieces: &WordPiece) -> Bag {
+    pub fn of(text: &str, pieces: &WordPiece) -> Bag {
         let tokens = pieces.tokens(text, PIECES_MAX);
         let inner = tokens
             .get(1..tokens.len().saturating_sub(1))
@@ -46,7 +44,7 @@ impl Bag {
 
     /// All rows, each with its weight: pieces, then pairs.
     #[inline(always)]
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (u32, f32)> + '_ {
+    pub fn rows(&self) -> impl Iterator<Item = (u32, f32)> + '_ {
         let words = self.words;
         let weight = move |at| if at < words { 1.0 } else { PAIR_WEIGHT };
         self.rows
@@ -56,7 +54,8 @@ impl Bag {
     }
 
     /// The pieces alone.
-    pub(crate) fn words(&self) -> &[u32] {
+    #[inline]
+    pub fn words(&self) -> &[u32] {
         self.rows.get(..self.words).unwrap_or_default()
     }
 }
@@ -64,6 +63,18 @@ impl Bag {
 fn pair_row(a: u32, b: u32) -> u32 {
     let both = u64::from(a) | u64::from(b) << 32;
     (digested(both.to_le_bytes()) % PAIR_ROWS as u64) as u32
+}
+
+/// FNV-1a, folded so that
+/// its lower bits are as good as the upper ones.
+#[inline]
+pub fn digested(bytes: impl IntoIterator<Item = u8>) -> u64 {
+    let hash = bytes
+        .into_iter()
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+    hash ^ (hash >> 32)
 }
 
 #[cfg(test)]

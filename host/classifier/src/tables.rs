@@ -10,7 +10,7 @@ pub const RANKED_MAX: usize = 32;
 
 /// Logits are this many times the cosine-like products, so that weights have a size
 /// that the learning rates suit. Part of the contract with the router.
-pub(crate) const LOGIT_SCALE: f32 = 10.0;
+pub const LOGIT_SCALE: f32 = 10.0;
 
 /// A route the model tells apart: one skill of one agent.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,0 +1,49 @@
+//! The static embeddings after fine-tuning, quantized to 8 bits.
+
+use std::hint::black_box;
+
+use crate::bag::Bag;
+use crate::simd;
+use crate::table::Table;
+use crate::tables::WORDS_DIMENSIONS;
+
+/// Fine-tuned embeddings: the rows of the vocabulary, then those of token pairs.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Tuned {
+    /// Quantized rows of [`WORDS_DIMENSIONS`] values each.
+    pub steps: Vec<i8>,
+    /// The scale of each row.
+    pub scales: Vec<f32>,
+}
+
+impl Tuned {
+    /// Brings a text's rows, these and the table's, into the processor's cache. A loop that does
+    /// nothing else waits for all of them at once; one that adds them up, for few at a time.
+    #[inline(always)]
+    pub(crate) fn fetch(&self, table: &Table, bag: &Bag) {
+        let tuned = bag.rows().filter_map(|(row, _)| {
+            let first = self.steps.get(row as usize * WORDS_DIMENSIONS)?;
+            Some((*first, *self.scales.get(row as usize)?))
+        });
+        let plain = bag.words().iter().filter_map(|token| table.row(*token));
+        let all = tuned.chain(plain.map(|([first, ..], scale)| (*first, scale)));
+        black_box(all.fold(0, |bits, (first, scale)| {
+            bits ^ first as u32 ^ scale.to_bits()
+        }));
+    }
+
+    /// The direction of a text; zeros for one without a known row.
+    #[inline(always)]
+    pub fn vector(&self, bag: &Bag) -> Vec<f32> {
+        let mut vector = vec![0.0f32; WORDS_DIMENSIONS];
+        for (row, weight) in bag.rows() {
+            let from = row as usize * WORDS_DIMENSIONS;
+            let steps = self.steps.get(from..from + WORDS_DIMENSIONS);
+            if let (Some(steps), Some(scale)) = (steps, self.scales.get(row as usize)) {
+                simd::add_steps(&mut vector, weight * scale, steps);
+            }
+        }
+        simd::unit(&mut vector);
+        vector
+    }
+}
