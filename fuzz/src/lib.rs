@@ -21,8 +21,8 @@ use kgents_gateway::{
 use kgents_mcp::message::{self, Message};
 use kgents_mcp::offer::Offer;
 use kgents_mcp::{item, mirror};
-use kgents_mesh::decisions::shared;
-use kgents_mesh::registry::endpoint::answer;
+use kgents_registry::registry::endpoint::answer;
+use kgents_routing::decisions::shared;
 use kgents_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
 
 /// Longest line of an answer that is fuzzed, in bytes.
@@ -76,14 +76,14 @@ pub fn documents(bytes: &[u8]) {
             "{document:?}"
         );
     }
-    let _ = kgents_mesh::dial::variables::expand(&text, |name| Some(name.to_owned()));
+    let _ = kgents_upstream::dial::variables::expand(&text, |name| Some(name.to_owned()));
     for node in kgents_document::kubernetes::resources(&text)
         .iter()
         .flatten()
     {
         let card = kgents_gateway::call::Payload::of(node);
         let source = Some("http://agent.example/a/.well-known/agent.json");
-        let _ = Card::parse(kgents_mesh::cards::endpoint::resolve(card, source, None));
+        let _ = Card::parse(kgents_upstream::endpoint::resolve(card, source, None));
     }
 }
 

@@ -22,13 +22,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::Result;
+use kgents_authorization::PolicyStore;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Policy, Router};
 use kgents_evaluation::lines::Labelled;
 use kgents_evaluation::{Plan, Said, Tier, Trial, fleet};
 use kgents_gateway::Card;
-use kgents_mesh::policy::PolicyStore;
-use kgents_mesh::registry::Encode;
+use kgents_registry::registry::Encode;
 
 use crate::Settings;
 use crate::encoder;

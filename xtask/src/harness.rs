@@ -61,8 +61,8 @@ mod tests {
     #[test]
     fn only_test_programs_are_left_unoptimised_and_not_those_of_kernels() {
         for (package, kind, is_optimised) in [
-            ("kgents-mesh", "--test", false),
-            ("kgents-mesh", "--crate-type=lib", true),
+            ("kgents-nucleus", "--test", false),
+            ("kgents-nucleus", "--crate-type=lib", true),
             ("kgents", "--crate-type=bin", true),
             ("kgents-encoder", "--test", true),
         ] {

@@ -24,7 +24,7 @@ pub enum Error {
     Folder(#[source] std::io::Error),
     /// The registry's store.
     #[error("the agents cannot be made into a registry")]
-    Registry(#[from] kgents_mesh::store::Error),
+    Registry(#[from] kgents_store::store::Error),
     /// The model.
     #[error("nothing can be learnt: {0}")]
     Learn(#[from] kgents_learn::Error),

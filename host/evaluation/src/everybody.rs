@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use kgents_exchange::ports::{Ask, Judgement, Policy};
+use kgents_exchange::principal::Principal;
 use kgents_gateway::call::Failure;
-use kgents_mesh::ports::{Ask, Judgement, Policy};
-use kgents_mesh::principal::Principal;
 
 /// Everybody may do everything: what is tried is the routing, among agents that
 /// whoever tries it may see.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kgents_engine::deciders::router::Decision;
 use kgents_learn::measures::{self, Outcome};
 use kgents_learn::{Calibrated, Report};
-use kgents_mesh::routing::method_name;
+use kgents_routing::routing::method_name;
 use serde::Serialize;
 
 use crate::clock::Times;

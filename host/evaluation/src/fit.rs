@@ -3,7 +3,7 @@
 use kgents_gateway::Card;
 use kgents_learn::Table;
 use kgents_learn::measures::wilson;
-use kgents_mesh::routing::Climb;
+use kgents_routing::routing::Climb;
 use serde::Serialize;
 
 use crate::figures::Places;

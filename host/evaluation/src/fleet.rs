@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use kgents_directory::{Directory, all_texts};
 use kgents_gateway::{Card, OwnAgent, Skill, own_card};
-use kgents_mesh::registry::{Directory, Embedder, Encode, Registry, Step as Caught, all_texts};
-use kgents_mesh::store::Store;
+use kgents_registry::registry::{Embedder, Encode, Registry, Step as Caught};
+use kgents_store::store::Store;
 
 use crate::lines::{Described, Labelled};
 use crate::{Error, Step, Told};
@@ -202,7 +203,7 @@ fn spaced(name: &str) -> String {
 mod tests {
     use super::*;
     use kgents_encoder::{DIMENSIONS, Embedding};
-    use kgents_mesh::registry::{EncodeError, Remote};
+    use kgents_registry::registry::{EncodeError, Remote};
     use std::cell::RefCell;
     use std::sync::atomic::{AtomicUsize, Ordering};
 

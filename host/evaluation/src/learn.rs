@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use kgents_engine::Router;
 use kgents_learn::{Lesson, Model, Sentences, Table};
-use kgents_mesh::learning::course::{is_small, keeps};
-use kgents_mesh::learning::judge::{RouterJudge, load};
-use kgents_mesh::learning::lesson::{lessons, lessons_of_set};
-use kgents_mesh::learning::rejections::rejections;
-use kgents_mesh::learning::sentences::Stored;
-use kgents_mesh::learning::{Learnt, Rejections};
+use kgents_learning::learning::course::{is_small, keeps};
+use kgents_learning::learning::judge::RouterJudge;
+use kgents_learning::learning::lesson::{lessons, lessons_of_set};
+use kgents_learning::learning::rejections::rejections;
+use kgents_learning::learning::sentences::Stored;
+use kgents_routing::model::load;
+use kgents_routing::model::{Learnt, Rejections};
 
 use crate::lines::Labelled;
 use crate::{Error, Fleet, Said, Step, Told};
@@ -27,7 +28,7 @@ pub(crate) fn learn(
     router: &Router,
     calibrate: &[Labelled],
     told: &dyn Told,
-) -> Result<Learnt, Error> {
+) -> Result<(Model, Learnt), Error> {
     let began = Instant::now();
     let made = if said.is_set {
         lessons_of_set(fleet.directory(), &said.files, &said.feedback, refuted)
@@ -69,7 +70,13 @@ pub(crate) fn learn(
     }
     let router = load(router, model.tables())?;
     let revision = fleet.directory().revision;
-    Ok(Learnt::first(model, router, revision, began.elapsed()))
+    let learnt = Learnt::first(
+        model.classifier().clone(),
+        router,
+        revision,
+        began.elapsed(),
+    );
+    Ok((model, learnt))
 }
 
 /// What a mesh had learnt before it took up feedback as a change; none where it learnt all

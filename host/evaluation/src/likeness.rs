@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kgents_directory::Agent;
 use kgents_gateway::Skill;
 use kgents_learn::RouteReport;
-use kgents_mesh::registry::Agent;
 
 use crate::lines::clipped;
 use crate::lint::{Finding, Kind, some_of};

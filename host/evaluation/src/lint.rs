@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kgents_directory::successor;
+use kgents_directory::{Agent, Directory};
 use kgents_gateway::Skill;
 use kgents_learn::{Lesson, Route, RouteReport, Table};
-use kgents_mesh::decisions::successor;
-use kgents_mesh::learning::lesson::EXAMPLES_TAUGHT;
-use kgents_mesh::registry::{Agent, Directory};
+use kgents_learning::learning::lesson::EXAMPLES_TAUGHT;
 use serde::Serialize;
 
 use crate::likeness::{self, Profiles};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use kgents_directory::Agent;
 use kgents_gateway::Skill;
 use kgents_learn::Table;
-use kgents_mesh::registry::Agent;
 
 use crate::likeness::{description, dot, mean, unit};
 use crate::lint::{Finding, Kind};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kgents_mesh::registry::{Agent, Directory};
+use kgents_directory::{Agent, Directory};
 use kgents_search::words::normalise;
 
 use crate::lint::{Finding, Kind, some_of};

@@ -6,18 +6,20 @@ use std::time::{Duration, Instant};
 
 use kgents_engine::Router;
 use kgents_engine::deciders::router::Decision;
+use kgents_exchange::ownership::caller;
+use kgents_exchange::ports::{Asking, Rule};
+use kgents_exchange::ports::{Evidence as _, Policy};
+use kgents_exchange::principal::Principal;
 use kgents_gateway::Card;
 use kgents_learn::{Model, Table};
-use kgents_mesh::decisions::{Decisions, Encode as Directions, Steps};
-use kgents_mesh::evidence::LocalEvidence;
-use kgents_mesh::exchange::caller;
-use kgents_mesh::learning::rejections::rejections;
-use kgents_mesh::learning::{Feedback, Given, Learnt, Taught, Teacher};
-use kgents_mesh::ports::{Evidence as _, Policy};
-use kgents_mesh::principal::Principal;
-use kgents_mesh::registry::{Encode, EncodeError};
-use kgents_mesh::routing::{Asking, Climb, Parts, Routed, Routing, Rule};
-use kgents_mesh::tasks::{TaskStore, Tasks};
+use kgents_learning::learning::rejections::rejections;
+use kgents_learning::learning::{Feedback, Given, Taught, Teacher};
+use kgents_nucleus::evidence::LocalEvidence;
+use kgents_registry::registry::{Encode, EncodeError};
+use kgents_routing::decisions::{Decisions, Encode as Directions, Steps};
+use kgents_routing::routing::{Climb, Parts, Routed, Routing};
+use kgents_store::store::TaskStore;
+use kgents_store::tasks::Tasks;
 
 use crate::clock::{Timed, Times};
 use crate::fleet::CLUSTER;
@@ -95,7 +97,7 @@ pub struct Trial {
     policy: Arc<dyn Policy>,
     evidence: Arc<LocalEvidence>,
     teacher: Arc<Teacher>,
-    learnt: Option<Arc<Learnt>>,
+    model: Option<Model>,
     /// Why nothing was learnt, where something should have been.
     unlearnt: Option<kgents_learn::Error>,
     encoder: Option<Arc<Timed>>,
@@ -153,6 +155,7 @@ impl Trial {
         }
         let (registry, router) = (Arc::clone(fleet.registry()), plan.router.clone());
         let feedback = Feedback::open(Arc::clone(fleet.store()))?;
+        let (model, learnt) = learnt.unzip();
         let teacher = Arc::new(match learnt {
             Some(learnt) => Teacher::with(Arc::clone(&registry), feedback, router, learnt),
             None => Teacher::idle(Arc::clone(&registry), feedback, router),
@@ -165,7 +168,7 @@ impl Trial {
         Ok(Self {
             routing: routing(0, &router, &policy, &evidence, &teacher)?,
             who: Principal::anonymous(TRUST_DOMAIN),
-            learnt: teacher.learnt(),
+            model,
             tier: plan.tier,
             fleet,
             router,
@@ -189,7 +192,7 @@ impl Trial {
 
     /// What was learnt, if anything was.
     pub fn model(&self) -> Option<&Model> {
-        self.learnt.as_ref().map(|learnt| &learnt.model)
+        self.model.as_ref()
     }
 
     /// Why nothing was learnt, where something should have been.
@@ -348,13 +351,13 @@ fn routing(
 ) -> Result<Routing, Error> {
     let table = Table::shipped()?;
     let directions: Arc<Directions> = Arc::new(move |text| Steps::of(&table.encode(text)));
-    let evidence = Arc::clone(evidence) as Arc<dyn kgents_mesh::ports::Evidence>;
+    let evidence = Arc::clone(evidence) as Arc<dyn kgents_exchange::ports::Evidence>;
     let directory = evidence.directory();
     Ok(Routing::new(Parts {
         decisions: Arc::new(Decisions::new(entries, &directory, Some(directions), None)),
         router: router.clone(),
         policy: Arc::clone(policy),
-        teacher: Arc::clone(teacher),
+        model: Arc::clone(teacher) as Arc<dyn kgents_routing::model::ModelSource>,
         trust_domain: TRUST_DOMAIN.to_owned(),
         cluster: CLUSTER.to_owned(),
         accept: ACCEPT,

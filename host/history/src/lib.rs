@@ -27,9 +27,9 @@
 //! Taking a note costs its caller some hundred nanoseconds and never a wait. What is
 //! made of it, [`History::note`] does on the writer's thread.
 //!
-//! Two sorts are written: questions with what decided them (`kgents_mesh::routing`), and
+//! Two sorts are written: questions with what decided them (`kgents_routing::routing`), and
 //! what wakes reflexes: pheromones, requests, changes of agents' health
-//! (`kgents_mesh::reflexes`).
+//! (`kgents_reflex_host::reflexes`).
 //!
 //! Reading order: [`record`] (a line of a file), [`secret`] (texts that can be
 //! forgotten), `files` (how much is kept), `allowance`, [`book`] (what the writer's

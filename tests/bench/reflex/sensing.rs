@@ -1,6 +1,7 @@
 //! Reflexes at work in a mesh: ten thousand that look around every 100 ms, and those that
 //! see a request on its way. The nucleus is the product's own, in this process.
 
+use kgents_exchange::ports::Interceptor;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,15 +9,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig};
+use kgents_exchange::clock::{Clock as _, SystemClock};
+use kgents_exchange::exchange::{Arrival, ReplyBody};
+use kgents_exchange::lineage::Lineage;
+use kgents_exchange::ports::Seen;
+use kgents_exchange::principal::Principal;
 use kgents_gateway::call::{Call, Message, Operation, Payload, PheromoneDraft, Target};
 use kgents_history::Limits;
-use kgents_mesh::clock::{Clock as _, SystemClock};
-use kgents_mesh::dial::{Allow, Timeouts};
-use kgents_mesh::exchange::{Arrival, ReplyBody};
-use kgents_mesh::identity::Grant;
-use kgents_mesh::nucleus::{Kept, Nucleus, Settings as Parts};
-use kgents_mesh::principal::Principal;
-use kgents_mesh::reflexes::{Lineage, Seen};
+use kgents_identity::Grant;
+use kgents_nucleus::nucleus::{Kept, Nucleus, Settings as Parts};
+use kgents_upstream::dial::{Allow, Timeouts};
 
 use super::{Room, compiled, shipped};
 use crate::deciders::components;
@@ -70,7 +72,7 @@ impl Mesh {
             notify: Allow::new(Vec::new()),
             reached_at: None,
             issuer: None,
-            cards: kgents_mesh::cards::Settings::default(),
+            cards: kgents_registry::cards::Settings::default(),
             timeouts: Timeouts {
                 connect: second,
                 answer: second,
@@ -85,7 +87,7 @@ impl Mesh {
                 text: POLICIES.into(),
             }],
             budgets: Vec::new(),
-            decisions: kgents_mesh::decisions::Settings::default(),
+            decisions: kgents_routing::decisions::Settings::default(),
             // As a mesh has it that nobody has set up otherwise.
             history: Some(Kept {
                 limits: Limits::default(),

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use kgents_engine::deciders::router::Method;
 use kgents_evaluation::Trial;
-use kgents_mesh::decisions::ENTRIES;
-use kgents_mesh::principal::Principal;
-use kgents_mesh::routing::{Routing, method_name};
+use kgents_exchange::principal::Principal;
+use kgents_routing::decisions::ENTRIES;
+use kgents_routing::routing::{Routing, method_name};
 
 use super::TRUST_DOMAIN;
 use super::clinc::Clinc;

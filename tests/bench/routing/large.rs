@@ -9,7 +9,7 @@ use kgents_encoder::Embedding;
 use kgents_evaluation::lines::Described;
 use kgents_evaluation::{Tier, fleet};
 use kgents_gateway::Skill;
-use kgents_mesh::registry::{Encode, EncodeError};
+use kgents_registry::registry::{Encode, EncodeError};
 
 use super::Mesh;
 use crate::Settings;

@@ -18,7 +18,7 @@ use crate::{Error, Told};
 use kgents_audit::timestamp;
 use kgents_engine::Pheromones;
 use kgents_engine::reflexes::{Fault, Stimulus};
-use kgents_mesh::reflexes::{DryRun, Rule};
+use kgents_reflex_host::reflexes::{DryRun, Rule};
 use past::{Past, Woken};
 use report::Cases;
 use std::path::Path;

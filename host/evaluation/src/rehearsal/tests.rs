@@ -8,7 +8,8 @@ use kgents_engine::reflexes::{
 };
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig};
 use kgents_history::{Book, History, Id, Limits};
-use kgents_mesh::reflexes::kept::{KeptChange, KeptRequest, KeptSignal, Words};
+use kgents_pheromone_store::KeptSignal;
+use kgents_reflex_host::reflexes::kept::{KeptChange, KeptRequest, Words};
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -8,7 +8,8 @@ use super::rights::principal;
 use super::tally::Asked;
 use crate::trial::Question;
 use crate::{Error, Trial};
-use kgents_mesh::routing::{Rule, method_name};
+use kgents_exchange::ports::Rule;
+use kgents_routing::routing::method_name;
 
 /// Two trials that differ in what is tried.
 pub struct Anew {

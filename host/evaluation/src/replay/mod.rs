@@ -23,7 +23,7 @@ pub use tried::Tried;
 
 use crate::{Error, Step, Told};
 use kgents_history::{Secrets, Told as Line};
-use kgents_mesh::routing::kept::KeptQuestion;
+use kgents_routing::routing::kept::KeptQuestion;
 use std::path::Path;
 use tally::Tally;
 

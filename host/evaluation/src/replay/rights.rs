@@ -1,12 +1,13 @@
 //! Who may be led to whom, by policies that are at hand.
 
 use crate::Error;
+use kgents_directory::Directory;
+use kgents_exchange::ports::{Ask, Policy, Resource};
+use kgents_exchange::principal::Principal;
 use kgents_gateway::Card;
-use kgents_mesh::ports::{Ask, Policy, Resource};
-use kgents_mesh::principal::Principal;
-use kgents_mesh::registry::{Directory, Embedder, Registry};
-use kgents_mesh::routing::NEEDED;
-use kgents_mesh::store::Store;
+use kgents_registry::registry::{Embedder, Registry};
+use kgents_routing::routing::NEEDED;
+use kgents_store::store::Store;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

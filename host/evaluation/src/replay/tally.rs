@@ -5,7 +5,7 @@ use super::report::{Difference, Led, Open, Replay, Untold};
 use kgents_audit::timestamp;
 use kgents_engine::deciders::router::Ruled;
 use kgents_history::{Again, Id, Sealed};
-use kgents_mesh::routing::kept::KeptQuestion;
+use kgents_routing::routing::kept::KeptQuestion;
 use std::collections::{BTreeMap, HashMap};
 
 /// Digits of a probability that mean something.

@@ -7,12 +7,12 @@ use kgents_engine::deciders::router::{
     Candidate, Classed, Classified, Evidence, Features, Found, Tier,
 };
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
+use kgents_exchange::ports::{Ask, Judgement, Policy, Resource};
+use kgents_exchange::principal::Principal;
 use kgents_gateway::call::{Failure, Verdict};
 use kgents_history::{History, Id, Limits};
-use kgents_mesh::learning::Given;
-use kgents_mesh::ports::{Ask, Judgement, Policy, Resource};
-use kgents_mesh::principal::Principal;
-use kgents_mesh::routing::kept::{Led, Revisions, Why, Without};
+use kgents_learning::learning::Given;
+use kgents_routing::routing::kept::{Led, Revisions, Why, Without};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};

@@ -11,8 +11,8 @@ use crate::Error;
 use kgents_engine::deciders::router::{
     Classified, Decision, Evidence, Method, Question, Rung, Step,
 };
-use kgents_mesh::routing::kept::{KeptQuestion, Why, agents, is_named, policies};
-use kgents_mesh::routing::{CANDIDATES, method_name};
+use kgents_routing::routing::kept::{KeptQuestion, Why, agents, is_named, policies};
+use kgents_routing::routing::{CANDIDATES, method_name};
 use std::collections::BTreeSet;
 
 /// Where it would be led; or why that cannot be told.

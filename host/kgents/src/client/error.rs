@@ -48,7 +48,7 @@ pub enum Error {
     },
     /// The mesh's key cannot be used to make a token.
     #[error("no token can be made")]
-    Token(#[source] kgents_mesh::identity::Error),
+    Token(#[source] kgents_identity::Error),
     /// The connection could not be made, or broke.
     #[error("the mesh at {url} does not answer")]
     Unreachable {

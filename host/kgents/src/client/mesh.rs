@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use kgents_mesh::identity::{Authority, Grant};
+use kgents_identity::{Authority, Grant};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kgents_mesh::ports::ServerStatus;
+use kgents_exchange::ports::ServerStatus;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -40,7 +40,7 @@ fn published(which: SchemaName) -> serde_json::Value {
         SchemaName::RoutingExamples => schema_of::<RoutingExamples>(),
         SchemaName::Reflex => schema_of::<Reflex>(),
         SchemaName::Candidate => schema_of::<Candidate>(),
-        SchemaName::Openapi => kgents_mesh::openapi::document(),
+        SchemaName::Openapi => kgents_nucleus::admin::openapi::document(),
     }
 }
 

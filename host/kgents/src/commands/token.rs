@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use kgents_mesh::identity::Grant;
+use kgents_identity::Grant;
 use serde::Serialize;
 
 use super::Context;
@@ -46,7 +46,7 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
         context.output.note(&new_key(&context.data_dir));
     }
     let token = authority.issue(&grant, now_ms).map_err(|error| {
-        use kgents_mesh::identity::Error;
+        use kgents_identity::Error;
         let exit = match error {
             Error::Ttl | Error::Subject(_) => Exit::Usage,
             Error::Key { .. } | Error::NotAKey { .. } | Error::Sign(_) => Exit::Failed,

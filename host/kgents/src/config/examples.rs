@@ -2,7 +2,7 @@
 //! The doc comments are what editors show, by way of the schema.
 
 use kgents_document::{Mistake, Node, Value};
-use kgents_mesh::learning::Taught;
+use kgents_learning::learning::Taught;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -107,10 +107,15 @@ fn mistakes(node: &Node) -> Vec<Mistake> {
     let first: HashMap<String, u64> = examples
         .iter()
         .rev()
-        .map(|(text, node)| (kgents_mesh::learning::taught::as_learnt(text), node.line))
+        .map(|(text, node)| {
+            (
+                kgents_learning::learning::taught::as_learnt(text),
+                node.line,
+            )
+        })
         .collect();
     let both = |(place, (text, node)): (usize, &(&str, &Node))| {
-        let first = first.get(&kgents_mesh::learning::taught::as_learnt(text))?;
+        let first = first.get(&kgents_learning::learning::taught::as_learnt(text))?;
         let message = format!("is an example as well, in line {first}; it can be one of both");
         let path = format!("spec.counterExamples[{place}]");
         Some(Mistake::at(node, path, message))

@@ -14,7 +14,7 @@ use super::values::CardSource;
 use super::walk::has_extension;
 use crate::templates;
 use kgents_document::Mistake;
-use kgents_mesh::learning::Taught;
+use kgents_learning::learning::Taught;
 
 /// The file that makes a folder a mesh folder.
 pub const MESH_FILE: &str = "mesh.yaml";

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use kgents_document::Node;
-use kgents_mesh::dial::variables::expand;
+use kgents_upstream::dial::variables::expand;
 use serde_json::{Map, Value, json};
 
 use super::read::parse_node;

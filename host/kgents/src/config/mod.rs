@@ -58,7 +58,7 @@ pub struct Config {
     /// `agents/*.yaml` and `*.json`, and what mesh.yaml lists, files read.
     pub cards: Vec<Card>,
     /// `routing/*.yaml`, by file name.
-    pub taught: Vec<kgents_mesh::learning::Taught>,
+    pub taught: Vec<kgents_learning::learning::Taught>,
 }
 
 /// What the command line says about a mesh that is to start.

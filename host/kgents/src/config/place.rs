@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use kgents_mesh::nucleus::HISTORY;
+use kgents_nucleus::nucleus::HISTORY;
 
 /// Name of the data folder where nobody chose one.
 const DATA_NAME: &str = "default";
@@ -338,7 +338,7 @@ mod tests {
         close_to_others(dir.path()).unwrap();
         // An empty one would be taken for a damaged one.
         assert!(!dir.path().join(STATE_FILE).exists());
-        drop(kgents_mesh::store::Store::open(&dir.path().join(STATE_FILE)).unwrap());
+        drop(kgents_store::store::Store::open(&dir.path().join(STATE_FILE)).unwrap());
         for _new_then_old in 0..2 {
             close_to_others(dir.path()).unwrap();
             for (name, expected) in [("identity", 0o700), ("audit", 0o700), (STATE_FILE, 0o600)] {

@@ -137,7 +137,7 @@ pub fn cards_json(text: &str, endpoint: Option<&str>) -> Result<Vec<String>, Vec
             parse_node::<AgentCard>(node)?;
         }
         let raw = Payload::parse(json.into()).map_err(|error| invalid(error.to_string()))?;
-        let raw = kgents_mesh::cards::endpoint::resolve(raw, None, endpoint);
+        let raw = kgents_upstream::endpoint::resolve(raw, None, endpoint);
         let card = Card::parse(raw).map_err(|failure| {
             invalid(match failure.hint {
                 Some(hint) => format!("{}; {hint}", failure.message),

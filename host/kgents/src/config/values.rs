@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use kgents_mesh::decisions::RedisUrl;
-use kgents_mesh::dial::Rule;
+use kgents_routing::decisions::RedisUrl;
+use kgents_upstream::dial::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -319,12 +319,12 @@ impl FromStr for Example {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        const MOST: usize = kgents_mesh::learning::feedback::TEXT_BYTES_MAX;
+        const MOST: usize = kgents_learning::learning::feedback::TEXT_BYTES_MAX;
         if text.len() > MOST {
             let bytes = text.len();
             return Err(format!("has {bytes} bytes, at most {MOST} may be"));
         }
-        if kgents_mesh::learning::taught::as_learnt(text).is_empty() {
+        if kgents_learning::learning::taught::as_learnt(text).is_empty() {
             return Err("has no word; write what somebody would ask".to_owned());
         }
         Ok(Self(text.to_owned()))

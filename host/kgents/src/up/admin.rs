@@ -2,15 +2,16 @@
 //! `kgents check` asks for.
 
 use super::elsewhere::Problems;
-use super::front::{self, Body};
 use super::problems::Inspector;
 use super::reflexes::Rules;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::{Either, Full};
-use kgents_mesh::decisions::heirless;
-use kgents_mesh::exchange::Exchange;
-use kgents_mesh::policy::PolicyStore;
+use kgents_authorization::PolicyStore;
+use kgents_directory::heirless;
+use kgents_exchange::exchange::Exchange;
+use kgents_nucleus::admin::Services;
+use kgents_server::front::{self, Body};
 use prometheus_client::registry::Registry as Metrics;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -20,6 +21,8 @@ use std::sync::Arc;
 pub(super) struct Admin {
     pub metrics: Metrics,
     pub exchange: Exchange,
+    /// The trainer and the reflexes, for their status.
+    pub services: Services,
     pub policies: Arc<PolicyStore>,
     pub rules: Arc<Rules>,
     /// Of the applications that `reflexes.elsewhere` names.
@@ -61,7 +64,7 @@ impl Admin {
     }
 
     fn model(&self) -> Value {
-        let teacher = &self.exchange.teacher;
+        let teacher = &self.services.teacher;
         let standing = teacher.standing();
         json!({
             "state": standing.state.name(),
@@ -87,8 +90,8 @@ impl Admin {
         let elsewhere: Vec<String> = self.elsewhere.lock().iter().map(told).collect();
         json!({
             "problems": self.rules.problems(),
-            "troubles": self.exchange.reflexes.troubles(),
-            "faults": self.exchange.reflexes.faults(),
+            "troubles": self.services.reflexes.troubles(),
+            "faults": self.services.reflexes.faults(),
             "elsewhere": elsewhere,
         })
     }
@@ -101,7 +104,7 @@ impl Admin {
         let evidence = &self.exchange.evidence;
         let directory = evidence.directory();
         let is_gone = |name: &&str| directory.agent(name).is_none();
-        let unknown = self.exchange.teacher.standing().unknown;
+        let unknown = self.services.teacher.standing().unknown;
         let heirless: BTreeMap<&str, &str> = heirless(&directory).collect();
         let refused: BTreeMap<&str, String> = directory
             .agents()

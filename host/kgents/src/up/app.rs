@@ -15,12 +15,13 @@ use serde::Serialize;
 use sha2::Digest as _;
 use tokio::sync::watch as signal;
 
-use super::{bind, logs, serve, told_to_stop};
+use super::{bind, logs, told_to_stop};
 use crate::cli::{SpinArgs, UpArgs};
 use crate::commands::{Context, app};
 use crate::config::place;
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, safe};
+use kgents_server::serve;
 
 /// Where an application listens when nobody says: as under Spin.
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 3000);

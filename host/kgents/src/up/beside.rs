@@ -5,7 +5,7 @@
 use crate::config::Config;
 use crate::config::run::Run;
 use crate::output::{Output, shell_word as quoted};
-use kgents_mesh::identity::{Authority, Grant, TTL_MAX};
+use kgents_identity::{Authority, Grant, TTL_MAX};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -152,7 +152,10 @@ mod tests {
             .args(["-c", &script])
             .output();
         assert_eq!(shell.unwrap().stdout, token.as_bytes());
-        assert_eq!(who.kind(), kgents_mesh::principal::PrincipalKind::Gateway);
+        assert_eq!(
+            who.kind(),
+            kgents_exchange::principal::PrincipalKind::Gateway
+        );
         assert_eq!(
             lines[2],
             "export SPIN_VARIABLE_NUCLEUS_URL='http://127.0.0.1:8420'"

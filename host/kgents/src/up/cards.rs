@@ -5,7 +5,9 @@ use crate::config::mesh_file::Cards;
 use crate::config::values::KeySource;
 use crate::config::{Config, MESH_FILE};
 use crate::exit::{Exit, Failure};
-use kgents_mesh::cards::{MESH, Settings, Signer, SignerKeys};
+use kgents_directory::MESH;
+use kgents_registry::cards::Settings;
+use kgents_registry::trust::{Signer, SignerKeys};
 use kgents_signing::KeySet;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -54,7 +56,7 @@ pub fn trusted(cards: &Cards, mesh_dir: Option<&Path>) -> Result<Vec<Signer>, Fa
             KeySource::File(file) => {
                 let path = mesh_dir.unwrap_or(Path::new(".")).join(file);
                 let shown = path.display();
-                let text = kgents_mesh::dial::secret_file(&path).map_err(|error| {
+                let text = kgents_upstream::dial::secret_file(&path).map_err(|error| {
                     refused(format!("`{shown}` cannot be read: {error}"))
                         .hint("name a file with their public key, or the URL of their JWKS")
                 })?;

@@ -129,9 +129,10 @@ pub fn validate_policies(files: &[PolicyFile]) -> Result<Vec<String>, Vec<String
     let line = |error: &dyn std::fmt::Display| vec![error.to_string()];
     match policy().map_err(|e| line(&e))?.load(&sources(files)) {
         Ok(set) => Ok(set.ids().to_vec()),
-        Err(LoadError::Problems(problems)) => {
-            Err(problems.iter().map(kgents_mesh::policy::describe).collect())
-        }
+        Err(LoadError::Problems(problems)) => Err(problems
+            .iter()
+            .map(kgents_authorization::describe)
+            .collect()),
         Err(LoadError::Engine(error)) => Err(line(&error)),
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use kgents_engine::Remote;
 use kgents_engine::reflexes::Elsewhere;
-use kgents_mesh::reflexes::Reflexes;
+use kgents_reflex_host::reflexes::Reflexes;
 use parking_lot::Mutex;
 
 use super::OverHttp;

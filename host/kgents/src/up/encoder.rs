@@ -4,7 +4,7 @@
 use crate::config::encoder::EncoderFile;
 use crate::config::{Config, MESH_FILE};
 use crate::exit::{Exit, Failure};
-use kgents_mesh::registry::{Embedder, Encode, Endpoint, EndpointError, EndpointSettings};
+use kgents_registry::registry::{Embedder, Encode, Endpoint, EndpointError, EndpointSettings};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -8,9 +8,9 @@ use tracing_subscriber::fmt::format::FmtSpan;
 /// What is logged when nothing is said: what an operator has to know.
 const DEFAULT: &str = "info";
 /// With `-v`.
-const VERBOSE: &str = "info,kgents=debug,kgents_mesh=debug,kgents_engine=debug,kgents_audit=debug";
+const VERBOSE: &str = "info,kgents=debug,kgents_engine=debug,kgents_audit=debug";
 /// With `-vv`.
-const ALL: &str = "debug,kgents=trace,kgents_mesh=trace,hyper=info,h2=info";
+const ALL: &str = "debug,kgents=trace,hyper=info,h2=info";
 
 /// Starts logging; `KGENTS_LOG` overrides what `-v` says.
 pub fn start(format: LogFormat, verbosity: u8, coloured: bool) {

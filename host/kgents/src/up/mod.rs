@@ -12,26 +12,20 @@ mod cards;
 mod deciders;
 mod elsewhere;
 mod encoder;
-mod front;
-mod gateways;
-mod grpc;
-mod heartbeat;
 mod logs;
-mod mcp;
 mod oauth;
 mod poll;
 mod problems;
 mod reflexes;
-mod serve;
 mod watch;
 
 pub use cards::trusted;
 pub use deciders::{OverHttp, pheromones, policy, router, router_of, sources, validate_policies};
 pub use encoder::open_endpoint;
+pub use kgents_server::serve::serve;
 pub use oauth::settings as issuer;
 pub use problems::{Problem, Subject};
 pub use reflexes::in_force;
-pub use serve::serve;
 
 use crate::cli::UpArgs;
 use crate::config::run::{LOCK_FILE, RUN_FILE, Run};
@@ -41,10 +35,12 @@ use crate::output::Output;
 use admin::Admin;
 use anyhow::Context as _;
 use beside::Beside;
-use front::Front;
-use kgents_mesh::dial::{Allow, Timeouts};
-use kgents_mesh::exchange::Exchange;
-use kgents_mesh::nucleus::{self, Kept, Nucleus, Settings};
+use kgents_exchange::exchange::Exchange;
+use kgents_nucleus::nucleus;
+use kgents_nucleus::nucleus::{Kept, Nucleus, Settings};
+use kgents_server::front::Front;
+use kgents_server::serve;
+use kgents_upstream::dial::{Allow, Timeouts};
 use prometheus_client::registry::Registry as Metrics;
 use reflexes::Rules;
 use std::fs::{File, TryLockError};
@@ -157,6 +153,7 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     };
     let (stop, stopping) = signal::channel(false);
     let told = Arc::new(Admin {
+        services: nucleus.admin.services.clone(),
         metrics,
         exchange: nucleus.exchange.clone(),
         policies: Arc::clone(&nucleus.policies),
@@ -248,9 +245,16 @@ fn front(config: &Config, run: &Run, nucleus: &Nucleus) -> Front {
         policies: Arc::clone(&nucleus.policies),
         body_max: usize::try_from(config.mesh.limits.body).unwrap_or(usize::MAX),
         public_url: public_url.map(|url| url.get().to_owned()),
-        oauth: config.mesh.oauth.clone(),
+        oauth: config
+            .mesh
+            .oauth
+            .as_ref()
+            .map(|oauth| kgents_server::front::OAuth {
+                issuer: oauth.issuer.get().to_owned(),
+                scopes: oauth.scopes.clone(),
+            }),
         mcp: kgents_mcp::Endpoint {
-            guard: mcp::guard(&config.mesh),
+            guard: mcp_guard(&config.mesh),
             ..kgents_mcp::Endpoint::default()
         },
         listen_url: run.listen.clone(),
@@ -267,9 +271,9 @@ async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListener> {
     })
 }
 
-fn decisions(config: &Config) -> kgents_mesh::decisions::Settings {
+fn decisions(config: &Config) -> kgents_routing::decisions::Settings {
     let decisions = &config.mesh.decisions;
-    kgents_mesh::decisions::Settings {
+    kgents_routing::decisions::Settings {
         entries: usize::try_from(decisions.entries).unwrap_or(usize::MAX),
         shared: decisions.shared.as_ref().map(|server| server.get().clone()),
     }
@@ -375,4 +379,19 @@ pub async fn told_to_stop() {
     }
     #[cfg(not(unix))]
     let _ = tokio::signal::ctrl_c().await;
+}
+
+/// Who may come near: by the names that lead here, and from which pages.
+fn mcp_guard(mesh: &crate::config::MeshFile) -> kgents_mcp::Guard {
+    let public_url = mesh.public_url.as_ref();
+    let host = public_url.and_then(|url| url.get().parse::<http::Uri>().ok());
+    let host = host.as_ref().and_then(http::Uri::host);
+    let origins = mesh.origins.iter().map(|origin| origin.get());
+    kgents_mcp::Guard {
+        hosts: host.map(str::to_ascii_lowercase).into_iter().collect(),
+        origins: origins
+            .map(|origin| origin.trim_end_matches('/').to_owned())
+            .collect(),
+        is_local: mesh.listen.get().ip().is_loopback(),
+    }
 }

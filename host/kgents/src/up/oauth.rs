@@ -5,8 +5,8 @@ use crate::config::oauth::OAuth;
 use crate::config::values::KeySource;
 use crate::config::{Config, MESH_FILE};
 use crate::exit::{Exit, Failure};
-use kgents_mesh::identity::{IssuerKeys, IssuerSettings, KeyEndpoint, key_set};
-use kgents_mesh::principal::is_segment;
+use kgents_exchange::principal::is_segment;
+use kgents_identity::{IssuerKeys, IssuerSettings, KeyEndpoint, key_set};
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -61,7 +61,7 @@ fn read(oauth: &OAuth, mesh_dir: &Path) -> Result<IssuerKeys, Failure> {
         KeySource::File(file) => mesh_dir.join(file),
     };
     let shown = file.display();
-    let text = kgents_mesh::dial::secret_file(&file).map_err(|error| {
+    let text = kgents_upstream::dial::secret_file(&file).map_err(|error| {
         refused("keys", format!("`{shown}` cannot be read: {error}"))
             .hint("name a file with the public keys of the authorization server, or their URL")
     })?;

@@ -3,11 +3,11 @@
 
 use super::watch;
 use crate::config::{Card, MeshFile, folder};
+use kgents_directory::{Agent, Status};
+use kgents_exchange::ports::ServerStatus;
 use kgents_gateway::resource::Credentials;
-use kgents_mesh::dial::variables::expand;
-use kgents_mesh::nucleus::Nucleus;
-use kgents_mesh::ports::ServerStatus;
-use kgents_mesh::registry::{Agent, Status};
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_upstream::dial::variables::expand;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -7,11 +7,13 @@ use crate::config::folder;
 use crate::config::values::CardSource;
 use crate::config::walk::has_extension;
 use crate::config::{Card, FileMistake, MeshFile};
+use kgents_budget as ledger;
+use kgents_budget::Budget;
+use kgents_directory::OWN_AGENTS;
 use kgents_gateway::call::{Failure, FailureKind};
-use kgents_mesh::ledger::{self, Budget};
-use kgents_mesh::nucleus::Nucleus;
-use kgents_mesh::reflexes::Reflexes;
-use kgents_mesh::registry::{Entry, OWN_AGENTS};
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::registry::Entry;
 use notify::event::{EventKind, ModifyKind};
 use notify::{RecursiveMode, Watcher as _};
 use std::path::{Path, PathBuf};
@@ -281,11 +283,11 @@ pub async fn fetch(nucleus: Arc<Nucleus>, cards: Vec<Card>) {
 }
 
 async fn fetch_one(nucleus: &Arc<Nucleus>, url: &str) -> Result<(), Failure> {
-    let raw = nucleus.exchange.fetch_card(url, None).await?;
+    let raw = nucleus.admin.fetch_card(url, None).await?;
     let card = kgents_gateway::Card::parse(raw)?;
-    nucleus.exchange.cards.admit(&card).await?;
+    nucleus.admin.services.cards.admit(&card).await?;
     // A fetched resource may not name programs or credentials either.
-    let card = nucleus.exchange.foreign_card(card.raw().clone());
+    let card = nucleus.admin.foreign_card(card.raw().clone());
     let entry = match card.and_then(|card| admitted(nucleus, card, url.to_owned())) {
         Ok(entry) => entry,
         Err(failure) => {

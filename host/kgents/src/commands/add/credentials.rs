@@ -11,8 +11,8 @@ use kgents_gateway::resource::{
     SpecSkill,
 };
 use kgents_gateway::{Binding, Card};
-use kgents_mesh::cards::endpoint;
-use kgents_mesh::dial::{Poster, secret_file, stored_header};
+use kgents_upstream::dial::{Poster, secret_file, stored_header};
+use kgents_upstream::endpoint;
 
 use crate::cli::AddArgs;
 use crate::commands::{Context, failure_of};

@@ -4,7 +4,8 @@ mod source;
 
 use std::path::Path;
 
-use kgents_mesh::cards::{Signature, Signer, SignerKeys, Standing, Trust};
+use kgents_directory::{Signature, Standing};
+use kgents_registry::trust::{Signer, SignerKeys, Trust};
 use kgents_signing::{
     Form, Json, KeySet, PrivateKey, jwks, protected, sign, signed, with_signatures,
 };

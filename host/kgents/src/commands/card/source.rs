@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use http::StatusCode;
 use kgents_document::{Mistake, Node, Value};
-use kgents_mesh::cards::KEYS_PATH;
-use kgents_mesh::dial::Poster;
+use kgents_registry::cards::KEYS_PATH;
+use kgents_upstream::dial::Poster;
 use serde_json::value::RawValue;
 
 use super::{Context, failed};

@@ -4,7 +4,7 @@ use super::Finding;
 use super::files::Folder;
 use crate::config::encoder::EncoderFile;
 use crate::up::open_endpoint;
-use kgents_mesh::registry::Encode;
+use kgents_registry::registry::Encode;
 
 /// Whether it gives vectors; nothing where the installed model does that.
 pub fn endpoint(folder: &Folder) -> Option<Finding> {

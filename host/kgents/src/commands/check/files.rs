@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use kgents_mesh::nucleus::HISTORY;
-use kgents_mesh::store::Store;
+use kgents_nucleus::nucleus::HISTORY;
+use kgents_store::store::Store;
 
 use super::Finding;
 use crate::client::chain;

@@ -21,7 +21,7 @@ pub fn unusable(cards: &[Card]) -> Vec<Finding> {
 }
 
 fn looked_at(path: &Path, file: &Path) -> Option<Finding> {
-    let why = match kgents_mesh::dial::secret_file(file) {
+    let why = match kgents_upstream::dial::secret_file(file) {
         Ok(secret) => flaw(secret.trim())?.to_owned(),
         Err(error) => format!("cannot be read: {error}"),
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kgents_engine::reflexes::{Schedule, Trigger};
 use kgents_evaluation::rehearsal::{Came, Case, Difference, Rehearsal, rehearse};
 use kgents_evaluation::replay::Span;
-use kgents_mesh::nucleus::HISTORY;
+use kgents_nucleus::nucleus::HISTORY;
 use kgents_reflex::examples::Seen;
 
 use super::workshop::{Workshop, failed};

@@ -20,7 +20,7 @@ use kgents_evaluation::lines::{Described, Labelled, described, labelled};
 use kgents_evaluation::{Error, Everybody, LINES_MAX, Plan, Said, Tier, Trial, fleet};
 use kgents_gateway::Card;
 use kgents_gateway::call::Payload;
-use kgents_mesh::registry::Encode;
+use kgents_registry::registry::Encode;
 use serde_json::Value;
 
 use super::Context;

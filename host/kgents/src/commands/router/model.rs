@@ -1,6 +1,6 @@
 //! `kgents router model`.
 
-use kgents_mesh::learning::{Calibrated, Report, RouteReport, TierReport};
+use kgents_learning::learning::{Calibrated, Report, RouteReport, TierReport};
 use serde::{Deserialize, Serialize};
 
 use super::{count, share};

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use kgents_authorization::PolicyStore;
 use kgents_evaluation::replay::{Anew, Replay, Rights, Span, Tried, replay, rights};
 use kgents_evaluation::{Error, Plan, Said, Tier, Trial};
+use kgents_exchange::ports::Policy;
 use kgents_gateway::Card;
 use kgents_history::Secrets;
-use kgents_mesh::learning::Feedback;
-use kgents_mesh::nucleus::HISTORY;
-use kgents_mesh::policy::PolicyStore;
-use kgents_mesh::ports::Policy;
-use kgents_mesh::registry::{Embedder, Registry};
-use kgents_mesh::store::Store;
+use kgents_learning::learning::Feedback;
+use kgents_nucleus::nucleus::HISTORY;
+use kgents_registry::registry::{Embedder, Registry};
+use kgents_store::store::Store;
 
 use super::{Progress, count, encoder, failed, of_mesh};
 use crate::cli::{ForgetArgs, ReplayArgs};
@@ -261,7 +261,7 @@ fn stored(data_dir: &Path, config: &Config) -> Result<(Vec<(String, Card)>, Said
         let message = format!("the agents of the mesh cannot be read: {error}");
         Failure::new(Exit::Failed, "STATE", message).hint("kgents check")
     };
-    let own = kgents_mesh::own::cards().map_err(|failure| wrong(&failure.message))?;
+    let own = kgents_nucleus::own::cards().map_err(|failure| wrong(&failure.message))?;
     let mut said = Said {
         files: config.taught.clone(),
         ..Said::default()

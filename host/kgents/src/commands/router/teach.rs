@@ -4,8 +4,8 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use kgents_mesh::learning::Taught;
-use kgents_mesh::learning::taught::as_learnt;
+use kgents_learning::learning::Taught;
+use kgents_learning::learning::taught::as_learnt;
 use serde_json::{Value, json};
 
 use super::{Context, count};

@@ -1,0 +1,106 @@
+//! What the decider is asked: callers, and what they want, in the words of the policies'
+//! schema.
+
+use super::PolicyStore;
+use kgents_directory::Agent;
+use kgents_engine::deciders::policy::{Attribute, Kind, Query, Subject, Value};
+use kgents_exchange::ports::{Ask, Resource};
+use kgents_exchange::principal::{Principal, PrincipalKind};
+
+/// The group of every identified principal but reflexes.
+const EVERYONE: &str = "everyone";
+
+impl PolicyStore {
+    pub(super) fn query(&self, ask: &Ask<'_>) -> Query {
+        let (resource_kind, resource_id, resource_attributes) = match &ask.resource {
+            Resource::Agent(agent) => (Kind::Agent, agent.name.clone(), agent_attributes(agent)),
+            Resource::AgentName(name) => (Kind::Agent, (*name).to_owned(), Vec::new()),
+            Resource::Account(name) => (Kind::Account, (*name).to_owned(), Vec::new()),
+            Resource::Pheromone(kind) => (Kind::Pheromone, (*kind).to_owned(), Vec::new()),
+            Resource::Mesh => (Kind::Mesh, self.trust_domain.clone(), Vec::new()),
+        };
+        let mut context = Vec::new();
+        if let Some(tokens) = ask.tokens {
+            let number = i64::try_from(tokens).unwrap_or(i64::MAX);
+            context.push(attribute("tokens", Value::Number(number)));
+        }
+        if let Some(target) = ask.target {
+            context.push(attribute("target", Value::Text(target.to_owned())));
+        }
+        if let Some(percent) = ask.intensity_percent {
+            let number = Value::Number(i64::from(percent));
+            context.push(attribute("intensity_percent", number));
+        }
+        let action = ask.action.name().to_owned();
+        Query {
+            action,
+            resource_kind,
+            resource_id,
+            // Agents are in no groups yet; policies name them by labels.
+            resource_groups: Vec::new(),
+            resource_attributes,
+            context,
+        }
+    }
+
+    pub(super) fn subject(&self, who: &Principal) -> Subject {
+        let kind = match who.kind() {
+            PrincipalKind::User => Kind::User,
+            PrincipalKind::Agent => Kind::Agent,
+            PrincipalKind::Gateway => Kind::Gateway,
+            PrincipalKind::Reflex => Kind::Reflex,
+        };
+        // What everybody may is not said of rules that act by themselves.
+        let groups = if who.is_identified() && kind != Kind::Reflex {
+            who.groups()
+                .iter()
+                .cloned()
+                .chain([EVERYONE.to_owned()])
+                .collect()
+        } else {
+            Vec::new()
+        };
+        let attributes = vec![
+            attribute("spiffe_id", Value::Text(who.svid().to_owned())),
+            attribute("trust_domain", Value::Text(who.trust_domain().to_owned())),
+            attribute("cluster", Value::Text(self.cluster.clone())),
+        ];
+        Subject {
+            kind,
+            id: who.entity().to_owned(),
+            groups,
+            attributes,
+        }
+    }
+}
+
+fn attribute(name: &str, value: Value) -> Attribute {
+    Attribute {
+        name: name.to_owned(),
+        value,
+    }
+}
+
+fn agent_attributes(agent: &Agent) -> Vec<Attribute> {
+    let labels = agent
+        .card
+        .labels
+        .iter()
+        .map(|(k, v)| format!("{k}={v}"))
+        .collect();
+    let skills = agent
+        .card
+        .skills
+        .iter()
+        .map(|skill| skill.id.clone())
+        .collect();
+    let mut attributes = vec![
+        attribute("name", Value::Text(agent.card.name.clone())),
+        attribute("cluster", Value::Text(agent.cluster.to_string())),
+        attribute("skills", Value::Texts(skills)),
+        attribute("labels", Value::Texts(labels)),
+    ];
+    let signer = agent.standing.signer();
+    attributes.extend(signer.map(|signer| attribute("signer", Value::Text(signer.to_owned()))));
+    attributes
+}

@@ -1,0 +1,233 @@
+//! The directory: all agents at one revision, immutable, with what is derived
+//! from their cards.
+
+use crate::agent::Agent;
+use crate::embeddings::Embeddings;
+use crate::namings::{Naming, Via, namings, short_examples};
+use crate::sorted::{Sorted, Text};
+use kgents_encoder::Whitening;
+use kgents_gateway::card::{Card, Skill};
+use kgents_search::{AgentDoc, AgentKey, Hit, Index, SkillDoc};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// All texts of a card that are embedded: of each skill what is said of it, and its
+/// examples.
+pub fn all_texts(card: &Card) -> impl Iterator<Item = String> {
+    card.skills.iter().flat_map(|skill| texts(card, skill))
+}
+
+/// What a skill is found by: everything that is said of it, then each example.
+fn texts(card: &Card, skill: &Skill) -> Vec<String> {
+    // A description that is said twice drowns the skill's name in the vector.
+    let is_repeated = skill.description.trim() == card.description.trim();
+    let all = format!(
+        "{}. {}. {}. {}. {}",
+        card.description,
+        skill.name,
+        if is_repeated { "" } else { &skill.description },
+        skill.tags.join(" "),
+        skill.examples.join(". ")
+    );
+    std::iter::once(all)
+        .chain(skill.examples.iter().cloned())
+        .collect()
+}
+
+/// How an agent is named by a text.
+type Named = (Arc<Agent>, Via);
+
+/// A directory after a change.
+pub struct Changed {
+    /// The directory.
+    pub directory: Directory,
+    /// Agents of the change whose vectors the encoder did not give.
+    pub waiting: Vec<AgentKey>,
+}
+
+/// All agents at one revision.
+#[derive(Default)]
+pub struct Directory {
+    /// Grows with every change of a card.
+    pub revision: u64,
+    agents: Sorted<Text, Arc<Agent>>,
+    exact: Sorted<Naming, Named>,
+    /// Examples on cards that are as short as names.
+    examples: Sorted<Naming, ()>,
+    index: Index,
+    /// Applied to the vectors in the index, and to each query.
+    whitening: Option<Arc<Whitening>>,
+}
+
+impl Directory {
+    /// Derives everything from the agents; of two with one name the last counts.
+    ///
+    /// # Errors
+    /// When an agent has more skills or examples than the index takes.
+    pub fn build(
+        revision: u64,
+        agents: Vec<Arc<Agent>>,
+        embedder: &dyn Embeddings,
+    ) -> Result<Changed, kgents_search::Error> {
+        Self::default().changed(revision, &[], agents, embedder)
+    }
+
+    /// The directory after a change: first agents are taken out by name, then others
+    /// are put in, each in place of one of the same name. Takes time in proportion to
+    /// the change.
+    ///
+    /// # Errors
+    /// When an agent has more skills or examples than the index takes.
+    pub fn changed(
+        &self,
+        revision: u64,
+        remove: &[&str],
+        add: Vec<Arc<Agent>>,
+        embedder: &dyn Embeddings,
+    ) -> Result<Changed, kgents_search::Error> {
+        let remove: Vec<AgentKey> = remove.iter().map(|name| AgentKey::from(*name)).collect();
+        let mut agents: BTreeMap<AgentKey, Option<Arc<Agent>>> =
+            remove.iter().map(|key| (Arc::clone(key), None)).collect();
+        for agent in add {
+            agents.insert(agent.name.as_str().into(), Some(agent));
+        }
+        let mut exact: BTreeMap<Naming, Option<Named>> = BTreeMap::new();
+        let mut examples: BTreeMap<Naming, Option<()>> = BTreeMap::new();
+        let (mut documents, mut waiting) = (Vec::new(), Vec::new());
+        for (key, agent) in &agents {
+            if let Some(old) = self.agent(key) {
+                exact.extend(namings(key, old).map(|(naming, _)| (naming, None)));
+                examples.extend(short_examples(key, old).map(|example| (example, None)));
+            }
+            let Some(agent) = agent else { continue };
+            // The first way in which a text names the agent stays.
+            let mut ways: Vec<_> = namings(key, agent).collect();
+            ways.reverse();
+            let named = |(naming, via)| (naming, Some((Arc::clone(agent), via)));
+            exact.extend(ways.into_iter().map(named));
+            examples.extend(short_examples(key, agent).map(|example| (example, Some(()))));
+            let (document, is_waiting) = document(key, agent, embedder);
+            documents.push(document);
+            waiting.extend(is_waiting.then(|| Arc::clone(key)));
+        }
+        let agents = agents
+            .into_iter()
+            .map(|(key, agent)| (Text::new(key), agent));
+        let directory = Self {
+            revision,
+            index: self.index.change(&remove, documents)?,
+            whitening: embedder.whitening(),
+            exact: self.exact.changed(exact),
+            examples: self.examples.changed(examples),
+            agents: self.agents.changed(agents.collect()),
+        };
+        Ok(Changed { directory, waiting })
+    }
+
+    /// One agent by name.
+    pub fn agent(&self, name: &str) -> Option<&Arc<Agent>> {
+        let name = Text::new(name);
+        let (known, agent) = self.agents.from(|known| known.borrowed() < name).next()?;
+        (known.borrowed() == name).then_some(agent)
+    }
+
+    /// All agents by name.
+    pub fn agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
+        self.agents.iter().map(|(_, agent)| agent)
+    }
+
+    /// Number of agents.
+    pub fn len(&self) -> usize {
+        self.agents.len()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.agents.len() == 0
+    }
+
+    /// Agents that the text, as [`normalise`](kgents_search::words::normalise) has it, names
+    /// exactly, by name. What is an example on another agent's card names nobody but whom the
+    /// mesh calls so.
+    pub fn exact<'a>(&'a self, normal: &str) -> impl Iterator<Item = (&'a Arc<Agent>, Via)> {
+        let text = Text::new(normal);
+        let is_claimed = move |by: &Agent| {
+            let mut examples = of_text(&self.examples, text);
+            examples.any(|(agent, ())| **agent != *by.name)
+        };
+        let named = of_text(&self.exact, text).map(|(_, (agent, via))| (agent, *via));
+        named.filter(move |(agent, via)| *via == Via::Name || !is_claimed(agent))
+    }
+
+    /// Agents whose skills resemble the text, without those that fail their probes and are
+    /// not deprecated; see [`Index::search`].
+    pub fn search(
+        &self,
+        text: &str,
+        query: Option<&kgents_encoder::Embedding>,
+        limit: usize,
+    ) -> Vec<(&Arc<Agent>, Hit)> {
+        let whitened = self.whitening.as_ref().zip(query);
+        let whitened = whitened.map(|(whitening, query)| whitening.request(query));
+        self.index
+            .search(text, whitened.as_ref().or(query), limit)
+            .into_iter()
+            .filter_map(|hit| Some((self.agent(&hit.agent)?, hit)))
+            .collect()
+    }
+
+    /// The id of the agent's skill that matches a text best; `None` if none matches at all.
+    pub fn nearest_skill(
+        &self,
+        agent: &Agent,
+        text: &str,
+        query: Option<&kgents_encoder::Embedding>,
+    ) -> Option<String> {
+        let mut hits = self.search(text, query, self.len()).into_iter();
+        let (_, hit) = hits.find(|(found, _)| found.name == agent.name)?;
+        let mut skills = agent.card.skills.iter();
+        Some(skills.find(|skill| skill.name == hit.skill)?.id.clone())
+    }
+}
+
+/// The entries of one text, by their agents.
+fn of_text<'a, V: Clone>(
+    all: &'a Sorted<Naming, V>,
+    text: Text<&str>,
+) -> impl Iterator<Item = (&'a AgentKey, &'a V)> {
+    let from = all.from(move |(known, _)| known.borrowed() < text);
+    let same = from.take_while(move |((known, _), _)| known.borrowed() == text);
+    same.map(|((_, agent), value)| (agent, value))
+}
+
+/// The agent as the index takes it in, and whether it waits for vectors: it has all
+/// of them or none, since an agent with some would be compared unfairly.
+fn document(key: &AgentKey, agent: &Arc<Agent>, embedder: &dyn Embeddings) -> (AgentDoc, bool) {
+    let mut is_waiting = false;
+    let mut skill = |skill: &Skill| {
+        let texts = texts(&agent.card, skill);
+        let vectors = embedder.at_hand(&texts);
+        is_waiting |= vectors.is_none();
+        SkillDoc {
+            name: skill.name.clone(),
+            vectors: vectors.unwrap_or_default(),
+            text: texts.into_iter().next().unwrap_or_default(),
+        }
+    };
+    let mut skills: Vec<SkillDoc> = agent.card.skills.iter().map(&mut skill).collect();
+    if is_waiting {
+        skills.iter_mut().for_each(|skill| skill.vectors.clear());
+    }
+    if let Some(whitening) = embedder.whitening() {
+        for skill in &mut skills {
+            skill.vectors = whitening.skill(&skill.vectors);
+        }
+    }
+    let availability = Arc::clone(agent);
+    let document = AgentDoc {
+        agent: Arc::clone(key),
+        availability,
+        skills,
+    };
+    (document, is_waiting)
+}

@@ -1,0 +1,36 @@
+//! The embeddings that the search index is built from and queried with.
+
+use kgents_encoder::{Embedding, Quantized, Whitening};
+use std::sync::Arc;
+
+/// What came of a question's text.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Asked {
+    /// Its vector; `None` without an encoder, and when the encoder failed.
+    pub vector: Option<Embedding>,
+    /// Why words alone have to decide although there is an encoder, as a sentence
+    /// for whoever asked. An answer that was decided so is not to be remembered.
+    pub degraded: Option<&'static str>,
+}
+
+/// Supplies embeddings that are already computed. It never calls an encoder.
+pub trait Embeddings {
+    /// One vector per text, or `None` while any is missing. Empty without an encoder.
+    fn at_hand(&self, texts: &[String]) -> Option<Vec<Quantized>>;
+
+    /// The transform that the encoder's vectors take before they are compared, if any.
+    fn whitening(&self) -> Option<Arc<Whitening>>;
+}
+
+/// No embeddings: agents are searched by keyword only.
+pub struct KeywordsOnly;
+
+impl Embeddings for KeywordsOnly {
+    fn at_hand(&self, _texts: &[String]) -> Option<Vec<Quantized>> {
+        Some(Vec::new())
+    }
+
+    fn whitening(&self) -> Option<Arc<Whitening>> {
+        None
+    }
+}

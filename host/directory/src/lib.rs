@@ -1,0 +1,21 @@
+//! The directory: an immutable snapshot of all agents at one revision, with their exact names
+//! and search index. Readers never wait, and two revisions share what did not change.
+//!
+//! It does no I/O. The nucleus builds it from its registry, and a sidecar from a snapshot.
+
+mod agent;
+mod directory;
+mod embeddings;
+mod namings;
+mod renewal;
+mod signature;
+mod sorted;
+mod successor;
+
+pub use agent::{Agent, OWN_AGENTS, Origin, Status, unknown};
+pub use directory::{Changed, Directory, all_texts};
+pub use embeddings::{Asked, Embeddings, KeywordsOnly};
+pub use namings::Via;
+pub use renewal::{Freshness, Newer, Renewal};
+pub use signature::{MESH, Signature, Standing};
+pub use successor::{CHAIN_MAX, heirless, succession, successor};

@@ -1,0 +1,79 @@
+//! The port to the control plane: everything a call can ask of the mesh itself. It is not in
+//! `ports` because its operations call back into the exchange, to be authorized and audited
+//! like any other.
+
+use super::interaction::Interaction;
+use super::{Done, Exchange};
+use crate::ports::Route;
+use crate::principal::Principal;
+use crate::trace::TraceContext;
+use futures_util::future::BoxFuture;
+use kgents_directory::Agent;
+use kgents_gateway::Address;
+use kgents_gateway::call::{Call, Failure, Message, Payload};
+use std::sync::Arc;
+
+/// A caller's request for push notifications about a task.
+pub struct Wanted<'a> {
+    /// The caller.
+    pub who: &'a Principal,
+    /// The agent that runs the task.
+    pub agent: &'a Arc<Agent>,
+    /// The caller's push notification config.
+    pub config: &'a Payload,
+    /// The trace of the request.
+    pub trace: &'a TraceContext,
+}
+
+/// Counters that grow with every change, for MCP clients that subscribe to resources.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ChangeCounts {
+    /// Changes of agent health.
+    pub health: u64,
+    /// Emitted pheromones.
+    pub pheromones: u64,
+}
+
+/// Serves cards, the REST API, built-in agents and push notifications.
+pub trait ControlPlane: Send + Sync {
+    /// The document that `call` asks for, if anyone may read it without authentication.
+    fn public(&self, call: &Call, base_url: &Address) -> Option<Payload>;
+
+    /// The owner of the task whose webhook has this secret, if there is one.
+    fn webhook_owner(&self, secret: &str) -> Option<Principal>;
+
+    /// Performs an operation that is not simply forwarded to an agent: an admin operation, or
+    /// anything that involves push notifications.
+    fn perform<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        it: &'a mut Interaction,
+        who: &'a Principal,
+        call: &'a Call,
+        base_url: &'a Address,
+    ) -> BoxFuture<'a, Result<Done, Failure>>;
+
+    /// Answers a message to the built-in agent `agent`.
+    fn builtin<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        it: &'a mut Interaction,
+        who: &'a Principal,
+        agent: &'a str,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<Done, Failure>>;
+
+    /// Starts push notifications for the task in a response that arrived after its caller left.
+    fn notify<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        wanted: Wanted<'a>,
+        answer: &'a Payload,
+    ) -> BoxFuture<'a, Result<(), Failure>>;
+
+    /// Remembers the routing decision of audit event `event`, so that feedback can refer to it.
+    fn routed(&self, event: &str, who: &Principal, text: &str, route: &Route);
+
+    /// The current change counters.
+    fn changes(&self) -> ChangeCounts;
+}

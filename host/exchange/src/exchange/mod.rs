@@ -1,0 +1,362 @@
+//! The exchange: the one path that every interaction takes, whoever calls and
+//! wherever it entered.
+//!
+//! 1. arrive · 2. who · 3. where to, and may they · 4. reserve · 5. intend ·
+//! 6. do · 7. remember.
+//!
+//! One audit event per interaction: allowed, denied or failed; recorded durably before the last byte of the answer leaves.
+//!
+//! An interaction is a call that a codec understood. What no codec understood
+//! asks nothing of anybody: it is answered in its protocol's words and counted
+//! (`kgents_requests_refused`), not audited. Refusals of callers whom nobody
+//! knows are audited up to a rate; see `strangers`.
+//!
+//! Deadlines and cancellation: an interaction has one deadline, from arrival to
+//! its answer or to the first event of its stream; between two events of a
+//! stream no more than the idle limit may pass. A caller that goes away drops
+//! the future, and with it what was asked of the agent; that is recorded as
+//! failed, `CANCELLED`. An agent that has a message is heard out nevertheless,
+//! for the task that it began; see `late`. What changes the mesh itself
+//! (registering, removing, emitting) is finished once it is begun. What is under
+//! way for too long when the mesh stops is cut off, and recorded; see `stop`.
+//!
+//! A conversation (`contextId`) is the agent's affair: it is passed on as it
+//! comes. The mesh remembers who answered last in it, for its caller alone, so
+//! that the next question goes there. Tasks belong to their callers, and so do
+//! conversations with an agent.
+//!
+//! Reading order: `parts`, this file, `case`, `interaction`, `strangers`, `permit`,
+//! `reflex`, `message`, `late`, `task`, `subscription`, `list`, `push`, `watch`, `mcp`, `operation`,
+//! `shown`, `rights`, `extended`, `teach`, `own`, `standing`, `stream`, `stop`.
+
+mod case;
+mod control;
+mod interaction;
+mod late;
+mod list;
+mod mcp;
+mod message;
+mod parts;
+mod permit;
+mod reflex;
+mod seal;
+mod standing;
+mod stop;
+mod strangers;
+mod stream;
+mod subscription;
+mod task;
+
+pub use case::Case;
+pub use control::{ChangeCounts, ControlPlane, Wanted};
+pub use interaction::Interaction;
+pub use parts::{Arrival, Limits, Parts, Reply, ReplyBody};
+pub use permit::denied;
+pub use reflex::rule;
+pub use stop::blocking;
+pub use stream::EventStream;
+
+use crate::activity::until_idle;
+use crate::lineage::Lineage;
+use crate::metrics::Refused;
+use crate::ports::Action;
+use crate::principal::Principal;
+use case::input;
+use futures_util::FutureExt;
+use futures_util::stream::BoxStream;
+use kgents_gateway::Address;
+use kgents_gateway::call::{Call, Failure, FailureKind, Operation, Payload, ReplyHead};
+use late::Heard;
+use standing::Standing;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use stop::{Stop, stopping};
+use strangers::Strangers;
+use stream::Course;
+use tokio::time::Instant;
+use tracing::Instrument;
+
+/// The exchange. Cheap to clone.
+#[derive(Clone)]
+pub struct Exchange(Arc<Inner>);
+
+/// The ports, and what the exchange keeps for itself.
+struct Inner {
+    parts: Parts,
+    strangers: Strangers,
+    stop: Stop,
+    heard: Heard,
+}
+
+/// How an interaction went well.
+pub enum Done {
+    /// Answered; the outcome is still to be recorded.
+    Once(Payload),
+    /// Answered, and recorded already.
+    Recorded(Payload),
+    /// Answers come.
+    Events(BoxStream<'static, Result<Payload, Failure>>),
+}
+
+impl std::ops::Deref for Exchange {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.0.parts
+    }
+}
+
+impl Exchange {
+    /// An exchange over its ports.
+    pub fn new(parts: Parts) -> Self {
+        let strangers = Strangers::new(Instant::now());
+        Self(Arc::new(Inner {
+            parts,
+            strangers,
+            stop: Stop::default(),
+            heard: Heard::default(),
+        }))
+    }
+
+    /// Takes one request through the path. Dropping the future cancels it,
+    /// unless it changes the mesh itself.
+    pub async fn run(&self, arrival: Arrival) -> Reply {
+        if !arrival.call.as_ref().is_ok_and(changes_the_mesh) {
+            return self.take(arrival).await;
+        }
+        let exchange = self.clone();
+        let finishing = tokio::spawn(async move { exchange.take(arrival).await });
+        finishing.await.unwrap_or_else(|error| {
+            tracing::error!(%error, "a change was cut off");
+            Reply::plain(Err(stopping()))
+        })
+    }
+
+    async fn take(&self, arrival: Arrival) -> Reply {
+        let Arrival {
+            call,
+            token,
+            base_url,
+        } = arrival;
+        if let Some(public) = call
+            .as_ref()
+            .ok()
+            .and_then(|call| self.control.public(call, &base_url))
+        {
+            return Reply::plain(Ok(public));
+        }
+        let now_ms = self.clock.now_ms();
+        let identified = {
+            let _span = tracing::debug_span!("identity.verify").entered();
+            match call.as_ref().map(|call| &call.operation) {
+                // An agent that tells of a task speaks for whose it is, and of that task only.
+                Ok(Operation::Notify(notice)) => self
+                    .control
+                    .webhook_owner(&notice.secret)
+                    .ok_or_else(unknown_webhook),
+                _ => self.identity.identify(token.as_deref(), now_ms),
+            }
+        };
+        match (call, identified) {
+            (Ok(call), Ok(who)) => {
+                // From before it is judged, so that no change after that is missed.
+                let standing = Standing::of(self, &call, token);
+                let lineage = Lineage::default();
+                let mut reply = self.take_from(who, &call, lineage, &base_url).await;
+                if let ReplyBody::Events(events) = &mut reply.body {
+                    events.standing = standing.map(Box::new);
+                }
+                reply
+            }
+            (Ok(call), Err(failure)) => self.turn_away(&call, failure, now_ms).await,
+            // Who is nobody here learns nothing of what was wrong.
+            (Err(_), Err(failure)) | (Err(failure), Ok(_)) => self.refuse(failure),
+        }
+    }
+
+    /// Takes the request of somebody who is known through the path.
+    pub async fn take_from(
+        &self,
+        who: Principal,
+        call: &Call,
+        lineage: Lineage,
+        base_url: &Address,
+    ) -> Reply {
+        let input_hash = self.audit.input_hash(input(&call.operation));
+        let (who, now_ms) = (Some(who), self.clock.now_ms());
+        let mut case = Case::open(call, who, input_hash, now_ms, self.random.as_ref());
+        case.lineage = lineage;
+        let span = tracing::debug_span!(
+            "exchange.run",
+            event = case.event,
+            method = case.method,
+            trace_id = case.trace.trace_id,
+            parent_id = case.trace.parent_id,
+        );
+        let interaction = Interaction::begin(self, case);
+        self.interact(interaction, call, base_url)
+            .instrument(span)
+            .await
+    }
+
+    /// A request that is not audited: answered and counted.
+    fn refuse(&self, failure: Failure) -> Reply {
+        let code = failure.kind.code();
+        self.metrics.refused.get_or_create(&Refused { code }).inc();
+        Reply::plain(Err(failure))
+    }
+
+    /// A call of someone whom nobody knows.
+    async fn turn_away(&self, call: &Call, failure: Failure, now_ms: u64) -> Reply {
+        let Some(left_out) = self.0.strangers.record(Instant::now()) else {
+            return self.refuse(failure);
+        };
+        let input_hash = self.audit.input_hash(input(&call.operation));
+        let case = Case::open(call, None, input_hash, now_ms, self.random.as_ref());
+        let mut interaction = Interaction::begin(self, case);
+        interaction.left_out = left_out;
+        let recorded = interaction.fail(&failure);
+        self.answered(&interaction, recorded, Err(failure)).await
+    }
+
+    async fn interact(&self, mut it: Interaction, call: &Call, base_url: &Address) -> Reply {
+        let deadline = self.deadline(&it);
+        let activity = it.activity.clone();
+        let performing = AssertUnwindSafe(self.perform(&mut it, call, base_url)).catch_unwind();
+        let performed = if changes_the_mesh(call) {
+            performing.await
+        } else {
+            tokio::select! {
+                biased;
+                performed = until_idle(activity.as_ref(), deadline, self.limits.idle, performing) => {
+                    performed.unwrap_or_else(|_| Ok(Err(self.too_late())))
+                }
+                () = self.stopped() => Ok(Err(stopping())),
+            }
+        };
+        match performed.unwrap_or_else(|_| Err(bug())) {
+            Ok(Done::Events(events)) => {
+                let head = it.head(&self.cluster);
+                let events = EventStream::new(it, events, Course::of(call, self.limits.idle));
+                let body = ReplyBody::Events(events);
+                Reply { head, body }
+            }
+            Ok(Done::Once(payload)) => {
+                let recorded = it.succeed();
+                self.answered(&it, recorded, Ok(payload)).await
+            }
+            Ok(Done::Recorded(payload)) => Reply {
+                head: it.head(&self.cluster),
+                body: ReplyBody::Once(Ok(payload)),
+            },
+            // A change whose record was lost has been taken back.
+            Err(failure) if !it.is_open() => Reply {
+                head: it.head(&self.cluster),
+                body: ReplyBody::Once(Err(failure)),
+            },
+            Err(failure) => {
+                let recorded = it.fail(&failure);
+                self.answered(&it, recorded, Err(failure)).await
+            }
+        }
+    }
+
+    /// Lets an answer go once its outcome cannot be lost.
+    async fn answered(
+        &self,
+        interaction: &Interaction,
+        recorded: Result<crate::ports::Place, Failure>,
+        answer: Result<Payload, Failure>,
+    ) -> Reply {
+        let head = interaction.head(&self.cluster);
+        let kept = match recorded {
+            Ok(place) => self.audit.durable(place).await,
+            Err(lost) => Err(lost),
+        };
+        let body = ReplyBody::Once(kept.and(answer));
+        Reply { head, body }
+    }
+
+    async fn perform(
+        &self,
+        it: &mut Interaction,
+        call: &Call,
+        base_url: &Address,
+    ) -> Result<Done, Failure> {
+        let Some(who) = it.who.clone() else {
+            return Err(bug());
+        };
+        if let Some(tenant) = &call.tenant {
+            let agent = self.visible(it, &who, &call.target)?;
+            agent.card.check_tenant(tenant)?;
+        }
+        match &call.operation {
+            Operation::SendMessage(message) | Operation::StreamMessage(message)
+                if message.push.is_none() =>
+            {
+                self.message(it, &who, call, message).await
+            }
+            Operation::GetTask(task) | Operation::SubscribeToTask(task) => {
+                let asked = (task.task_id.as_str(), Action::ReadTask);
+                self.task(it, &who, call, asked).await
+            }
+            Operation::CancelTask(task) => {
+                let asked = (task.task_id.as_str(), Action::CancelTask);
+                self.task(it, &who, call, asked).await
+            }
+            // Boxed, as what is rare should not make every call's future larger.
+            Operation::ListTasks(list) => Box::pin(self.list_tasks(it, &who, call, list)).await,
+            Operation::Mcp(asked) => Box::pin(self.mcp(it, &who, call, asked)).await,
+            _ => self.control.perform(self, it, &who, call, base_url).await,
+        }
+    }
+
+    /// When the caller is told that it took too long.
+    pub fn deadline(&self, case: &Case) -> Instant {
+        case.started + self.limits.answer
+    }
+
+    fn too_late(&self) -> Failure {
+        let seconds = self.limits.answer.as_secs_f32();
+        let message = format!("no answer came within {seconds} s");
+        Failure::new(FailureKind::TimedOut, message)
+            .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
+    }
+}
+
+impl Reply {
+    fn plain(result: Result<Payload, Failure>) -> Self {
+        Self {
+            head: ReplyHead::default(),
+            body: ReplyBody::Once(result),
+        }
+    }
+}
+
+/// What is finished once it is begun, whoever goes away: half a registration
+/// with the outcome "cancelled" would be a trail that lies.
+const fn changes_the_mesh(call: &Call) -> bool {
+    matches!(
+        call.operation,
+        Operation::RegisterAgent(_)
+            | Operation::RemoveAgent
+            | Operation::Emit(_)
+            | Operation::GiveFeedback(_)
+            | Operation::UndoFeedback { .. }
+    )
+}
+
+/// The failure for a state that the code should never reach.
+pub fn bug() -> Failure {
+    Failure::new(
+        FailureKind::Internal,
+        "the mesh made a mistake; its log has the detail",
+    )
+}
+
+/// The answer to who tells of a task that nobody watches.
+pub fn unknown_webhook() -> Failure {
+    let message = "nobody is notified by this address";
+    Failure::new(FailureKind::Unauthenticated, message)
+        .hint("an address is for one task, and only for as long as somebody is notified of it")
+}

@@ -1,0 +1,73 @@
+//! The port through which request reflexes see, redirect, deny and rate-limit calls.
+
+use crate::lineage::Lineage;
+use crate::principal::Principal;
+use kgents_gateway::call::Call;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A request that reflexes may see.
+pub struct Seen<'a> {
+    /// Who asks.
+    pub who: &'a Principal,
+    /// What is asked.
+    pub call: &'a Call,
+    /// The reflexes that led to it.
+    pub lineage: &'a Lineage,
+    /// Name of its audit event.
+    pub event: &'a str,
+}
+
+/// What the reflexes say of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// Where it is led, and by which reflex; the first one has the say.
+    pub led: Option<Led>,
+    /// Why it is refused, and by which reflex.
+    pub refused: Option<Refused>,
+}
+
+/// A reflex leads a request to an agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Led {
+    /// The reflex.
+    pub reflex: Arc<str>,
+    /// The agent.
+    pub agent: String,
+}
+
+/// A reflex refuses a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refused {
+    /// The reflex.
+    pub reflex: Arc<str>,
+    /// What the caller is told.
+    pub reason: String,
+}
+
+/// A request is held back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Held {
+    /// The reflex whose limit it is.
+    pub reflex: Arc<str>,
+    /// How long to wait.
+    pub wait: Duration,
+}
+
+/// Runs request rules.
+pub trait Interceptor: Send + Sync {
+    /// Runs the rules that see a request before it is routed.
+    fn screen(&self, seen: &Seen<'_>) -> Verdict;
+
+    /// Runs the rules that guard `agent`, or that waited for the skill, after routing.
+    fn screen_led(&self, seen: &Seen<'_>, agent: &str, skill: Option<String>) -> Option<Refused>;
+
+    /// Whether a rule needs to know which skill of `agent` the request is for.
+    fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool;
+
+    /// Counts a request against the rate limits that rules have set.
+    ///
+    /// # Errors
+    /// The rule whose limit is exceeded, and how long to wait.
+    fn pass(&self, agent: &str, caller: &Principal) -> Result<(), Held>;
+}

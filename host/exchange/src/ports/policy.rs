@@ -1,0 +1,177 @@
+//! May they? The port of the policies, with what is asked there and what is answered.
+
+use crate::principal::Principal;
+use kgents_directory::Agent;
+use kgents_gateway::call::Failure;
+use std::sync::Arc;
+
+/// What someone wants to do, as policies name it. A closed list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Action {
+    /// See that an agent exists.
+    List,
+    /// Be routed to an agent.
+    Route,
+    /// Ask the mesh a question without naming who answers.
+    Ask,
+    /// Send an agent messages.
+    Invoke,
+    /// Read an own task.
+    ReadTask,
+    /// Cancel an own task.
+    CancelTask,
+    /// Add or replace an agent.
+    Register,
+    /// Take an agent out.
+    Remove,
+    /// Read an account.
+    Balance,
+    /// Move tokens to an account.
+    Allocate,
+    /// Charge an account.
+    Settle,
+    /// Read who used most.
+    TopConsumers,
+    /// Emit a pheromone.
+    Emit,
+    /// Sense pheromones.
+    Sense,
+    /// Say who should answer what, and read what others said.
+    Teach,
+    /// Take back what somebody else said.
+    Overrule,
+    /// Read how the mesh is doing.
+    Observe,
+    /// As a reflex: lead requests to an agent.
+    Lead,
+    /// As a reflex: refuse requests, or let them pass unseen by further reflexes.
+    Screen,
+    /// As a reflex: hold requests back.
+    Limit,
+    /// As a reflex: set an agent's health.
+    Mark,
+    /// As a reflex: write into the log, and count.
+    Report,
+}
+
+impl Action {
+    /// Its name in policies.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::List => "list",
+            Self::Route => "route",
+            Self::Ask => "ask",
+            Self::Invoke => "invoke",
+            Self::ReadTask => "read-task",
+            Self::CancelTask => "cancel-task",
+            Self::Register => "register",
+            Self::Remove => "remove",
+            Self::Balance => "balance",
+            Self::Allocate => "allocate",
+            Self::Settle => "settle",
+            Self::TopConsumers => "top-consumers",
+            Self::Emit => "emit",
+            Self::Sense => "sense",
+            Self::Teach => "teach",
+            Self::Overrule => "overrule",
+            Self::Observe => "observe",
+            Self::Lead => "lead",
+            Self::Screen => "screen",
+            Self::Limit => "limit",
+            Self::Mark => "mark",
+            Self::Report => "report",
+        }
+    }
+}
+
+/// What an action is done to.
+#[derive(Clone, Debug)]
+pub enum Resource<'a> {
+    /// A registered agent.
+    Agent(&'a Agent),
+    /// A name that is not (yet) an agent.
+    AgentName(&'a str),
+    /// A budget account.
+    Account(&'a str),
+    /// A type of pheromone.
+    Pheromone(&'a str),
+    /// The mesh itself.
+    Mesh,
+}
+
+/// One question to the policies.
+#[derive(Clone, Debug)]
+pub struct Ask<'a> {
+    /// What.
+    pub action: Action,
+    /// To what.
+    pub resource: Resource<'a>,
+    /// How many tokens, for actions on accounts.
+    pub tokens: Option<u64>,
+    /// Whom a pheromone is meant for.
+    pub target: Option<&'a str>,
+    /// How strong a pheromone is meant to be, 0 to 100.
+    pub intensity_percent: Option<u8>,
+}
+
+impl<'a> Ask<'a> {
+    /// An action on a resource, without more.
+    pub const fn new(action: Action, resource: Resource<'a>) -> Self {
+        Self {
+            action,
+            resource,
+            tokens: None,
+            target: None,
+            intensity_percent: None,
+        }
+    }
+
+    /// Emitting a pheromone for `target`, or for everybody; what is not a number from 0
+    /// to 1 is refused by the decider.
+    pub fn emit(kind: &'a str, target: Option<&'a str>, intensity: Option<f64>) -> Self {
+        let percent = intensity.unwrap_or(1.0).clamp(0.0, 1.0) * 100.0;
+        Self {
+            target,
+            intensity_percent: Some(percent.round() as u8),
+            ..Self::new(Action::Emit, Resource::Pheromone(kind))
+        }
+    }
+}
+
+/// The policies' answer.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Judgement {
+    /// Whether it may be.
+    pub allowed: bool,
+    /// The deciding policy, or `default-deny`.
+    pub policy: Arc<str>,
+    /// All policies considered.
+    pub checked: Arc<[Arc<str>]>,
+}
+
+impl Judgement {
+    /// The answer where no policy was asked: nothing is allowed by that.
+    pub fn none() -> Self {
+        Self {
+            allowed: false,
+            policy: "default-deny".into(),
+            checked: Arc::new([]),
+        }
+    }
+}
+
+/// May they?
+pub trait Policy: Send + Sync {
+    /// One answer per question, in order.
+    ///
+    /// # Errors
+    /// `Unavailable` when the decider failed; that allows nothing.
+    fn judge(&self, who: &Principal, asks: &[Ask<'_>]) -> Result<Vec<Judgement>, Failure>;
+
+    /// Number of the policies in force, for caches.
+    fn generation(&self) -> u64;
+
+    /// Digest of the policies in force, for caches that outlive this process or
+    /// meet those of others: of what they say.
+    fn digest(&self) -> [u8; 32];
+}

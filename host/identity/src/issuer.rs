@@ -1,0 +1,581 @@
+//! Access tokens of an OAuth 2.1 authorization server that the operator trusts: JWTs that are
+//! meant for this mesh and name one of its users. Its keys are fetched by the dialler's rules.
+//! Source: RFC 9068; MCP 2026-07-28, "Authorization".
+
+use super::groups::{self, texts};
+use crate::authority::{CRITICAL, TOKEN_BYTES_MAX, VERIFIED_CAPACITY, Verified};
+use crate::es512;
+use crate::key_endpoint::KeyEndpoint;
+use arc_swap::ArcSwap;
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
+use kgents_exchange::ports::Dial;
+use kgents_exchange::principal::Principal;
+use kgents_gateway::call::{Failure, FailureKind};
+use kgents_gateway::pass;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// How far its clock and ours may be apart.
+const LEEWAY_MS: u64 = 60_000;
+/// How often its keys are fetched,
+const EVERY: Duration = Duration::from_secs(3600);
+/// how soon again where they did not come,
+const RETRY: Duration = Duration::from_secs(10);
+/// and how soon at the earliest because a token names a key that is not among them.
+const AGAIN: Duration = Duration::from_secs(60);
+/// Longest name of a stranger that is repeated.
+const SHOWN_BYTES_MAX: usize = 128;
+const NOT_ITS: &str = "the token is of another issuer";
+const LACKING: &str = "the token lacks iss, aud or exp";
+const UNKNOWN_KEY: &str = "the token's key is none that its issuer has published";
+const NOT_SIGNED: &str = "the token was not signed by its issuer";
+const OTHER_KIND: &str = "the token is no access token";
+/// What an access token may say that it is; one that says nothing may be one too.
+/// Source: RFC 9068 §2.1, and issuers that are older.
+const KINDS: [&str; 3] = ["at+jwt", "application/at+jwt", "JWT"];
+
+/// Whose tokens count, and what they say.
+#[derive(Clone, Debug)]
+pub struct IssuerSettings {
+    /// Their `iss`.
+    pub issuer: String,
+    /// Its public keys.
+    pub keys: IssuerKeys,
+    /// An `aud` that means this mesh, beside its own addresses.
+    pub audience: Option<String>,
+    /// Addresses of the mesh, without a slash at the end: tokens for one of them, or for a
+    /// server of tools below it, are meant for the mesh.
+    pub addresses: Vec<String>,
+    /// The claim that names the user.
+    pub subject: String,
+    /// The claims that list a user's groups; `None` for the usual ones.
+    pub groups: Option<Vec<String>>,
+    /// What the names of its users and groups begin with here.
+    pub prefix: String,
+}
+
+/// Where an issuer's keys are.
+#[derive(Clone, Debug)]
+pub enum IssuerKeys {
+    /// Here.
+    Known(JwkSet),
+    /// At this URL.
+    At(String),
+    /// At a URL that needs a CA or a token.
+    Protected(KeyEndpoint),
+}
+
+/// Reads a JWKS.
+///
+/// # Errors
+/// Why it is none, as a phrase.
+pub fn key_set(bytes: &[u8]) -> Result<JwkSet, String> {
+    let keys: JwkSet =
+        serde_json::from_slice(bytes).map_err(|error| format!("no JWKS: {error}"))?;
+    if keys.keys.is_empty() {
+        return Err("a JWKS without a key".to_owned());
+    }
+    Ok(keys)
+}
+
+/// Verifies the tokens of one issuer.
+pub struct Issuer {
+    settings: IssuerSettings,
+    trust_domain: String,
+    keys: ArcSwap<JwkSet>,
+    /// Told when a token names a key that is not known.
+    missed: Notify,
+    /// By the token's digest, since a token may have 32 KiB.
+    verified: quick_cache::sync::Cache<[u8; 32], Verified>,
+}
+
+impl Issuer {
+    /// An issuer whose users are users of this trust domain.
+    pub fn new(settings: IssuerSettings, trust_domain: &str) -> Self {
+        let keys = match &settings.keys {
+            IssuerKeys::Known(keys) => keys.clone(),
+            IssuerKeys::At(_) | IssuerKeys::Protected(_) => JwkSet::default(),
+        };
+        Self {
+            settings,
+            trust_domain: trust_domain.to_owned(),
+            keys: ArcSwap::from_pointee(keys),
+            missed: Notify::new(),
+            verified: quick_cache::sync::Cache::new(VERIFIED_CAPACITY),
+        }
+    }
+
+    /// Whether a token claims to be this issuer's, which says nothing yet.
+    pub fn is_claimed(&self, token: &str) -> bool {
+        named(token).as_ref() == Some(&self.settings.issuer)
+    }
+
+    /// The answer for a token that names another issuer; the mesh's own name none.
+    pub fn disown(&self, token: &str) -> Option<Failure> {
+        let named = named(token)?;
+        let is_shown = named.len() <= SHOWN_BYTES_MAX
+            && named
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && byte != b'`');
+        let shown = if is_shown {
+            format!(" `{named}`")
+        } else {
+            String::new()
+        };
+        let ours = &self.settings.issuer;
+        let message = format!("the token's issuer{shown} is neither `{ours}` nor this mesh");
+        Some(refuse(&message))
+    }
+
+    /// Verifies a token's signature, issuer, audience and time, and tells whose it is.
+    ///
+    /// # Errors
+    /// `Unauthenticated`, with what is wrong but nothing of the token; `Unavailable` until the
+    /// issuer's keys are known.
+    pub fn verify(&self, token: &str, now_ms: u64) -> Result<Principal, Failure> {
+        let digest: [u8; 32] = Sha256::digest(token).into();
+        if let Some(known) = self.verified.get(&digest)
+            && now_ms < known.expires_ms
+        {
+            return Ok(known.principal);
+        }
+        let claims = self.claims(token)?;
+        let audiences = texts(claims.get("aud"));
+        if !audiences.iter().any(|audience| self.means_us(audience)) {
+            return Err(refuse("the token is meant for another audience"));
+        }
+        let time = |name: &str| {
+            let seconds = claims.get(name).and_then(Value::as_f64);
+            seconds.map(|seconds| (seconds * 1000.0) as u64)
+        };
+        let expires_ms = time("exp").unwrap_or(0).saturating_add(LEEWAY_MS);
+        if now_ms >= expires_ms {
+            return Err(refuse("the token has expired"));
+        }
+        if time("nbf").is_some_and(|begins_ms| now_ms.saturating_add(LEEWAY_MS) < begins_ms) {
+            return Err(refuse("the token is not valid yet"));
+        }
+        let groups =
+            groups::of(&claims, self.settings.groups.as_deref()).map_err(|why| refuse(&why))?;
+        let prefixed = |group: &String| format!("{}{group}", self.settings.prefix);
+        let principal = self.user(claims.get(&self.settings.subject))?;
+        let principal = principal.in_groups(groups.iter().map(prefixed).collect());
+        let known = Verified {
+            principal: principal.clone(),
+            expires_ms,
+        };
+        self.verified.insert(digest, known);
+        Ok(principal)
+    }
+
+    /// What a token says that its issuer has signed.
+    fn claims(&self, token: &str) -> Result<Map<String, Value>, Failure> {
+        if let Some(header) = es512::header(token) {
+            return self.es512_claims(token, &header);
+        }
+        let header =
+            jsonwebtoken::decode_header(token).map_err(|_| refuse("the token is no JWT"))?;
+        check_header(header.crit.is_some(), header.typ.as_deref())?;
+        let mut rules = Validation::new(header.alg);
+        // Time and audience are checked against what we are given.
+        rules.validate_exp = false;
+        rules.validate_nbf = false;
+        rules.validate_aud = false;
+        rules.set_required_spec_claims(&["iss", "aud", "exp"]);
+        rules.set_issuer(&[&self.settings.issuer]);
+        let mut wrong = UNKNOWN_KEY;
+        for key in self.keys(&header)? {
+            match jsonwebtoken::decode::<Map<String, Value>>(token, &key, &rules) {
+                Ok(read) => return Ok(read.claims),
+                Err(error) => wrong = reason(error.kind()),
+            }
+            // These are found where the signature is good: it was the right key.
+            if [NOT_ITS, LACKING].contains(&wrong) {
+                break;
+            }
+        }
+        Err(refuse(wrong))
+    }
+
+    fn es512_claims(
+        &self,
+        token: &str,
+        header: &es512::Header,
+    ) -> Result<Map<String, Value>, Failure> {
+        check_header(header.crit.is_some(), header.typ.as_deref())?;
+        let known = self.known_keys()?;
+        let named = known
+            .keys
+            .iter()
+            .filter(|key| header.kid.is_none() || key.common.key_id == header.kid);
+        let keys: Vec<_> = named.filter_map(es512::key).collect();
+        if keys.is_empty() {
+            self.missed.notify_one();
+            return Err(refuse(UNKNOWN_KEY));
+        }
+        let claims = keys
+            .iter()
+            .find_map(|key| es512::verified_claims(token, key));
+        let claims = claims.ok_or_else(|| refuse(NOT_SIGNED))?;
+        if claims.get("iss").and_then(Value::as_str) != Some(&self.settings.issuer) {
+            return Err(refuse(NOT_ITS));
+        }
+        Ok(claims)
+    }
+
+    fn known_keys(&self) -> Result<Arc<JwkSet>, Failure> {
+        let keys = self.keys.load_full();
+        if keys.keys.is_empty() {
+            let message = "the keys of the token's issuer are not known yet";
+            return Err(Failure::new(FailureKind::Unavailable, message)
+                .hint("keep the token and try again soon; the mesh's log says what is wrong"));
+        }
+        Ok(keys)
+    }
+
+    /// The keys with which a token may have been signed, by what it says: several where it
+    /// does not name one.
+    fn keys(&self, header: &Header) -> Result<Vec<DecodingKey>, Failure> {
+        let keys = self.known_keys()?;
+        let may_be = |key: &&Jwk| {
+            let algorithm = key.common.key_algorithm;
+            (header.kid.is_none() || key.common.key_id == header.kid)
+                && algorithm.is_none_or(|algorithm| algorithm == KeyAlgorithm::from(header.alg))
+        };
+        let fitting = keys.keys.iter().filter(may_be).filter_map(|key| {
+            let key = DecodingKey::from_jwk(key).ok()?;
+            // With a shared secret anybody could sign who reads the set.
+            let is_public = key.family() != AlgorithmFamily::Hmac;
+            (is_public && key.family() == header.alg.family()).then_some(key)
+        });
+        let fitting: Vec<DecodingKey> = fitting.collect();
+        if fitting.is_empty() {
+            self.missed.notify_one();
+        }
+        Ok(fitting)
+    }
+
+    fn means_us(&self, audience: &str) -> bool {
+        let is_below = |address: &String| {
+            let path = audience.strip_prefix(address.as_str());
+            path.is_some_and(|path| matches!(path, "" | "/") || pass::server(path).is_some())
+        };
+        self.settings.audience.as_deref() == Some(audience)
+            || self.settings.addresses.iter().any(is_below)
+    }
+
+    /// The user that a subject is here.
+    fn user(&self, subject: Option<&Value>) -> Result<Principal, Failure> {
+        let IssuerSettings {
+            subject: claim,
+            prefix,
+            ..
+        } = &self.settings;
+        let subject = subject.and_then(Value::as_str).unwrap_or_default();
+        if subject.is_empty() {
+            return Err(refuse(&format!("the token has no text in `{claim}`")));
+        }
+        let name = format!("{prefix}{}", segment(subject));
+        let svid = format!("spiffe://{}/users/{name}", self.trust_domain);
+        Principal::parse(&svid, &self.trust_domain).map_err(|_| {
+            refuse(&format!(
+                "what the token has in `{claim}` is no name for a user"
+            ))
+        })
+    }
+
+    /// Keeps its keys fresh for as long as the mesh runs, where they are published.
+    pub async fn keep_up(&self, dial: &dyn Dial) {
+        let (url, protected) = match &self.settings.keys {
+            IssuerKeys::Known(_) => return,
+            IssuerKeys::At(url) => (url, None),
+            IssuerKeys::Protected(endpoint) => (&endpoint.url, Some(endpoint)),
+        };
+        loop {
+            let fetched = match protected {
+                Some(endpoint) => endpoint.fetch().await,
+                None => dial
+                    .fetch_card(url)
+                    .await
+                    .map(|body| body.as_bytes().clone())
+                    .map_err(|failure| failure.message),
+            };
+            match fetched.and_then(|body| key_set(&body)) {
+                Ok(keys) => self.learn(keys),
+                Err(why) => {
+                    tracing::warn!(url, why, "no keys to verify the tokens of `oauth` with");
+                    tokio::time::sleep(RETRY).await;
+                    continue;
+                }
+            }
+            tokio::time::sleep(AGAIN).await;
+            let _ = tokio::time::timeout(EVERY, self.missed.notified()).await;
+        }
+    }
+
+    fn learn(&self, keys: JwkSet) {
+        if **self.keys.load() == keys {
+            return;
+        }
+        self.keys.store(Arc::new(keys));
+        // What a key verified that is gone is not known any more.
+        self.verified.clear();
+    }
+}
+
+fn check_header(has_crit: bool, kind: Option<&str>) -> Result<(), Failure> {
+    if has_crit {
+        return Err(refuse(CRITICAL));
+    }
+    if kind.is_some_and(|kind| !is_for_access(kind)) {
+        return Err(refuse(OTHER_KIND));
+    }
+    Ok(())
+}
+
+/// Whether a token of this kind is for access.
+fn is_for_access(kind: &str) -> bool {
+    KINDS.iter().any(|known| known.eq_ignore_ascii_case(kind))
+}
+
+/// The issuer that a token names, whoever made it.
+fn named(token: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Claims {
+        iss: Option<String>,
+    }
+    if token.len() > TOKEN_BYTES_MAX {
+        return None;
+    }
+    insecure_decode_claims::<Claims>(token).ok()?.iss
+}
+
+/// A subject as part of a SPIFFE path: letters, digits, `.` and `-` stay, any other byte is
+/// `_` and its two hexadecimal digits, so that no two subjects come to one name.
+fn segment(subject: &str) -> String {
+    let written = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' => char::from(byte).to_string(),
+        _ => format!("_{byte:02x}"),
+    };
+    subject.bytes().map(written).collect()
+}
+
+fn reason(kind: &ErrorKind) -> &'static str {
+    match kind {
+        ErrorKind::InvalidSignature => NOT_SIGNED,
+        ErrorKind::InvalidIssuer => NOT_ITS,
+        ErrorKind::MissingRequiredClaim(_) => LACKING,
+        _ => OTHER_KIND,
+    }
+}
+
+fn refuse(message: &str) -> Failure {
+    Failure::new(FailureKind::Unauthenticated, message)
+        .hint("ask the authorization server for a token that is meant for this mesh")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use jsonwebtoken::{Algorithm, EncodingKey, encode};
+    use proptest::prelude::*;
+    use ring::rand::SystemRandom;
+    use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+    use serde_json::json;
+
+    const ISSUER: &str = "https://login.example/";
+    const NOW_MS: u64 = 1_000_000_000;
+
+    /// An authorization server, and a mesh that trusts it.
+    struct Server {
+        key: EncodingKey,
+        issuer: Issuer,
+    }
+
+    fn server() -> Server {
+        let (alg, random) = (&ECDSA_P256_SHA256_ASN1_SIGNING, SystemRandom::new());
+        let pkcs8 = EcdsaKeyPair::generate_pkcs8(alg, &random).unwrap();
+        let key = EncodingKey::from_ec_der(pkcs8.as_ref());
+        let mut jwk = Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap();
+        jwk.common.key_id = Some("k1".to_owned());
+        let settings = IssuerSettings {
+            groups: None,
+            issuer: ISSUER.to_owned(),
+            keys: IssuerKeys::Known(JwkSet { keys: vec![jwk] }),
+            audience: Some("api://mesh".to_owned()),
+            addresses: vec!["https://mesh.example".to_owned()],
+            subject: "sub".to_owned(),
+            prefix: "oauth.".to_owned(),
+        };
+        Server {
+            key,
+            issuer: Issuer::new(settings, "mesh.local"),
+        }
+    }
+
+    impl Server {
+        /// A good token, but for these claims.
+        fn token(&self, but: Value) -> String {
+            self.signed("k1", but)
+        }
+
+        fn signed(&self, key_id: &str, but: Value) -> String {
+            self.signed_by(Some(key_id), but)
+        }
+
+        fn signed_by(&self, key_id: Option<&str>, but: Value) -> String {
+            let mut header = Header::new(Algorithm::ES256);
+            header.kid = key_id.map(str::to_owned);
+            self.headed(&header, but)
+        }
+
+        fn headed(&self, header: &Header, but: Value) -> String {
+            let mut claims = json!({
+                "iss": ISSUER, "sub": "ada@login.example", "exp": NOW_MS / 1000 + 60,
+                "aud": ["other", "https://mesh.example/mcp"],
+            });
+            for (name, value) in but.as_object().unwrap() {
+                claims[name] = value.clone();
+            }
+            encode(header, &claims, &self.key).unwrap()
+        }
+    }
+
+    fn of_kind(kind: &str) -> Header {
+        let mut header = Header::new(Algorithm::ES256);
+        header.typ = Some(kind.to_owned());
+        header
+    }
+
+    #[test]
+    fn a_token_says_that_it_is_for_access_or_nothing_of_what_it_is_for() {
+        let server = server();
+        let mut silent = Header::new(Algorithm::ES256);
+        silent.typ = None;
+        for header in [silent, of_kind("at+jwt"), of_kind("application/AT+JWT")] {
+            let token = server.headed(&header, json!({}));
+            assert!(server.issuer.verify(&token, NOW_MS).is_ok(), "{header:?}");
+        }
+    }
+
+    #[test]
+    fn a_token_that_is_meant_for_the_mesh_names_one_of_its_users() {
+        let server = server();
+        for aud in [
+            json!("https://mesh.example"),
+            json!("https://mesh.example/agents/files/mcp"),
+            json!("api://mesh"),
+        ] {
+            let token = server.token(json!({ "aud": aud }));
+            assert!(server.issuer.is_claimed(&token));
+            for _ in 0..2 {
+                let who = server.issuer.verify(&token, NOW_MS).unwrap();
+                assert_eq!(who.entity(), "oauth.ada_40login.example");
+                assert_eq!(who.trust_domain(), "mesh.local");
+            }
+            let late = server.issuer.verify(&token, NOW_MS + 121_000).unwrap_err();
+            assert_eq!(late.message, "the token has expired");
+        }
+    }
+
+    #[test]
+    fn bad_tokens_are_refused_each_for_its_reason() {
+        let server = server();
+        let forged = self::server().token(json!({}));
+        let mut critical = Header::new(Algorithm::ES256);
+        critical.crit = Some(vec!["urn:must".to_owned()]);
+        for (token, message) in [
+            (forged, "the token was not signed by its issuer"),
+            (
+                server.token(json!({ "aud": "https://mesh.example/other/mcp" })),
+                "the token is meant for another audience",
+            ),
+            (
+                server.token(json!({ "aud": "https://mesh.example.evil/mcp" })),
+                "the token is meant for another audience",
+            ),
+            (
+                server.token(json!({ "iss": "https://evil.example" })),
+                "the token is of another issuer",
+            ),
+            (
+                server.token(json!({ "exp": null })),
+                "the token lacks iss, aud or exp",
+            ),
+            (
+                server.token(json!({ "nbf": NOW_MS / 1000 + 90 })),
+                "the token is not valid yet",
+            ),
+            (
+                server.token(json!({ "sub": "" })),
+                "the token has no text in `sub`",
+            ),
+            (
+                server.signed("k2", json!({})),
+                "the token's key is none that its issuer has published",
+            ),
+            (server.headed(&critical, json!({})), CRITICAL),
+            (server.headed(&of_kind("logout+jwt"), json!({})), OTHER_KIND),
+            ("a.b.c".to_owned(), "the token is no JWT"),
+        ] {
+            let failure = server.issuer.verify(&token, NOW_MS).unwrap_err();
+            assert_eq!(failure.message, message);
+            assert_eq!(failure.kind, FailureKind::Unauthenticated);
+        }
+        assert!(!server.issuer.is_claimed("a.b.c"));
+    }
+
+    #[test]
+    fn a_token_that_names_no_key_may_be_of_any() {
+        let (one, other) = (server(), self::server());
+        let keys = [&one, &other].map(|server| server.issuer.keys.load().keys.clone());
+        let keys = keys.concat();
+        one.issuer.learn(JwkSet { keys });
+        for server in [&one, &other] {
+            let token = server.signed_by(None, json!({}));
+            assert!(one.issuer.verify(&token, NOW_MS).is_ok());
+            let lacking = server.signed_by(None, json!({ "exp": null }));
+            let failure = one.issuer.verify(&lacking, NOW_MS).unwrap_err();
+            assert_eq!(failure.message, LACKING);
+        }
+        let forged = self::server().signed_by(None, json!({}));
+        let failure = one.issuer.verify(&forged, NOW_MS).unwrap_err();
+        assert_eq!(failure.message, "the token was not signed by its issuer");
+    }
+
+    #[test]
+    fn a_key_that_is_gone_takes_its_tokens_along() {
+        let (server, other) = (server(), self::server());
+        let token = server.token(json!({}));
+        assert!(server.issuer.verify(&token, NOW_MS).is_ok());
+        server
+            .issuer
+            .learn(JwkSet::clone(&other.issuer.keys.load()));
+        assert!(server.issuer.verify(&token, NOW_MS).is_err());
+    }
+
+    #[test]
+    fn a_token_is_not_called_bad_before_there_are_keys() {
+        let server = server();
+        let token = server.token(json!({}));
+        server.issuer.learn(JwkSet::default());
+        let failure = server.issuer.verify(&token, NOW_MS).unwrap_err();
+        assert_eq!(failure.kind, FailureKind::Unavailable);
+    }
+
+    proptest! {
+        #[test]
+        fn no_two_subjects_come_to_one_name(one in "[a_@.0-9]{1,4}", other in "[a_@.0-9]{1,4}") {
+            prop_assert_eq!(segment(&one) == segment(&other), one == other);
+            let name = format!("x{}", segment(&one));
+            prop_assert!(kgents_exchange::principal::is_segment(&name));
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! One training after the other, on the teacher's thread: what has changed since
+//! the last, how it is learnt, and whether what came of it is put in force.
+
+use super::course::{Course, Way, keeps};
+use super::difference::added;
+use super::judge::{RouterJudge, judged};
+use super::lesson::{Lessons, lessons};
+use super::sentences::Stored;
+use super::taught::Unknown;
+use super::teacher::{Room, State};
+use kgents_directory::Directory;
+use kgents_engine::LoadModelError;
+use kgents_learn::{Error, Lesson, Model, ROUTES_MAX, Sentences, Table};
+use kgents_routing::model::Learnt;
+use kgents_routing::model::load;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+/// How sure a model has to be of a line that a change brought: what routing asks for where
+/// nobody set `thresholds.accept`.
+const SURE: f32 = 0.8;
+/// From here on a line that is gone counts as one that another agent would take.
+const LIKELY: f32 = 0.5;
+/// Most of these that are looked at, from all over the change.
+const LOOKED_AT: usize = 50;
+/// One in so many may be missed: descriptions are lines too, and no questions.
+const ONE_IN: usize = 5;
+
+/// Whether something holds of nearly all of these agents with their lines.
+fn nearly_all(lines: &[(&str, &str)], holds: impl Fn(&str, &str) -> bool) -> bool {
+    let every = lines.len().div_ceil(LOOKED_AT).max(1);
+    let looked_at = lines.iter().step_by(every);
+    let missed = looked_at
+        .clone()
+        .filter(|(agent, text)| !holds(agent, text));
+    missed.count() * ONE_IN <= looked_at.count()
+}
+
+/// What the thread works with.
+pub(super) struct Training<'a> {
+    room: &'a Room,
+    table: Arc<Table>,
+    course: Course,
+    /// Files of which it is said already that they name what is not there.
+    said: HashSet<Unknown>,
+    number: u64,
+    /// The model in use with its training state, which an incremental update continues from.
+    current: Option<Arc<Model>>,
+}
+
+impl<'a> Training<'a> {
+    pub(super) fn new(room: &'a Room, table: Arc<Table>) -> Self {
+        Self {
+            room,
+            table,
+            course: Course::default(),
+            said: HashSet::new(),
+            number: 0,
+            current: None,
+        }
+    }
+
+    /// Takes up everything that is known now.
+    pub(super) fn learn(&mut self) {
+        let room = self.room;
+        let (directory, taught, given) = room.known();
+        let rejections = room.rejections.load_full();
+        let routes: usize = directory
+            .agents()
+            .map(|agent| agent.card.skills.len())
+            .sum();
+        if routes > ROUTES_MAX {
+            self.too_large(&Error::TooLarge {
+                what: "routes",
+                found: routes,
+                max: ROUTES_MAX,
+            });
+            return;
+        }
+        let Lessons { lesson, unknown } = lessons(&directory, &taught, &given, &rejections);
+        self.say(unknown);
+        if lesson.routes.is_empty() {
+            return self.nothing();
+        }
+        let mut way = self.course.way(&lesson);
+        if way == Way::Nothing && !self.course.lacks_vectors() {
+            return self.unchanged(&directory, &lesson);
+        }
+        let embedder = room.registry.embedder();
+        let sentences = Stored::of(embedder, room.bell.stopped());
+        if way == Way::Train
+            && room.learnt.load().is_none()
+            && let Some(sentences) = &sentences
+            && sentences.is_to_ask(&lesson, Model::background(&self.table))
+        {
+            self.begin_by_words(&directory, &lesson);
+        }
+        let missing = match &sentences {
+            Some(sentences) => sentences.prepare(&lesson),
+            // An endpoint that has not answered yet.
+            None if embedder.is_there() => lesson.lines.len(),
+            None => 0,
+        };
+        if way == Way::Nothing {
+            if !self.course.gains_vectors(&lesson, missing) {
+                return self.unchanged(&directory, &lesson);
+            }
+            way = Way::Train;
+        }
+        room.standing.lock().state = State::Learning;
+        self.course.missing(missing);
+        let sentences = sentences.as_ref().map(|stored| stored as &dyn Sentences);
+        if way == Way::Change && self.change(&directory, &lesson, sentences) {
+            if !self.course.is_due(&lesson) {
+                return;
+            }
+            room.standing.lock().state = State::Learning;
+        }
+        self.train(&directory, lesson, sentences);
+    }
+
+    /// There is nobody to lead anybody to.
+    fn nothing(&mut self) {
+        self.course.forgotten();
+        self.room.learnt.store(None);
+        self.room.stand(State::Waiting, None);
+    }
+
+    /// The lesson is in force, perhaps after another one that was refused.
+    fn unchanged(&self, directory: &Directory, lesson: &Lesson) {
+        if !self.course.is_in_force(lesson) {
+            return;
+        }
+        if let Some(learnt) = self.room.learnt.load_full() {
+            learnt.revision.store(directory.revision, Ordering::Relaxed);
+        }
+        self.room.stand(State::Learnt, None);
+    }
+
+    /// Changes the model in force; false when it takes a training in full. Until that
+    /// is done the change may be in force.
+    fn change(
+        &mut self,
+        directory: &Directory,
+        lesson: &Lesson,
+        sentences: Option<&dyn Sentences>,
+    ) -> bool {
+        let Some(old) = self.room.learnt.load_full() else {
+            return false;
+        };
+        let Some(current) = self.current.clone() else {
+            return false;
+        };
+        let began = Instant::now();
+        let judge = RouterJudge::until(&self.room.router, self.room.bell.stopped());
+        match current.change(lesson.clone(), sentences, &judge) {
+            Ok(model) if keeps(model.report()) => {
+                let report = model.report().clone();
+                let base = Arc::clone(&old.base);
+                if !self.put_in_force(directory, model, base, began) {
+                    return false;
+                }
+                self.course.changed(lesson.clone(), &report);
+                let is_enough = self.is_enough(current.lesson(), lesson, sentences);
+                if is_enough {
+                    self.room.stand(State::Learnt, None);
+                }
+                is_enough
+            }
+            Ok(model) => {
+                let lost = model.report().lost;
+                tracing::info!(
+                    lost,
+                    "the change costs what was there, so all is learnt anew"
+                );
+                false
+            }
+            Err(error) => {
+                let code = error.code();
+                tracing::info!(code, %error, "the change is not learnt as one, so all is anew");
+                false
+            }
+        }
+    }
+
+    /// Whether the change in force does without a training in full. A change hardly moves what
+    /// a skill was known by. So it does not where new lines are not surely led to their agent,
+    /// nor where lines are gone that a neighbour would take: that one has learnt to keep off them.
+    fn is_enough(&self, before: &Lesson, now: &Lesson, sentences: Option<&dyn Sentences>) -> bool {
+        let Some(learnt) = self.room.learnt.load_full() else {
+            return false;
+        };
+        let tables = &learnt.model.tables;
+        let led_to = |text: &str, sure: f32| {
+            let sentence = sentences.and_then(|sentences| sentences.encode(text));
+            let question = learnt.model.vectors(text, sentence);
+            let judged = judged(&learnt.router, tables, &question).ok().flatten()?;
+            let route = tables.routes.get(judged.route as usize)?;
+            (judged.confidence >= sure).then_some(route.agent.as_str())
+        };
+        nearly_all(&added(before, now), |agent, text| {
+            led_to(text, SURE) == Some(agent)
+        }) && nearly_all(&added(now, before), |agent, text| {
+            led_to(text, LIKELY).is_none_or(|to| to == agent)
+        })
+    }
+
+    /// Puts a model in force that knows a lesson by words alone, until the one with
+    /// sentences is there: an encoder that stalls must not leave the mesh without any.
+    fn begin_by_words(&mut self, directory: &Directory, lesson: &Lesson) {
+        let began = Instant::now();
+        self.room.standing.lock().state = State::Learning;
+        // What is wrong with the lesson is said of the training that follows.
+        if let Ok(model) = self.train_with(lesson, None) {
+            let base = model.report().version.as_str().into();
+            self.put_in_force(directory, model, base, began);
+        }
+    }
+
+    fn train(&mut self, directory: &Directory, lesson: Lesson, sentences: Option<&dyn Sentences>) {
+        let began = Instant::now();
+        let model = match self.train_with(&lesson, sentences) {
+            // What the encoder gave cannot be learnt from; words can.
+            Err(error @ Error::Sentences { .. }) => {
+                tracing::warn!(code = error.code(), %error, "learning from words alone");
+                self.train_with(&lesson, None)
+            }
+            trained => trained,
+        };
+        let model = match model {
+            Ok(model) => model,
+            Err(error @ Error::TooLarge { .. }) => return self.too_large(&error),
+            Err(_) if self.room.bell.stopped().load(Ordering::Relaxed) => return,
+            Err(error) => {
+                self.fail(&error.to_string(), error.code());
+                return self.course.refused(lesson);
+            }
+        };
+        let old = self.room.learnt.load_full();
+        let worse = old.and_then(|old| {
+            let (before, after) = (&old.model.report, model.report());
+            self.course.worse(before, after, &lesson)
+        });
+        if let Some(worse) = worse {
+            tracing::warn!("{worse}");
+            self.room.stand(State::Kept, Some(worse.to_string()));
+            return self.course.refused(lesson);
+        }
+        let base = model.report().version.as_str().into();
+        if self.put_in_force(directory, model, base, began) {
+            self.course.trained(lesson);
+            self.room.stand(State::Learnt, None);
+        } else {
+            self.course.refused(lesson);
+        }
+    }
+
+    fn train_with(
+        &self,
+        lesson: &Lesson,
+        sentences: Option<&dyn Sentences>,
+    ) -> Result<Model, Error> {
+        let judge = RouterJudge::until(&self.room.router, self.room.bell.stopped());
+        let table = Arc::clone(&self.table);
+        Model::train(lesson.clone(), table, sentences, &judge, self.room)
+    }
+
+    /// Replaces the model in force in one step; false when the decider did not
+    /// take it.
+    fn put_in_force(
+        &mut self,
+        directory: &Directory,
+        model: Model,
+        base: Arc<str>,
+        began: Instant,
+    ) -> bool {
+        let router = match load(&self.room.router, model.tables()) {
+            Ok(router) => router,
+            Err(error) => {
+                self.not_loaded(&error);
+                return false;
+            }
+        };
+        self.number += 1;
+        let took = began.elapsed();
+        let report = model.report();
+        tracing::info!(
+            version = report.version,
+            routes = report.routes,
+            lines = report.lines,
+            changes = report.changes,
+            took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+            "what the cards teach is in force"
+        );
+        let classifier = model.classifier().clone();
+        self.current = Some(Arc::new(model));
+        let learnt = Learnt::new(
+            classifier,
+            router,
+            (self.number, directory.revision),
+            base,
+            took,
+        );
+        self.room.learnt.store(Some(Arc::new(learnt)));
+        true
+    }
+
+    fn not_loaded(&self, error: &LoadModelError) {
+        self.fail(&error.to_string(), error.code());
+    }
+
+    /// Says that nothing came of it.
+    pub(super) fn fail(&self, problem: &str, code: &str) {
+        tracing::error!(
+            code,
+            problem,
+            "nothing new is learnt; what was in force stays"
+        );
+        self.room.stand(State::Failed, Some(problem.to_owned()));
+    }
+
+    /// No model for so many: said once, until there are fewer.
+    fn too_large(&mut self, error: &Error) {
+        if self.room.standing.lock().state != State::TooLarge {
+            tracing::warn!(code = error.code(), "{error}");
+        }
+        self.course.forgotten();
+        self.room.learnt.store(None);
+        self.room.stand(State::TooLarge, Some(error.to_string()));
+    }
+
+    /// Says once of each file that it names what is not there.
+    fn say(&mut self, unknown: Vec<Unknown>) {
+        for one in &unknown {
+            if !self.said.contains(one) {
+                tracing::warn!("{one}");
+            }
+        }
+        self.said = unknown.iter().cloned().collect();
+        self.room.standing.lock().unknown = unknown;
+    }
+}

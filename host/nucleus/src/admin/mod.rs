@@ -1,0 +1,147 @@
+//! The control plane port of the nucleus: cards, the REST API, built-in agents and push
+//! notifications. Each operation runs inside an interaction of the exchange, which authorizes
+//! and audits it.
+
+mod extended;
+pub mod openapi;
+mod operation;
+mod own;
+mod push;
+mod reflex;
+mod registration;
+mod rights;
+mod shown;
+mod teach;
+mod watch;
+
+pub(crate) use shown::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
+
+use crate::own::Own;
+use futures_util::future::BoxFuture;
+use kgents_exchange::exchange::{ChangeCounts, ControlPlane, Done, Exchange, Interaction, Wanted};
+use kgents_exchange::ports::{Identity, Route};
+use kgents_exchange::principal::Principal;
+use kgents_gateway::Address;
+use kgents_gateway::call::{Call, Failure, Message, Payload};
+use kgents_learning::learning::{Decided, Teacher};
+use kgents_pheromone_store::Pheromones;
+use kgents_push::push::Push;
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_registry::cards::Cards;
+use kgents_registry::health::Health;
+use kgents_registry::registry::Registry;
+use kgents_routing::routing::Routing;
+use std::sync::Arc;
+
+/// The subsystems that admin operations work on. Cheap to clone.
+#[derive(Clone)]
+pub struct Services {
+    /// Publishes the keys that verify the mesh's tokens.
+    pub identity: Arc<dyn Identity>,
+    /// Verifies and signs cards.
+    pub cards: Arc<Cards>,
+    /// Routes without calling.
+    pub routing: Arc<Routing>,
+    /// Registers and removes agents.
+    pub registry: Arc<Registry>,
+    /// Takes routing feedback.
+    pub teacher: Arc<Teacher>,
+    /// The built-in agents.
+    pub own: Arc<Own>,
+    /// Stores pheromones.
+    pub pheromones: Arc<Pheromones>,
+    /// Probes agents.
+    pub health: Arc<Health>,
+    /// The deployed reflexes.
+    pub reflexes: Arc<Reflexes>,
+    /// Push notification configs and deliveries.
+    pub push: Arc<Push>,
+}
+
+/// The services together with the exchange that authorizes and audits their operations.
+#[derive(Clone)]
+pub struct Admin {
+    exchange: Exchange,
+    /// The subsystems.
+    pub services: Services,
+}
+
+impl std::ops::Deref for Admin {
+    type Target = Exchange;
+
+    fn deref(&self) -> &Exchange {
+        &self.exchange
+    }
+}
+
+impl Services {
+    /// Pairs the services with an exchange. They do not hold one, since it holds them.
+    pub fn with(&self, exchange: &Exchange) -> Admin {
+        Admin {
+            exchange: exchange.clone(),
+            services: self.clone(),
+        }
+    }
+}
+
+impl ControlPlane for Services {
+    fn public(&self, call: &Call, base_url: &Address) -> Option<Payload> {
+        self.public_document(call, base_url)
+    }
+
+    fn webhook_owner(&self, secret: &str) -> Option<Principal> {
+        self.push.told_by(secret).map(|(who, _)| who)
+    }
+
+    fn perform<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        it: &'a mut Interaction,
+        who: &'a Principal,
+        call: &'a Call,
+        base_url: &'a Address,
+    ) -> BoxFuture<'a, Result<Done, Failure>> {
+        Box::pin(async move { self.with(exchange).operation(it, who, call, base_url).await })
+    }
+
+    fn builtin<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        it: &'a mut Interaction,
+        who: &'a Principal,
+        agent: &'a str,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<Done, Failure>> {
+        Box::pin(async move { self.with(exchange).own(it, who, agent, message).await })
+    }
+
+    fn notify<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        wanted: Wanted<'a>,
+        answer: &'a Payload,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            self.with(exchange)
+                .notify_from(wanted, answer)
+                .await
+                .map(drop)
+        })
+    }
+
+    fn routed(&self, event: &str, who: &Principal, text: &str, route: &Route) {
+        let decided = Decided {
+            text: text.to_owned(),
+            agent: route.agent.as_ref().map(|agent| agent.name.clone()),
+            caller: who.svid().to_owned(),
+        };
+        self.teacher.decided(event, decided);
+    }
+
+    fn changes(&self) -> ChangeCounts {
+        ChangeCounts {
+            health: self.health.changes(),
+            pheromones: self.pheromones.emitted(),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Admin operations on reflexes, and the calls that reflexes make.
+
+use super::Admin;
+use kgents_exchange::exchange::{Interaction, ReplyBody, blocking};
+use kgents_exchange::ports::{Action, Ask, Resource};
+use kgents_exchange::principal::Principal;
+use kgents_gateway::call::{Failure, Payload};
+use kgents_reflex_host::reflexes::Errand;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Things that reflexes have done at once.
+const AT_ONCE: usize = 1_024;
+
+impl Admin {
+    /// All reflexes, or the one of this name, as whoever may observe the mesh sees them.
+    pub(super) fn observe(
+        &self,
+        it: &mut Interaction,
+        who: &Principal,
+        name: Option<&str>,
+    ) -> Result<Payload, Failure> {
+        self.allow(
+            it,
+            who,
+            Ask::new(Action::Observe, Resource::Mesh),
+            "the mesh",
+        )?;
+        Ok(match name {
+            None => Payload::of(&self.services.reflexes.list()),
+            Some(name) => Payload::of(&self.services.reflexes.describe(name)?),
+        })
+    }
+
+    /// Has the reflex of this name forget what it remembers.
+    pub(super) async fn forget_reflex(
+        &self,
+        it: &mut Interaction,
+        who: &Principal,
+        name: &str,
+    ) -> Result<Payload, Failure> {
+        let ask = Ask::new(Action::Overrule, Resource::Mesh);
+        self.allow(it, who, ask, "reflexes")?;
+        // What callers make up stays out of the trail.
+        if kgents_gateway::is_label(name) {
+            it.target = format!("reflex:{name}");
+        }
+        self.intend(it).await?;
+        let (reflexes, name) = (Arc::clone(&self.services.reflexes), name.to_owned());
+        let forgotten = blocking(move || reflexes.forget(&name)).await?;
+        Ok(Payload::of(&forgotten))
+    }
+
+    /// Does what reflexes want done, for as long as the mesh runs; may be dropped at any
+    /// moment. Each is a call like anybody's, with the reflex as the caller.
+    pub async fn run_errands(&self) {
+        let Some(mut errands) = self.services.reflexes.errands() else {
+            return;
+        };
+        let room = Arc::new(Semaphore::new(AT_ONCE));
+        while let Some(errand) = errands.recv().await {
+            let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
+                return;
+            };
+            let exchange = self.clone();
+            tokio::spawn(async move {
+                exchange.run_errand(&errand).await;
+                drop(permit);
+            });
+        }
+    }
+
+    async fn run_errand(&self, errand: &Errand) {
+        let (who, lineage) = (errand.who().clone(), errand.lineage.clone());
+        // Nobody reads a card that would be rewritten to this address.
+        let reply = self.take_from(who, &errand.call, lineage, &"".into()).await;
+        if let ReplyBody::Once(Err(failure)) = reply.body {
+            errand.failed(&failure, self.clock.now_ms());
+        }
+    }
+}

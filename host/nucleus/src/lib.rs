@@ -1,0 +1,11 @@
+//! The control plane of one cluster. [`nucleus`] opens the data folder and wires every adapter
+//! to the exchange. [`admin`] serves cards and the REST API, which [`admin::openapi`] describes, and
+//! [`own`] has the built-in agents.
+//!
+//! It makes no decision that a decider could make.
+
+pub mod admin;
+pub mod evidence;
+pub mod nucleus;
+pub mod own;
+pub mod telemetry;

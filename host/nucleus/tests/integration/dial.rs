@@ -1,0 +1,647 @@
+//! The dialler against real sockets: what an agent gets to see, and what
+//! becomes of what it answers.
+
+mod grpc;
+
+use futures_util::StreamExt;
+use kgents_directory::{Agent, Freshness};
+use kgents_engine::deciders::health::Outcome;
+use kgents_exchange::clock::{Clock, SystemClock};
+use kgents_exchange::ports::{About, Answer, Dial};
+use kgents_exchange::trace::TraceContext;
+use kgents_gateway::Card;
+use kgents_gateway::call::{FailureKind, McpCall, Message, Operation, Payload};
+use kgents_identity::Authority;
+use kgents_registry::registry::{Embedder, Entry, Registry};
+use kgents_store::store::Store;
+use kgents_upstream::Probe;
+use kgents_upstream::dial::{Allow, Dialler, Rule, Timeouts};
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const HASTE: Duration = Duration::from_millis(40);
+
+/// A server that says the same to everybody, and what it was asked.
+struct Server {
+    url: String,
+    seen: Arc<Mutex<Vec<String>>>,
+    /// Connections that were opened.
+    opened: Arc<AtomicUsize>,
+}
+
+/// After `says`, the connection is closed, or stays open for the next request.
+async fn server(says: &'static str, close: bool) -> Server {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let opened = Arc::new(AtomicUsize::new(0));
+    let (requests, connections) = (Arc::clone(&seen), Arc::clone(&opened));
+    tokio::spawn(async move {
+        loop {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            connections.fetch_add(1, Ordering::SeqCst);
+            let requests = Arc::clone(&requests);
+            tokio::spawn(async move {
+                while let Some(request) = request(&mut socket).await {
+                    requests.lock().unwrap().push(request);
+                    let _ = socket.write_all(says.as_bytes()).await;
+                    if close {
+                        return;
+                    }
+                }
+            });
+        }
+    });
+    Server { url, seen, opened }
+}
+
+/// The next request; `None` when the other side has hung up.
+async fn request(socket: &mut TcpStream) -> Option<String> {
+    let mut request = Vec::new();
+    while !is_whole(&request) {
+        if socket.read_buf(&mut request).await.unwrap_or(0) == 0 {
+            return None;
+        }
+    }
+    Some(String::from_utf8_lossy(&request).into_owned())
+}
+
+fn is_whole(request: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(request).to_ascii_lowercase();
+    let Some((head, body)) = text.split_once("\r\n\r\n") else {
+        return false;
+    };
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: "));
+    body.len() >= length.map_or(0, |length| length.parse().unwrap())
+}
+
+impl Server {
+    fn request(&self) -> String {
+        self.seen.lock().unwrap().last().unwrap().clone()
+    }
+}
+
+struct World {
+    dialler: Dialler,
+    authority: Arc<Authority>,
+    agent: Arc<Agent>,
+    dir: tempfile::TempDir,
+}
+
+fn world(url: &str, credentials: serde_json::Value, rules: &[Rule]) -> World {
+    world_at(serde_json::json!([{ "url": url }]), credentials, rules)
+}
+
+fn world_at(
+    interfaces: serde_json::Value,
+    credentials: serde_json::Value,
+    rules: &[Rule],
+) -> World {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::open(&dir.path().join("identity"), "mesh.local").unwrap();
+    let authority = Arc::new(authority);
+    let timeouts = Timeouts {
+        connect: PATIENCE,
+        answer: PATIENCE,
+        probe: HASTE,
+    };
+    let dialler = Dialler::new(
+        Allow::new(rules.to_vec()),
+        timeouts,
+        authority.clone(),
+        Arc::new(SystemClock),
+    );
+    let mut resource = serde_json::json!({
+        "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard",
+        "metadata": { "name": "helper" },
+        "spec": { "description": "Helps", "streaming": true, "interfaces": interfaces,
+                  "skills": [{ "id": "help" }] },
+    });
+    if !credentials.is_null() {
+        resource["spec"]["credentials"] = credentials;
+    }
+    World {
+        dialler: dialler.unwrap(),
+        authority,
+        agent: registered(dir.path(), &resource),
+        dir,
+    }
+}
+
+/// The agent that a registry in `dir` makes of a card.
+fn registered(dir: &Path, resource: &serde_json::Value) -> Arc<Agent> {
+    let store = Arc::new(Store::open(&dir.join("state.redb")).unwrap());
+    let embedder = Embedder::new(None, Arc::clone(&store));
+    let registry = Registry::open(store, embedder, "local", Vec::new()).unwrap();
+    let entry = Entry {
+        name: "helper".into(),
+        card: Card::parse(Payload::of(resource)).unwrap(),
+        source: "file:helper.yaml".into(),
+    };
+    registry.put(vec![entry]).unwrap();
+    Arc::clone(registry.directory().agent("helper").unwrap())
+}
+
+fn open(url: &str) -> World {
+    world(url, serde_json::Value::Null, &[Rule::Loopback])
+}
+
+impl World {
+    async fn dial(
+        &self,
+        operation: &Operation,
+        within: Duration,
+    ) -> Result<Answer, kgents_gateway::call::Failure> {
+        let trace = TraceContext::new(
+            Some("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"),
+            [7; 24],
+        );
+        let about = About {
+            trace: &trace,
+            extensions: Some("https://example.com/ext"),
+            activated: None,
+            who: None,
+            deadline: Instant::now() + within,
+            activity: None,
+            is_routed: false,
+        };
+        self.dialler.dial(&self.agent, operation, &about).await
+    }
+
+    async fn fails(&self, operation: &Operation, within: Duration) -> FailureKind {
+        match self.dial(operation, within).await {
+            Err(failure) => failure.kind,
+            Ok(_) => panic!("a failure is expected"),
+        }
+    }
+}
+
+fn message() -> Message {
+    let params = serde_json::json!({ "message": { "messageId": "m", "parts": [{ "text": "hi" }] },
+                                     "unknown": [1, 2] });
+    Message {
+        params: Payload::of(&params),
+        text: "hi".into(),
+        data: None,
+        task_id: None,
+        context_id: None,
+        message_id: "m".into(),
+        skill: None,
+        reference_task_ids: Vec::new(),
+        push: None,
+    }
+}
+
+fn send() -> Operation {
+    Operation::SendMessage(message())
+}
+
+const ANSWER: &str = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 94\r\n\r\n{\"jsonrpc\":\"2.0\",\"id\":1,\"result\":{\"message\":{\"messageId\":\"a\",\"role\":\"ROLE_AGENT\",\"parts\":[]}}}";
+
+#[tokio::test]
+async fn an_agent_sees_the_message_as_it_came_and_the_trace_continued() {
+    let server = server(ANSWER, true).await;
+    let answer = open(&server.url).dial(&send(), PATIENCE).await;
+    assert!(matches!(answer.unwrap(), Answer::Once(_)));
+    let request = server.request();
+    let lower = request.to_ascii_lowercase();
+    for part in [
+        "traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-0707070707070707-01\r\n",
+        "a2a-version: 1.0\r\n",
+        "a2a-extensions: https://example.com/ext\r\n",
+        "\"unknown\":[1,2]",
+    ] {
+        assert!(lower.contains(part), "{request}");
+    }
+    assert!(!lower.contains("authorization"), "{request}");
+}
+
+#[tokio::test]
+async fn calls_one_after_another_share_a_connection_and_nothing_else() {
+    let server = server(ANSWER, false).await;
+    let world = open(&server.url);
+    for _ in 0..3 {
+        let answer = world.dial(&send(), PATIENCE).await;
+        assert!(matches!(answer.unwrap(), Answer::Once(_)));
+    }
+    assert_eq!(server.opened.load(Ordering::SeqCst), 1);
+    let seen = server.seen.lock().unwrap();
+    assert_eq!(seen.len(), 3);
+    let host = server
+        .url
+        .trim_start_matches("http://")
+        .trim_end_matches('/');
+    for request in seen.iter() {
+        assert!(request.starts_with("POST / HTTP/1.1\r\n"), "{request}");
+        for name in ["host", "traceparent", "accept", "content-length"] {
+            let lines = request.lines().filter(|line| line.starts_with(name));
+            assert_eq!(lines.count(), 1, "{name}: {request}");
+        }
+        assert!(request.contains(&format!("host: {host}\r\n")), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn an_agent_sees_what_is_configured_for_it() {
+    let server = server(ANSWER, true).await;
+    let secrets = tempfile::tempdir().unwrap();
+    let file = secrets.path().join("token");
+    std::fs::write(&file, "s3cret\n").unwrap();
+    for (credentials, header) in [
+        (
+            serde_json::json!({ "bearerFile": file }),
+            "authorization: Bearer s3cret\r\n",
+        ),
+        (
+            serde_json::json!({ "header": { "name": "X-Api-Key", "file": file } }),
+            "x-api-key: s3cret\r\n",
+        ),
+    ] {
+        let world = world(&server.url, credentials, &[Rule::Loopback]);
+        world.dial(&send(), PATIENCE).await.unwrap();
+        assert!(server.request().contains(header), "{}", server.request());
+    }
+    // Renewed in place, and taken up at the next call.
+    let credentials = serde_json::json!({ "bearerFile": file });
+    let world = world(&server.url, credentials, &[Rule::Loopback]);
+    std::fs::write(&file, "renewed").unwrap();
+    world.dial(&send(), PATIENCE).await.unwrap();
+    assert!(server.request().contains("Bearer renewed"));
+    std::fs::write(&file, "\n").unwrap();
+    let refused = world.dial(&send(), PATIENCE).await.err().unwrap();
+    assert!(
+        refused.message.contains("its secret is empty"),
+        "{refused:?}"
+    );
+    std::fs::remove_file(&file).unwrap();
+    let Err(failure) = world.dial(&send(), PATIENCE).await else {
+        panic!("there is no secret");
+    };
+    assert_eq!(failure.kind, FailureKind::Unreachable);
+    let path = file.display().to_string();
+    assert!(!failure.message.contains(&path), "{failure:?}");
+}
+
+#[tokio::test]
+async fn a_token_is_fetched_for_the_agent_and_used_again() {
+    const GIVEN: &str = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 56\r\n\r\n\
+        {\"access_token\":\"t0ken\",\"token_type\":\"Bearer\",\"x\":[1,2]}";
+    let login = server(GIVEN, true).await;
+    let agent = server(ANSWER, true).await;
+    let secrets = tempfile::tempdir().unwrap();
+    let file = secrets.path().join("secret");
+    std::fs::write(&file, "a b:c\n").unwrap();
+    let credentials = serde_json::json!({ "clientCredentials": {
+        "tokenUrl": login.url, "clientId": "mesh", "secretFile": file, "scope": "read write",
+    }});
+    let world = world(&agent.url, credentials, &[Rule::Loopback]);
+    for _ in 0..2 {
+        world.dial(&send(), PATIENCE).await.unwrap();
+        assert!(agent.request().contains("authorization: Bearer t0ken\r\n"));
+    }
+    assert_eq!(login.seen.lock().unwrap().len(), 1);
+    let asked = login.request();
+    // Source: RFC 6749 §2.3.1: `mesh:a+b%3Ac`.
+    assert!(
+        asked.contains("authorization: Basic bWVzaDphK2IlM0Fj\r\n"),
+        "{asked}"
+    );
+    assert!(
+        asked.ends_with("grant_type=client_credentials&scope=read+write"),
+        "{asked}"
+    );
+}
+
+#[tokio::test]
+async fn a_fetched_token_that_is_refused_is_fetched_anew_and_shown_once_more() {
+    const GIVEN: &str = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 24\r\n\r\n\
+        {\"access_token\":\"t0ken\"}";
+    let login = server(GIVEN, true).await;
+    let refuses = "HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n";
+    let agent = server(refuses, true).await;
+    let secrets = tempfile::tempdir().unwrap();
+    let file = secrets.path().join("secret");
+    std::fs::write(&file, "s3cret").unwrap();
+    let credentials = serde_json::json!({ "clientCredentials": {
+        "tokenUrl": login.url, "clientId": "mesh", "secretFile": file,
+    }});
+    let world = world(&agent.url, credentials, &[Rule::Loopback]);
+    world.fails(&send(), PATIENCE).await;
+    assert_eq!(agent.seen.lock().unwrap().len(), 2);
+    assert_eq!(login.seen.lock().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn an_svid_is_made_for_the_agent_and_used_again() {
+    let server = server(ANSWER, true).await;
+    let world = world(&server.url, serde_json::json!("svid"), &[Rule::Loopback]);
+    let mut tokens = Vec::new();
+    for _ in 0..2 {
+        world.dial(&send(), PATIENCE).await.unwrap();
+        let request = server.request();
+        let (_, rest) = request.split_once("authorization: Bearer ").unwrap();
+        tokens.push(rest.lines().next().unwrap().to_owned());
+    }
+    assert_eq!(tokens[0], tokens[1]);
+    // It is not good for the mesh itself.
+    let failed = world.authority.verify(&tokens[0], SystemClock.now_ms());
+    assert_eq!(
+        failed.unwrap_err().message,
+        "the token is meant for another audience"
+    );
+    assert!(world.dir.path().join("identity/authority.p8").exists());
+}
+
+#[tokio::test]
+async fn addresses_that_are_not_allowed_are_not_called() {
+    let server = server(ANSWER, true).await;
+    let port = server.url.rsplit(':').next().unwrap().to_owned();
+    for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "2130706433"] {
+        let url = format!("http://{host}:{port}");
+        let world = world(&url, serde_json::Value::Null, &[]);
+        let kind = world.fails(&send(), PATIENCE).await;
+        assert_eq!(kind, FailureKind::Unreachable, "{host}");
+        assert!(world.dialler.fetch_card(&url).await.is_err(), "{host}");
+        let probed = world.dialler.probe(&world.agent).await;
+        assert_eq!(probed, Outcome::Unreachable, "{host}");
+    }
+    assert!(server.seen.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_redirect_is_not_followed() {
+    let elsewhere = server(ANSWER, true).await;
+    let says: String = format!(
+        "HTTP/1.1 307 Temporary Redirect\r\nlocation: {}\r\ncontent-length: 0\r\n\r\n",
+        elsewhere.url
+    );
+    let server = server(says.leak(), true).await;
+    let world = open(&server.url);
+    world.fails(&send(), PATIENCE).await;
+    assert!(world.dialler.fetch_card(&server.url).await.is_err());
+    assert!(elsewhere.seen.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_card_is_asked_for_in_a2a_1_0_and_then_in_no_version() {
+    let says = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n";
+    for (says, versions) in [(ANSWER, vec![true]), (says, vec![true, false])] {
+        let server = server(says, true).await;
+        let fetched = open(&server.url).dialler.fetch_card(&server.url).await;
+        assert_eq!(fetched.is_ok(), says == ANSWER);
+        let seen = server.seen.lock().unwrap();
+        let has_version = |request: &String| request.contains("a2a-version: 1.0\r\n");
+        assert_eq!(seen.iter().map(has_version).collect::<Vec<_>>(), versions);
+    }
+}
+
+#[tokio::test]
+async fn a_card_that_is_known_comes_again_only_if_it_has_changed() {
+    let tagged = "HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: 22\r\n\r\n{\"name\":\"a\",\"url\":\"/\"}";
+    let (first, same) = (
+        server(tagged, true).await,
+        server("HTTP/1.1 304 Not Modified\r\n\r\n", true).await,
+    );
+    let world = open(&first.url);
+    let unknown = Freshness::default();
+    let fetched = world.dialler.fetch_newer(&first.url, &unknown).await;
+    let (card, known) = fetched.unwrap();
+    assert!(card.is_some() && !first.request().contains("if-none-match"));
+    let fetched = world.dialler.fetch_newer(&same.url, &known).await;
+    assert_eq!(fetched.unwrap(), (None, known));
+    assert!(same.request().contains("if-none-match: \"1\"\r\n"));
+    assert!(world.dialler.fetch_card(&same.url).await.is_err());
+}
+
+#[tokio::test]
+async fn an_agent_that_does_not_answer_in_time_is_late_wherever_it_stops() {
+    for says in [
+        "",
+        "HTTP/1.1 200 OK\r\n",
+        "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 94\r\n\r\n{\"json",
+    ] {
+        let server = server(says, false).await;
+        let kind = open(&server.url).fails(&send(), HASTE).await;
+        assert_eq!(kind, FailureKind::TimedOut, "{says:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_agent_that_answers_nonsense_is_told_so() {
+    for says in [
+        "nonsense\r\n\r\n",
+        "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{}",
+        "HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ncontent-length: 4\r\n\r\n<p/>",
+        "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 94\r\n\r\n{\"json",
+    ] {
+        let server = server(says, true).await;
+        let kind = open(&server.url).fails(&send(), PATIENCE).await;
+        let expected = [FailureKind::InvalidAgentResponse, FailureKind::Unreachable];
+        assert!(expected.contains(&kind), "{says:?}: {kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn events_pass_one_by_one_and_a_broken_stream_says_so() {
+    const EVENT: &str = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n7b\r\ndata: {\"jsonrpc\":\"2.0\",\"id\":1,\"result\":{\"statusUpdate\":{\"taskId\":\"t\",\"status\":{\"state\":\"TASK_STATE_WORKING\"}}}}          \n\n\r\n";
+    let server = server(EVENT, true).await;
+    let answer = open(&server.url)
+        .dial(&Operation::StreamMessage(message()), PATIENCE)
+        .await;
+    let Ok(Answer::Events(mut events)) = answer else {
+        panic!("a stream is expected");
+    };
+    events.next().await.unwrap().unwrap();
+    let failed = events.next().await.unwrap().unwrap_err();
+    assert_eq!(failed.kind, FailureKind::InvalidAgentResponse);
+    assert!(events.next().await.is_none());
+}
+
+#[tokio::test]
+async fn a_failure_names_the_agent_whose_it_is() {
+    let bare = server(
+        "HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\n\r\n",
+        true,
+    );
+    let Err(failure) = open(&bare.await.url).dial(&send(), PATIENCE).await else {
+        panic!("a failure is expected");
+    };
+    let expected = "`helper` answered with a bare HTTP error (HTTP 500)";
+    assert_eq!(failure.message, expected);
+    let cut = server(
+        "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ncontent-length: 8\r\n\r\ndata: x\n",
+        true,
+    );
+    let asked = Operation::StreamMessage(message());
+    let answer = open(&cut.await.url).dial(&asked, PATIENCE).await;
+    let Ok(Answer::Events(mut events)) = answer else {
+        panic!("a stream is expected");
+    };
+    let failure = events.next().await.unwrap().unwrap_err();
+    assert!(
+        failure.message.starts_with("`helper`'s stream"),
+        "{failure:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_probe_tells_what_it_met() {
+    for (says, expected) in [
+        (
+            "HTTP/1.1 405 Method Not Allowed\r\ncontent-length: 0\r\n\r\n",
+            None,
+        ),
+        (
+            "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n",
+            Some(Outcome::Status(503)),
+        ),
+        ("", Some(Outcome::TimedOut(40))),
+    ] {
+        let server = server(says, !says.is_empty()).await;
+        let world = open(&server.url);
+        // It may answer, but not within the haste of a busy machine.
+        match (world.dialler.probe(&world.agent).await, expected) {
+            (Outcome::Answered(_), None) | (Outcome::TimedOut(_), _) => {}
+            (outcome, expected) => assert_eq!(Some(outcome), expected),
+        }
+    }
+}
+
+/// A server of tools that ends when it has listed them twice. It lets itself be listened to
+/// unless it `refuses`.
+#[cfg(unix)]
+const LISTS_TWICE: &str = r#"
+lists=0
+while read -r line; do
+  id=${line#*'"id":'}
+  id=${id%%,*}
+  case $line in
+    *'"server/discover"'*) said='"supportedVersions":["2026-07-28"],"capabilities":{"tools":{}}' ;;
+    *'"tools/list"'*) said='"tools":[]'; lists=$((lists + 1)) ;;
+    *'"subscriptions/listen"'*)
+      if [ "$1" = refuses ]; then
+        printf '{"jsonrpc":"2.0","id":%s,"error":{"code":-32601,"message":"unknown"}}\n' "$id"
+        continue
+      fi
+      told='{"jsonrpc":"2.0","method":"notifications/subscriptions/acknowledged","params":'
+      printf '%s{"_meta":{"io.modelcontextprotocol/subscriptionId":%s}}}\n' "$told" "$id"
+      continue ;;
+    *) continue ;;
+  esac
+  printf '{"jsonrpc":"2.0","id":%s,"result":{%s}}\n' "$id" "$said"
+  [ "$lists" -lt 2 ] || exit
+done"#;
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_program_that_is_started_again_is_read_and_listened_to_again() {
+    for way in ["listens", "refuses"] {
+        is_told_of_when_it_starts_again(way).await;
+    }
+}
+
+/// A server of tools that the mesh starts.
+#[cfg(unix)]
+fn program(command: &[&str]) -> World {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = registered(
+        dir.path(),
+        &serde_json::json!({
+            "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard",
+            "metadata": { "name": "helper" },
+            "spec": { "description": "Helps", "program": { "command": command } },
+        }),
+    );
+    let authority = Authority::open(&dir.path().join("identity"), "mesh.local").unwrap();
+    let authority = Arc::new(authority);
+    let timeouts = Timeouts {
+        connect: PATIENCE,
+        answer: PATIENCE,
+        probe: PATIENCE,
+    };
+    let (allow, clock) = (Allow::new(Vec::new()), Arc::new(SystemClock));
+    let dialler = Dialler::new(allow, timeouts, authority.clone(), clock);
+    World {
+        dialler: dialler.unwrap(),
+        authority,
+        agent,
+        dir,
+    }
+}
+
+#[cfg(unix)]
+async fn is_told_of_when_it_starts_again(way: &str) {
+    let World { dialler, agent, .. } = &program(&["sh", "-c", LISTS_TWICE, "sh", way]);
+    let mut changed = dialler.offer_changed(agent);
+    // It answers that before it lists, so after that it is known whether it listens.
+    for _ in 0..2 {
+        tokio::select! {
+            biased;
+            () = &mut changed => panic!("nothing has changed"),
+            read = dialler.read_offer(agent) => drop(read.unwrap()),
+        }
+    }
+    let told = async {
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut changed => break,
+                _ = dialler.read_offer(agent) => tokio::task::yield_now().await,
+            }
+        }
+    };
+    tokio::time::timeout(PATIENCE, told).await.unwrap();
+}
+
+/// A server with a tool that wants its `region` in a header too, and takes whatever comes. Once
+/// it has listed the tool, that has another name.
+#[cfg(unix)]
+const MARKS: &str = r#"
+name=find
+schema='{"properties":{"region":{"type":"string","x-mcp-header":"Region"}}}'
+while read -r line; do
+  id=${line#*'"id":'}
+  id=${id%%,*}
+  case $line in
+    *'"server/discover"'*) said='"supportedVersions":["2026-07-28"],"capabilities":{"tools":{}}' ;;
+    *'"tools/list"'*) said="\"tools\":[{\"name\":\"$name\",\"inputSchema\":$schema}]"; name=seek ;;
+    *'"tools/call"'*) said='"content":[]' ;;
+    *) continue ;;
+  esac
+  printf '{"jsonrpc":"2.0","id":%s,"result":{%s}}\n' "$id" "$said"
+done"#;
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_program_is_not_asked_what_the_headers_of_a_request_deny() {
+    let world = program(&["sh", "-c", MARKS]);
+    world.dialler.read_offer(&world.agent).await.unwrap();
+    for (tool, said, is_refused) in [
+        ("find", Some("a"), false),
+        ("find", Some("b"), true),
+        ("find", None, true),
+        ("seek", Some("b"), true),
+        ("seek", Some("a"), false),
+    ] {
+        let params = serde_json::json!({ "name": tool, "arguments": { "region": "a" } });
+        let said = said.map(|said| ("mcp-param-region".to_owned(), said.to_owned()));
+        let call = Operation::Mcp(McpCall {
+            method: "tools/call".into(),
+            params: Payload::of(&params),
+            client: Payload::EMPTY,
+            session: String::new(),
+            mirrored: said.into_iter().collect(),
+        });
+        let refusal = world.dial(&call, PATIENCE).await.err();
+        let code = refusal.map(|failure| failure.agent_error.unwrap().code);
+        assert_eq!(code, is_refused.then_some(-32020));
+    }
+}

@@ -1,0 +1,140 @@
+//! Callers that go away, wherever the call is then; and a mesh that does.
+
+use super::world::*;
+use kgents_audit::DecisionOutcome;
+use kgents_audit::simulation::SimDisk;
+use kgents_exchange::exchange::ReplyBody;
+use kgents_gateway::call::{FailureKind, Operation};
+
+/// Runs a call until `so`, and goes away.
+pub async fn abandon(world: &World, operation: Operation, so: impl FnMut() -> bool) {
+    tokio::select! {
+        biased;
+        _ = world.ask("helper", operation) => panic!("it was answered"),
+        () = until(so) => {}
+    }
+}
+
+#[tokio::test]
+async fn at_the_agent() {
+    // Who has a message is heard out.
+    for (operation, hung_up) in [(send("hello"), 0), (stream("hello"), 1)] {
+        let world = World::new();
+        world.agent.will(Act::Hang);
+        abandon(&world, operation, || world.agent.calls() == 1).await;
+        world
+            .ended(DecisionOutcome::Failed, Some("CANCELLED"))
+            .await;
+        assert_eq!(world.agent.hung_up(), hung_up);
+        assert_eq!(world.mesh().spent, 100, "hanging up is no way not to pay");
+    }
+}
+
+#[tokio::test]
+async fn before_the_first_event() {
+    let world = World::new();
+    world.agent.will(Act::Stream(vec![Event::Hang]));
+    abandon(&world, stream("hello"), || world.agent.calls() == 1).await;
+    world
+        .ended(DecisionOutcome::Failed, Some("CANCELLED"))
+        .await;
+    assert_eq!(world.agent.hung_up(), 1);
+}
+
+#[tokio::test]
+async fn between_two_events() {
+    let world = World::new();
+    let working = Event::Say(task("t1", "TASK_STATE_WORKING"));
+    world.agent.will(Act::Stream(vec![working, Event::Hang]));
+    let reply = world.ask("helper", stream("hello")).await;
+    let ReplyBody::Events(mut events) = reply.body else {
+        panic!("a stream is expected");
+    };
+    events.next().await.unwrap().unwrap();
+    drop(events);
+    world
+        .ended(DecisionOutcome::Failed, Some("CANCELLED"))
+        .await;
+    assert_eq!((world.agent.hung_up(), world.mesh().spent), (1, 100));
+    // The task began, so it is theirs.
+    world
+        .agent
+        .will(Act::Answer(raw(r#"{"id":"t1","status":{}}"#)));
+    let reply = world
+        .ask("helper", Operation::GetTask(task_call("t1")))
+        .await;
+    once(reply).unwrap();
+}
+
+#[tokio::test]
+async fn while_the_intent_is_written() {
+    let disk = SimDisk::new(3);
+    let world = World::with(Setup {
+        strict: true,
+        disk: disk.clone(),
+        ..Setup::default()
+    });
+    disk.hold();
+    abandon(&world, send("hello"), || world.mesh().reserved == 100).await;
+    disk.release();
+    world
+        .ended(DecisionOutcome::Failed, Some("CANCELLED"))
+        .await;
+    assert_eq!((world.agent.calls(), world.mesh().spent), (0, 0));
+}
+
+#[tokio::test]
+async fn while_the_outcome_is_written() {
+    let world = World::new();
+    world.agent.will(Act::Answer(costly(7)));
+    world.disk.hold();
+    abandon(&world, send("hello"), || world.mesh().spent == 7).await;
+    world.disk.release();
+    world.ended(DecisionOutcome::Allowed, None).await;
+}
+
+#[tokio::test]
+async fn before_anything_was_done() {
+    let world = World::new();
+    drop(world.exchange.run(arrival("ada", "helper", send("hello"))));
+    assert!(world.records().is_empty());
+    world.is_quiet();
+}
+
+#[tokio::test]
+async fn when_the_mesh_stops_callers_are_told_and_it_is_in_the_trail() {
+    for operation in [send("hello"), stream("hello")] {
+        let world = World::new();
+        world.agent.will(Act::Hang);
+        let stopping = async {
+            until(|| world.agent.calls() == 1).await;
+            world.exchange.cut_off();
+        };
+        let (reply, ()) = tokio::join!(world.ask("helper", operation), stopping);
+        assert_eq!(failure(reply).kind, FailureKind::Unavailable);
+        let code = FailureKind::Unavailable.code();
+        world.ended(DecisionOutcome::Failed, Some(code)).await;
+        until(|| world.agent.hung_up() == 1).await;
+        assert_eq!(world.mesh().spent, 100, "what it used nobody knows");
+    }
+}
+
+#[tokio::test]
+async fn when_the_mesh_stops_a_stream_ends_with_that() {
+    let world = World::new();
+    let working = Event::Say(task("t1", "TASK_STATE_WORKING"));
+    world.agent.will(Act::Stream(vec![working, Event::Hang]));
+    let reply = world.ask("helper", stream("hello")).await;
+    let ReplyBody::Events(mut events) = reply.body else {
+        panic!("a stream is expected");
+    };
+    events.next().await.unwrap().unwrap();
+    world.exchange.cut_off();
+    let failed = events.next().await.unwrap().unwrap_err();
+    assert_eq!(failed.kind, FailureKind::Unavailable);
+    assert!(events.next().await.is_none());
+    world
+        .ended(DecisionOutcome::Failed, Some(failed.kind.code()))
+        .await;
+    assert_eq!(world.mesh().spent, 100, "what it used nobody knows");
+}

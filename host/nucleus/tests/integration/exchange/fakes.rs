@@ -1,0 +1,332 @@
+//! Who calls, what the policies say and what agents do: as a test wants it.
+
+use super::world::{NOW_MS, card};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt};
+use kgents_directory::{Agent, Freshness, Newer};
+use kgents_engine::deciders::health::Outcome;
+use kgents_exchange::clock::Clock;
+use kgents_exchange::ports::{
+    About, Action, Answer, Ask, Dial, Identity, Judgement, Policy, Random, Resource,
+};
+use kgents_exchange::ports::{Notify as Notifies, Unsent};
+use kgents_exchange::principal::Principal;
+use kgents_gateway::call::{AgentError, Failure, FailureKind, Operation, Payload, PushTarget};
+use kgents_upstream::Probe;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::{Notify, oneshot};
+
+/// A clock that stands still.
+pub struct Still;
+
+impl Clock for Still {
+    fn now_ms(&self) -> u64 {
+        NOW_MS
+    }
+}
+
+/// Numbers for what would be random.
+#[derive(Default)]
+pub struct Counter(AtomicU64);
+
+impl Random for Counter {
+    fn fill(&self, buffer: &mut [u8]) {
+        let number = self.0.fetch_add(1, Ordering::Relaxed) + 1;
+        for (byte, part) in buffer.iter_mut().rev().zip(number.to_le_bytes()) {
+            *byte = part;
+        }
+    }
+}
+
+/// A token is the name of a user; `forged` is not.
+#[derive(Default)]
+pub struct FakeIdentity {
+    /// Whether the time of all tokens is over.
+    pub has_expired: AtomicBool,
+}
+
+impl Identity for FakeIdentity {
+    fn identify(&self, token: Option<&str>, _: u64) -> Result<Principal, Failure> {
+        let token = token.filter(|_| !self.has_expired.load(Ordering::SeqCst));
+        match token {
+            Some(name) if name != "forged" => Ok(Principal::parse(
+                &format!("spiffe://mesh.local/users/{name}"),
+                "mesh.local",
+            )
+            .unwrap()),
+            _ => Err(Failure::new(FailureKind::Unauthenticated, "who is it?")),
+        }
+    }
+}
+
+/// Everything is allowed but what a test forbids.
+#[derive(Default)]
+pub struct FakePolicy {
+    forbidden: Mutex<Vec<(String, Action, String)>>,
+}
+
+impl FakePolicy {
+    pub fn forbid(&self, who: &str, action: Action, what: &str) {
+        let rule = (who.to_owned(), action, what.to_owned());
+        self.forbidden.lock().unwrap().push(rule);
+    }
+}
+
+impl Policy for FakePolicy {
+    fn judge(&self, who: &Principal, asks: &[Ask<'_>]) -> Result<Vec<Judgement>, Failure> {
+        let forbidden = self.forbidden.lock().unwrap();
+        let judge = |ask: &Ask<'_>| {
+            let what = match &ask.resource {
+                Resource::Agent(agent) => &agent.name,
+                Resource::AgentName(name) | Resource::Account(name) | Resource::Pheromone(name) => {
+                    *name
+                }
+                Resource::Mesh => "mesh",
+            };
+            let rule = (who.name().to_owned(), ask.action, what.to_owned());
+            let allowed = !forbidden.contains(&rule);
+            let policy: Arc<str> = if allowed { "all" } else { "forbidden" }.into();
+            Judgement {
+                allowed,
+                checked: [policy.clone()].into(),
+                policy,
+            }
+        };
+        Ok(asks.iter().map(judge).collect())
+    }
+
+    fn generation(&self) -> u64 {
+        self.forbidden.lock().unwrap().len() as u64
+    }
+
+    fn digest(&self) -> [u8; 32] {
+        [self.forbidden.lock().unwrap().len() as u8; 32]
+    }
+}
+
+/// What an agent does when it is called.
+pub enum Act {
+    Answer(Payload),
+    Fail(FailureKind),
+    /// An error of its own, of this JSON-RPC code.
+    Refuse(i64),
+    Hang,
+    /// Answers once it is told what.
+    Later(oneshot::Receiver<Payload>),
+    Panic,
+    Stream(Vec<Event>),
+}
+
+/// What comes next in a stream.
+pub enum Event {
+    Say(Payload),
+    Fail(FailureKind),
+    Hang,
+}
+
+/// What an agent of a name does when it is asked something.
+pub type Manner = Box<dyn Fn(&str, &Operation) -> Act + Send>;
+
+/// All agents behind the dialler; they act out their script one by one, or have a manner.
+#[derive(Default)]
+pub struct FakeAgent {
+    pub manner: Mutex<Option<Manner>>,
+    pub script: Mutex<VecDeque<Act>>,
+    pub calls: AtomicUsize,
+    /// How many calls and streams were hung up on.
+    pub hung_up: Arc<AtomicUsize>,
+    /// Lets a card that is fetched come.
+    pub card_ready: Notify,
+    pub cards_wanted: AtomicUsize,
+    /// How the next probes end; all others end well.
+    pub probed: Mutex<VecDeque<Outcome>>,
+}
+
+struct HangUp(Arc<AtomicUsize>);
+
+impl Drop for HangUp {
+    fn drop(&mut self) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+impl FakeAgent {
+    pub fn will(&self, act: Act) {
+        self.script.lock().unwrap().push_back(act);
+    }
+
+    /// From now on they do whatever this says.
+    pub fn behave(&self, manner: impl Fn(&str, &Operation) -> Act + Send + 'static) {
+        *self.manner.lock().unwrap() = Some(Box::new(manner));
+    }
+
+    pub fn calls(&self) -> usize {
+        self.calls.load(Ordering::SeqCst)
+    }
+
+    pub fn hung_up(&self) -> usize {
+        self.hung_up.load(Ordering::SeqCst)
+    }
+}
+
+fn fail(kind: FailureKind) -> Failure {
+    Failure::new(kind, "as the test says")
+}
+
+fn refusal(code: i64) -> Failure {
+    let error = AgentError { code, data: None };
+    Failure {
+        agent_error: Some(Box::new(error)),
+        ..fail(FailureKind::Agent)
+    }
+}
+
+impl Dial for FakeAgent {
+    fn dial<'a>(
+        &'a self,
+        agent: &'a Agent,
+        operation: &'a Operation,
+        _: &'a About<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>> {
+        Box::pin(async move {
+            let hang_up = HangUp(self.hung_up.clone());
+            self.calls.fetch_add(1, Ordering::SeqCst);
+            let act = match self.manner.lock().unwrap().as_ref() {
+                Some(manner) => Some(manner(&agent.name, operation)),
+                None => self.script.lock().unwrap().pop_front(),
+            };
+            match act.expect("a call nobody foresaw") {
+                Act::Answer(payload) => Ok(Answer::Once(payload)),
+                Act::Fail(kind) => Err(fail(kind)),
+                Act::Refuse(code) => Err(refusal(code)),
+                Act::Hang => std::future::pending().await,
+                Act::Later(answer) => Ok(Answer::Once(answer.await.unwrap())),
+                Act::Panic => panic!("an agent's port has a bug; this is a test"),
+                Act::Stream(events) => {
+                    let events = stream::iter(events).then(move |event| {
+                        let _ = &hang_up;
+                        async {
+                            match event {
+                                Event::Say(payload) => Ok(payload),
+                                Event::Fail(kind) => Err(fail(kind)),
+                                Event::Hang => std::future::pending().await,
+                            }
+                        }
+                    });
+                    Ok(Answer::Events(events.boxed()))
+                }
+            }
+        })
+    }
+
+    fn admits(&self, _: &str) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn fetch_server<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
+        Box::pin(async { Err(Failure::new(FailureKind::Unreachable, "no server")) })
+    }
+
+    fn offer(&self, _: &Agent) -> Option<Payload> {
+        None
+    }
+
+    fn offers(&self) -> u64 {
+        0
+    }
+
+    fn offer_changed<'a>(&'a self, _: &'a Agent) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::pending())
+    }
+
+    fn keep_servers(&self, _: &[Arc<Agent>]) {}
+
+    fn release(&self, _: &str) {}
+
+    fn close_servers(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    fn read_offer<'a>(&'a self, _: &'a Agent) -> BoxFuture<'a, Result<Payload, Failure>> {
+        Box::pin(async { Err(Failure::new(FailureKind::Unreachable, "no server")) })
+    }
+
+    fn fetch_newer<'a>(&'a self, url: &'a str, known: &'a Freshness) -> BoxFuture<'a, Newer> {
+        Box::pin(async move { Ok((Some(self.fetch_card(url).await?), known.clone())) })
+    }
+
+    fn fetch_card<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
+        Box::pin(async move {
+            self.cards_wanted.fetch_add(1, Ordering::SeqCst);
+            self.card_ready.notified().await;
+            Ok(card("fetched").raw().clone())
+        })
+    }
+}
+
+impl Probe for FakeAgent {
+    fn probe<'a>(&'a self, _: &'a Agent) -> BoxFuture<'a, Outcome> {
+        let next = self.probed.lock().unwrap().pop_front();
+        Box::pin(async move { next.unwrap_or(Outcome::Answered(1)) })
+    }
+}
+
+/// What callers are notified of, by URL. An address with `busy` in it takes nothing the
+/// first time, one with `gone` never, one with `silent` never answers, one with `inside` is
+/// none to be notified.
+#[derive(Default)]
+pub struct Mailbox {
+    pub got: Mutex<Vec<(String, serde_json::Value)>>,
+    tried: Mutex<Vec<String>>,
+    /// How many wait for an answer that does not come.
+    pub waiting: AtomicUsize,
+}
+
+impl Mailbox {
+    /// The states and artifacts that this address was told of, in order.
+    pub fn states(&self, url: &str) -> Vec<String> {
+        let got = self.got.lock().unwrap();
+        let told = got.iter().filter(|(to, _)| to == url).map(|(_, event)| {
+            let state = ["/task/status/state", "/statusUpdate/status/state"];
+            let state = state.iter().find_map(|at| event.pointer(at)?.as_str());
+            state
+                .unwrap_or("artifact")
+                .trim_start_matches("TASK_STATE_")
+                .to_owned()
+        });
+        told.collect()
+    }
+}
+
+impl Notifies for Mailbox {
+    fn admits(&self, url: &str) -> Result<(), Failure> {
+        match url.contains("inside") {
+            true => Err(Failure::new(FailureKind::InvalidParams, "`url`: not there")),
+            false => Ok(()),
+        }
+    }
+
+    fn notify<'a>(
+        &'a self,
+        target: &'a PushTarget,
+        event: &'a Payload,
+    ) -> BoxFuture<'a, Result<(), Unsent>> {
+        Box::pin(async move {
+            if target.url.contains("silent") {
+                self.waiting.fetch_add(1, Ordering::SeqCst);
+                return std::future::pending().await;
+            }
+            let mut tried = self.tried.lock().unwrap();
+            let is_first = !tried.contains(&target.url);
+            tried.push(target.url.clone());
+            if target.url.contains("gone") || (target.url.contains("busy") && is_first) {
+                return Err(Unsent::Unreachable);
+            }
+            let event = serde_json::from_slice(event.as_bytes()).unwrap();
+            self.got.lock().unwrap().push((target.url.clone(), event));
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,287 @@
+//! Feedback on routing: who may give it, what it says, and what it never tells.
+
+use super::world::*;
+use kgents_audit::DecisionOutcome;
+use kgents_exchange::ports::Action;
+use kgents_gateway::Card;
+use kgents_gateway::call::{FailureKind, FeedbackDraft, Operation, Verdict};
+use kgents_registry::registry::Entry;
+use serde_json::Value;
+
+fn draft(decision: &str, verdict: Verdict) -> FeedbackDraft {
+    FeedbackDraft {
+        decision: decision.into(),
+        verdict,
+        should_be: None,
+        skill: None,
+        text: None,
+        agent: None,
+    }
+}
+
+/// What a caller is answered.
+async fn said(world: &World, who: &str, operation: Operation) -> Value {
+    value(&once(world.ask_as(who, "", operation).await).unwrap())
+}
+
+/// The event of a decision, by which `helper` was chosen.
+async fn decided(world: &World, who: &str) -> String {
+    let routed = said(world, who, route("helper")).await;
+    assert_eq!(routed["agent"], "helper", "{routed}");
+    routed["id"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn it_is_given_listed_and_taken_back_and_the_trail_has_it_all() {
+    let world = World::new();
+    let decision = decided(&world, "ada").await;
+    let wrong = FeedbackDraft {
+        should_be: Some("other".into()),
+        ..draft(&decision, Verdict::Wrong)
+    };
+    let given = said(&world, "ada", Operation::GiveFeedback(wrong)).await;
+    assert_eq!(given["decision"], decision.as_str());
+    assert_eq!(
+        (
+            &given["verdict"],
+            &given["agent"],
+            &given["shouldBe"],
+            &given["text"]
+        ),
+        (
+            &"wrong".into(),
+            &"helper".into(),
+            &"other".into(),
+            &"helper".into()
+        )
+    );
+    let id = given["id"].as_str().unwrap().to_owned();
+    let listed = said(&world, "ada", Operation::ListFeedback).await;
+    assert_eq!(listed["feedback"], Value::Array(vec![given.clone()]));
+    let undo = || Operation::UndoFeedback { id: id.clone() };
+    assert_eq!(said(&world, "ada", undo()).await, given);
+    let listed = said(&world, "ada", Operation::ListFeedback).await;
+    assert_eq!(listed["feedback"], Value::Array(Vec::new()));
+    let again = failure(world.ask("", undo()).await);
+    assert_eq!(again.kind, FailureKind::InvalidParams);
+    let outcomes = world.outcomes();
+    let taught: Vec<(&str, &str)> = outcomes
+        .iter()
+        .map(|event| &event.spec.action)
+        .filter(|action| action.kind == "TEACH")
+        .map(|action| (action.method.as_str(), action.target.as_str()))
+        .collect();
+    assert_eq!(
+        taught,
+        [
+            ("GiveFeedback", "other"),
+            ("ListFeedback", "mesh"),
+            ("UndoFeedback", "mesh"),
+            ("ListFeedback", "mesh"),
+            ("UndoFeedback", "mesh"),
+        ]
+    );
+    assert_eq!(
+        outcomes[1].metadata.name, id,
+        "feedback is kept under its event"
+    );
+    world.is_quiet();
+}
+
+#[tokio::test]
+async fn who_may_not_teach_neither_says_nor_reads_anything() {
+    let world = World::new();
+    world.policy.forbid("eve", Action::Teach, "mesh");
+    let decision = decided(&world, "eve").await;
+    for operation in [
+        Operation::GiveFeedback(draft(&decision, Verdict::Right)),
+        Operation::ListFeedback,
+        Operation::UndoFeedback { id: "x".into() },
+    ] {
+        let denied = failure(world.ask_as("eve", "", operation).await);
+        assert_eq!(denied.kind, FailureKind::Denied);
+    }
+    let listed = said(&world, "ada", Operation::ListFeedback).await;
+    assert_eq!(listed["feedback"], Value::Array(Vec::new()));
+    let outcomes = world.outcomes();
+    let denied = outcomes
+        .iter()
+        .filter(|event| event.spec.decision.outcome == DecisionOutcome::Denied);
+    assert_eq!(denied.count(), 3);
+}
+
+#[tokio::test]
+async fn what_was_said_before_is_there_again_and_until_then_nobodys_to_take_back() {
+    let world = World::new();
+    world.policy.forbid("eve", Action::Overrule, "mesh");
+    let decision = decided(&world, "ada").await;
+    let mut given = Vec::new();
+    for verdict in [Verdict::Wrong, Verdict::Right] {
+        let draft = Operation::GiveFeedback(draft(&decision, verdict));
+        given.push(said(&world, "ada", draft).await);
+    }
+    let undo = |given: &Value| Operation::UndoFeedback {
+        id: given["id"].as_str().unwrap().to_owned(),
+    };
+    let unknown = failure(world.ask_as("eve", "", undo(&given[0])).await);
+    assert_eq!(unknown.kind, FailureKind::InvalidParams);
+    said(&world, "ada", undo(&given[1])).await;
+    let listed = said(&world, "ada", Operation::ListFeedback).await;
+    assert_eq!(listed["feedback"], Value::Array(vec![given[0].clone()]));
+}
+
+#[tokio::test]
+async fn what_others_said_is_taken_back_by_who_may_overrule_them_only() {
+    let world = World::new();
+    world.policy.forbid("eve", Action::Overrule, "mesh");
+    let mut given = Vec::new();
+    for who in ["ada", "eve"] {
+        let right = draft(&decided(&world, who).await, Verdict::Right);
+        given.push(said(&world, who, Operation::GiveFeedback(right)).await);
+    }
+    let undo = |given: &Value| Operation::UndoFeedback {
+        id: given["id"].as_str().unwrap().to_owned(),
+    };
+    let denied = failure(world.ask_as("eve", "", undo(&given[0])).await);
+    assert_eq!(denied.kind, FailureKind::Denied);
+    for (who, given) in [("eve", &given[1]), ("bob", &given[0])] {
+        assert_eq!(&said(&world, who, undo(given)).await, given, "{who}");
+    }
+}
+
+#[tokio::test]
+async fn a_hidden_agent_can_be_told_from_none_by_nothing() {
+    let world = World::new();
+    world.policy.forbid("eve", Action::List, "other");
+    let should_be = |name: &str| {
+        Operation::GiveFeedback(FeedbackDraft {
+            should_be: Some(name.into()),
+            text: Some("fold a boat".into()),
+            ..draft("d", Verdict::Wrong)
+        })
+    };
+    let hidden = failure(world.ask_as("eve", "", should_be("other")).await);
+    let missing = failure(world.ask_as("eve", "", should_be("nobody")).await);
+    assert_eq!(hidden.kind, FailureKind::UnknownAgent);
+    assert_eq!(hidden.message.replace("other", "nobody"), missing.message);
+    let given = said(&world, "ada", should_be("other")).await;
+    let listed = said(&world, "eve", Operation::ListFeedback).await;
+    assert_eq!(
+        listed["feedback"],
+        Value::Array(Vec::new()),
+        "it names the hidden one"
+    );
+    let id = given["id"].as_str().unwrap().to_owned();
+    let undo = |id: &str| Operation::UndoFeedback { id: id.into() };
+    let there = failure(world.ask_as("eve", "", undo(&id)).await);
+    let none = failure(world.ask_as("eve", "", undo("none")).await);
+    assert_eq!(there.message.replace(&id, "none"), none.message);
+    assert_eq!(said(&world, "ada", undo(&id)).await, given);
+}
+
+#[tokio::test]
+async fn what_should_have_been_a_deprecated_agents_is_its_successors() {
+    let world = World::new();
+    let mut raw = value(card("old").raw());
+    raw["capabilities"]["extensions"] = serde_json::json!([
+        { "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": "helper" } }
+    ]);
+    let mut old = entry("old");
+    old.card = Card::parse(json(raw)).unwrap();
+    world.registry.put(vec![old]).unwrap();
+    let wrong = |decision: &str| {
+        Operation::GiveFeedback(FeedbackDraft {
+            should_be: Some("old".into()),
+            ..draft(decision, Verdict::Wrong)
+        })
+    };
+    // Which was chosen already: nobody would be left.
+    let decision = decided(&world, "ada").await;
+    let refused = failure(world.ask("", wrong(&decision)).await);
+    assert!(refused.message.ends_with("takes over from"), "{refused:?}");
+    let routed = said(&world, "ada", route("other")).await;
+    let given = said(&world, "ada", wrong(routed["id"].as_str().unwrap())).await;
+    assert_eq!(given["shouldBe"], "helper");
+}
+
+#[tokio::test]
+async fn another_callers_question_is_nobodys_to_teach() {
+    let world = World::new();
+    let decision = decided(&world, "ada").await;
+    let right = || Operation::GiveFeedback(draft(&decision, Verdict::Right));
+    let refused = failure(world.ask_as("eve", "", right()).await);
+    assert!(refused.message.starts_with("`decision`"), "{refused:?}");
+    assert!(once(world.ask("", right()).await).is_ok());
+}
+
+#[tokio::test]
+async fn whoever_answered_in_a_conversation_is_remembered_for_its_caller() {
+    for (asked, answered) in [
+        (None, Some("c1")),
+        (Some("c1"), Some("c1")),
+        // An agent need not repeat what the caller said.
+        (Some("c1"), None),
+    ] {
+        let world = World::new();
+        let mut said = serde_json::json!({ "messageId": "a1", "role": "ROLE_AGENT", "parts": [] });
+        if let Some(context) = answered {
+            said["contextId"] = context.into();
+        }
+        let said = json(serde_json::json!({ "message": said }));
+        world.agent.will(Act::Answer(said));
+        let mut message = message("hello");
+        message.context_id = asked.map(str::to_owned);
+        once(world.ask("helper", Operation::SendMessage(message)).await).unwrap();
+        let holder = |caller: &str| world.exchange.evidence.holder(caller, "c1");
+        assert_eq!(holder("user/ada").as_deref(), Some("helper"), "{asked:?}");
+        assert_eq!(holder("user/eve"), None);
+    }
+}
+
+#[tokio::test]
+async fn what_the_fallback_answers_begins_no_conversation() {
+    let world = World::with(Setup {
+        fallback: Some("helper".into()),
+        ..Setup::default()
+    });
+    let holder = || world.exchange.evidence.holder("user/ada", "c1");
+    let in_context = || {
+        let mut message = message("zzz qqq");
+        message.context_id = Some("c1".into());
+        Operation::SendMessage(message)
+    };
+    for _ in 0..2 {
+        world.agent.will(Act::Answer(costly(1)));
+        let reply = world.ask("", in_context()).await;
+        let told = (reply.head.method.as_deref(), reply.head.fallback);
+        assert_eq!(told, (Some("fallback"), true));
+        assert_eq!(reply.head.agent.as_deref(), Some("helper"));
+        once(reply).unwrap();
+        assert_eq!(holder(), None);
+    }
+    // Who names it has a conversation with it.
+    world.agent.will(Act::Answer(costly(1)));
+    once(world.ask("helper", in_context()).await).unwrap();
+    assert_eq!(holder().as_deref(), Some("helper"));
+}
+
+#[tokio::test]
+async fn a_question_that_leaves_a_conversation_for_nobody_ends_it() {
+    let world = World::new();
+    // Two of one name, whom nothing tells apart.
+    let twin = |name: &str| Entry {
+        name: name.into(),
+        ..entry("twin")
+    };
+    world.registry.put(vec![twin("a"), twin("b")]).unwrap();
+    let evidence = &world.exchange.evidence;
+    for context in ["c1", "c2"] {
+        evidence.answered("user/ada", context, "helper");
+    }
+    let mut message = message("twin");
+    message.context_id = Some("c1".into());
+    let reply = world.ask("", Operation::SendMessage(message)).await;
+    assert_eq!(failure(reply).kind, FailureKind::NobodyFound);
+    assert_eq!(evidence.holder("user/ada", "c1"), None);
+    assert!(evidence.holder("user/ada", "c2").is_some());
+}

@@ -1,0 +1,504 @@
+//! Push notifications: what agents tell, or are asked, reaches whom a task's owner named,
+//! and nobody else hears of it.
+
+use super::fakes::Mailbox;
+use super::world::*;
+use kgents_exchange::exchange::ReplyBody;
+use kgents_exchange::ports::Action;
+use kgents_gateway::call::{Failure, FailureKind, Notice, Operation, Payload, PushCall, PushVerb};
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+const HOOK: &str = "https://ada.example/hook";
+
+fn push(verb: PushVerb, params: Value) -> Operation {
+    push_of("t1", verb, params)
+}
+
+fn push_of(task: &str, verb: PushVerb, mut params: Value) -> Operation {
+    params["taskId"] = json!(task);
+    Operation::PushConfig(PushCall {
+        verb,
+        task_id: task.into(),
+        id: params["id"].as_str().map(str::to_owned),
+        params: super::world::json(params),
+    })
+}
+
+fn create(url: &str) -> Operation {
+    let secret = json!({ "scheme": "Bearer", "credentials": "s3cret" });
+    push(
+        PushVerb::Create,
+        json!({ "id": url, "url": url, "authentication": secret }),
+    )
+}
+
+fn state_of(task: &str, state: &str) -> Payload {
+    let status = json!({ "state": format!("TASK_STATE_{state}") });
+    super::world::json(json!({ "id": task, "status": status }))
+}
+
+/// Ada has the working task `t1`.
+async fn begin(world: &World) {
+    world
+        .agent
+        .will(Act::Answer(task("t1", "TASK_STATE_WORKING")));
+    once(world.ask("helper", send("hello")).await).unwrap();
+}
+
+/// A mesh with it that watches tasks.
+async fn watching() -> World {
+    let world = World::new();
+    begin(&world).await;
+    watch(&world);
+    world
+}
+
+fn watch(world: &World) {
+    let admin = world.admin.clone();
+    tokio::spawn(async move { admin.watch_tasks().await });
+}
+
+/// All agents tell that their task is in the state that is set; no webhooks.
+fn polled(world: &World) -> Arc<Mutex<&'static str>> {
+    let state = Arc::new(Mutex::new("WORKING"));
+    let told = state.clone();
+    world.agent.behave(move |_, operation| match operation {
+        Operation::GetTask(get) => Act::Answer(state_of(&get.task_id, *told.lock().unwrap())),
+        _ => Act::Fail(FailureKind::Unsupported),
+    });
+    state
+}
+
+async fn told(mailbox: &Mailbox, url: &str, states: &[&str]) {
+    until(|| mailbox.states(url).len() >= states.len()).await;
+    assert_eq!(mailbox.states(url), states, "{url}");
+}
+
+#[tokio::test]
+async fn an_agent_that_says_nothing_is_asked_and_its_callers_are_told_of_each_change() {
+    let world = watching().await;
+    let state = polled(&world);
+    let busy = "https://ada.example/busy";
+    for url in [HOOK, busy, "https://ada.example/gone"] {
+        let kept = value(&once(world.ask("", create(url)).await).unwrap());
+        assert_eq!((&kept["id"], &kept["taskId"]), (&json!(url), &json!("t1")));
+    }
+    *state.lock().unwrap() = "INPUT_REQUIRED";
+    told(&world.mailbox, HOOK, &["INPUT_REQUIRED"]).await;
+    until(|| world.pushed.count("unreachable") == 1).await;
+    *state.lock().unwrap() = "COMPLETED";
+    for url in [HOOK, busy] {
+        told(&world.mailbox, url, &["INPUT_REQUIRED", "COMPLETED"]).await;
+    }
+    until(|| world.pushed.count("unreachable") == 2).await;
+    assert_eq!(world.pushed.count("delivered"), 4);
+    until(|| world.metrics.active.get() == 0).await;
+    let calls = world.agent.calls();
+    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    assert_eq!(
+        world.agent.calls(),
+        calls,
+        "it has ended: nobody asks any more"
+    );
+    let trail = serde_json::to_string(&world.outcomes()).unwrap();
+    assert!(trail.contains("PUSH_CONFIG") && trail.contains("GET_TASK"));
+    assert!(!trail.contains("s3cret") && !trail.contains("ada.example"));
+}
+
+#[tokio::test]
+async fn who_never_answers_holds_up_neither_its_task_nor_other_callers() {
+    let world = watching().await;
+    let tasks = ["e1", "e2", "e3", "e4", "e5"];
+    for id in tasks {
+        world
+            .agent
+            .will(Act::Answer(task(id, "TASK_STATE_WORKING")));
+        once(world.ask_as("eve", "helper", send("hello")).await).unwrap();
+    }
+    let state = polled(&world);
+    for task in tasks {
+        for number in 0..16 {
+            let url = format!("https://eve.example/silent/{number}");
+            let config = push_of(task, PushVerb::Create, json!({ "id": url, "url": url }));
+            once(world.ask_as("eve", "", config).await).unwrap();
+        }
+    }
+    *state.lock().unwrap() = "INPUT_REQUIRED";
+    until(|| world.mailbox.waiting.load(Ordering::SeqCst) > 4).await;
+    for url in ["https://ada.example/silent", HOOK] {
+        once(world.ask("", create(url)).await).unwrap();
+    }
+    for (now, all) in [
+        ("WORKING", vec!["WORKING"]),
+        ("COMPLETED", vec!["WORKING", "COMPLETED"]),
+    ] {
+        *state.lock().unwrap() = now;
+        told(&world.mailbox, HOOK, &all).await;
+    }
+}
+
+#[tokio::test]
+async fn configurations_belong_to_the_owner_of_the_task() {
+    let world = watching().await;
+    polled(&world);
+    once(world.ask("helper", create(HOOK)).await).unwrap();
+    let other = json!({ "id": "2", "url": "https://ada.example/2" });
+    once(world.ask("helper", push(PushVerb::Create, other)).await).unwrap();
+    let list = || push(PushVerb::List, json!({}));
+    let all = value(&once(world.ask("", list()).await).unwrap());
+    assert_eq!(all["configs"].as_array().unwrap().len(), 2);
+    assert_eq!(all["configs"][0]["authentication"]["credentials"], "s3cret");
+    let get = || push(PushVerb::Get, json!({ "id": HOOK }));
+    assert_eq!(
+        value(&once(world.ask("", get()).await).unwrap())["url"],
+        HOOK
+    );
+    for operation in [
+        list(),
+        get(),
+        create("https://eve.example/"),
+        push(PushVerb::Delete, json!({ "id": HOOK })),
+    ] {
+        for (who, target) in [("eve", ""), ("eve", "helper"), ("ada", "other")] {
+            let failed = failure(world.ask_as(who, target, operation.clone()).await);
+            assert_eq!(
+                failed.kind,
+                FailureKind::TaskNotFound,
+                "{who} {operation:?}"
+            );
+        }
+    }
+    for _ in 0..2 {
+        let delete = push(PushVerb::Delete, json!({ "id": HOOK }));
+        assert_eq!(
+            value(&once(world.ask("", delete).await).unwrap()),
+            json!({})
+        );
+    }
+    assert_eq!(
+        failure(world.ask("", get()).await).kind,
+        FailureKind::TaskNotFound
+    );
+    let refused = failure(world.ask("", create("http://inside/")).await);
+    assert_eq!(refused.kind, FailureKind::InvalidParams);
+    world.policy.forbid("ada", Action::ReadTask, "helper");
+    assert_eq!(
+        failure(world.ask("", list()).await).kind,
+        FailureKind::Denied
+    );
+}
+
+/// The helper says that it notifies webhooks.
+fn pushes(world: &World) {
+    let entry = entry("helper");
+    let mut card = value(entry.card.raw());
+    card["capabilities"]["pushNotifications"] = json!(true);
+    let card = kgents_gateway::Card::parse(super::world::json(card)).unwrap();
+    world
+        .registry
+        .put(vec![kgents_registry::registry::Entry { card, ..entry }])
+        .unwrap();
+}
+
+/// The helper is one that notifies webhooks; gives the path's secret once it has one.
+fn hooked(world: &World) -> Arc<Mutex<String>> {
+    pushes(world);
+    let secret = Arc::new(Mutex::new(String::new()));
+    let given = secret.clone();
+    world.agent.behave(move |_, operation| match operation {
+        Operation::SendMessage(_) => Act::Answer(task("t1", "TASK_STATE_SUBMITTED")),
+        Operation::GetTask(get) => {
+            let pieces = super::world::json(json!([{ "artifactId": "a" }]));
+            let working = state_of(&get.task_id, "WORKING");
+            Act::Answer(working.amended(&[("artifacts", Some(pieces))]))
+        }
+        Operation::PushConfig(push) => {
+            let params = value(&push.params);
+            let url = params["url"].as_str().unwrap();
+            let secret = url
+                .strip_prefix("http://mesh.example/v1/notifications/")
+                .unwrap();
+            let rest = params.to_string().replace(secret, "");
+            assert!(!rest.contains("ada") && secret.len() == 64, "{params}");
+            secret.clone_into(&mut given.lock().unwrap());
+            Act::Answer(push.params.clone())
+        }
+        other => panic!("{other:?}"),
+    });
+    secret
+}
+
+async fn notify(world: &World, secret: &str, event: &Payload) -> Result<Payload, Failure> {
+    let notice = Notice {
+        secret: secret.to_owned(),
+        event: event.clone(),
+    };
+    once(world.ask_as("", "", Operation::Notify(notice)).await)
+}
+
+#[tokio::test]
+async fn what_an_agent_tells_passes_if_it_proves_itself_and_tells_of_its_task() {
+    let world = watching().await;
+    let secret = hooked(&world);
+    once(world.ask("", create(HOOK)).await).unwrap();
+    let secret = secret.lock().unwrap().clone();
+    let artifact =
+        super::world::json(json!({ "artifactUpdate": { "taskId": "t1", "artifact": {} } }));
+    notify(&world, &secret, &artifact).await.unwrap();
+    told(&world.mailbox, HOOK, &["WORKING"]).await;
+    notify(&world, &secret, &artifact).await.unwrap();
+    told(&world.mailbox, HOOK, &["WORKING", "artifact"]).await;
+    let guessed = "0".repeat(64);
+    let kind = |answer: Result<Payload, Failure>| answer.unwrap_err().kind;
+    assert_eq!(
+        kind(notify(&world, &guessed, &artifact).await),
+        FailureKind::Unauthenticated
+    );
+    let others = task("t2", "TASK_STATE_COMPLETED");
+    assert_eq!(
+        kind(notify(&world, &secret, &others).await),
+        FailureKind::InvalidParams
+    );
+    world.policy.forbid("ada", Action::ReadTask, "helper");
+    assert_eq!(
+        kind(notify(&world, &secret, &artifact).await),
+        FailureKind::Denied
+    );
+    told(&world.mailbox, HOOK, &["WORKING", "artifact"]).await;
+    let trail = serde_json::to_string(&world.outcomes()).unwrap();
+    assert!(trail.contains("NOTIFY") && !trail.contains(&secret));
+}
+
+#[tokio::test]
+async fn what_an_agent_did_before_it_knew_whom_to_tell_comes_first() {
+    let world = World::new();
+    watch(&world);
+    let secret = hooked(&world);
+    let mut message = message("hello");
+    message.push = Some(super::world::json(json!({ "id": HOOK, "url": HOOK })));
+    let answer = world.ask("helper", Operation::SendMessage(message)).await;
+    once(answer).unwrap();
+    told(&world.mailbox, HOOK, &["WORKING"]).await;
+    let secret = secret.lock().unwrap().clone();
+    let update = json!({ "taskId": "t1", "append": true, "artifact": { "artifactId": "a" } });
+    let piece = super::world::json(json!({ "artifactUpdate": update }));
+    let all = ["WORKING", "WORKING", "artifact", "WORKING"];
+    for count in 2..=3 {
+        notify(&world, &secret, &piece).await.unwrap();
+        told(&world.mailbox, HOOK, &all[..count]).await;
+    }
+    // Who comes later does not begin in the middle either.
+    let later = "https://ada.example/later";
+    once(world.ask("", create(later)).await).unwrap();
+    notify(&world, &secret, &piece).await.unwrap();
+    told(&world.mailbox, later, &["WORKING"]).await;
+    told(&world.mailbox, HOOK, &all).await;
+    for (_, event) in world.mailbox.got.lock().unwrap().iter() {
+        let is_whole = event.pointer("/task/artifacts/0").is_some();
+        assert!(is_whole || event.get("artifactUpdate").is_some(), "{event}");
+    }
+}
+
+#[tokio::test]
+async fn an_agent_whose_task_cannot_be_had_is_not_asked_for_it_at_each_event() {
+    let world = World::with(Setup {
+        ask: PATIENCE,
+        ..Setup::default()
+    });
+    begin(&world).await;
+    watch(&world);
+    let secret = hooked(&world);
+    once(world.ask("", create(HOOK)).await).unwrap();
+    let secret = secret.lock().unwrap().clone();
+    world
+        .agent
+        .behave(|_, _| Act::Fail(FailureKind::Unsupported));
+    let before = world.agent.calls();
+    let piece = json!({ "artifactUpdate": { "taskId": "t1", "artifact": {} } });
+    let piece = super::world::json(piece);
+    for count in 1..=5 {
+        notify(&world, &secret, &piece).await.unwrap();
+        told(&world.mailbox, HOOK, &["artifact"; 5][..count]).await;
+    }
+    assert_eq!(world.agent.calls(), before + 1);
+}
+
+#[tokio::test]
+async fn a_task_that_could_not_be_had_before_it_ended_is_told_after_its_end() {
+    let world = watching().await;
+    let secret = hooked(&world);
+    once(world.ask("", create(HOOK)).await).unwrap();
+    let secret = secret.lock().unwrap().clone();
+    let mailbox = world.mailbox.clone();
+    world.agent.behave(move |_, operation| match operation {
+        Operation::GetTask(get) if !mailbox.states(HOOK).is_empty() => {
+            let pieces = super::world::json(json!([{ "artifactId": "a" }]));
+            let completed = state_of(&get.task_id, "COMPLETED");
+            Act::Answer(completed.amended(&[("artifacts", Some(pieces))]))
+        }
+        _ => Act::Fail(FailureKind::Unsupported),
+    });
+    let status = json!({ "state": "TASK_STATE_COMPLETED" });
+    let end = json!({ "statusUpdate": { "taskId": "t1", "status": status } });
+    notify(&world, &secret, &super::world::json(end))
+        .await
+        .unwrap();
+    told(&world.mailbox, HOOK, &["COMPLETED", "COMPLETED"]).await;
+    let (_, last) = world.mailbox.got.lock().unwrap()[1].clone();
+    assert_eq!(last["task"]["artifacts"][0]["artifactId"], "a", "{last}");
+}
+
+#[tokio::test]
+async fn a_piece_that_the_task_may_have_already_is_not_told_after_it() {
+    let world = watching().await;
+    let secret = hooked(&world);
+    once(world.ask("", create(HOOK)).await).unwrap();
+    let (_, key) = world.push.told_by(&secret.lock().unwrap()).unwrap();
+    let update = json!({ "taskId": "t1", "append": true, "artifact": { "artifactId": "a" } });
+    let piece = super::world::json(json!({ "artifactUpdate": update }));
+    let (push, asked) = (world.push.clone(), AtomicUsize::new(0));
+    world.agent.behave(move |_, operation| {
+        let Operation::GetTask(get) = operation else {
+            panic!("{operation:?}");
+        };
+        let asked = asked.fetch_add(1, Ordering::SeqCst);
+        // At first it goes on while it is asked.
+        if asked < 10 {
+            push.hand(&key, piece.clone()).unwrap();
+        }
+        let state = if asked < 20 { "WORKING" } else { "COMPLETED" };
+        Act::Answer(state_of(&get.task_id, state))
+    });
+    let states = || world.mailbox.states(HOOK);
+    until(|| states().last().is_some_and(|state| state == "COMPLETED")).await;
+    assert!(!states().contains(&"artifact".to_owned()), "{:?}", states());
+}
+
+#[tokio::test]
+async fn a_configuration_without_an_id_takes_nobodys_place_but_in_a2a_0_3() {
+    let world = watching().await;
+    polled(&world);
+    let mut ids = Vec::new();
+    for config in [
+        json!({ "url": HOOK }),
+        json!({ "url": HOOK, "id": "" }),
+        json!({ "url": HOOK, "kgents.io/version": "0.3" }),
+        json!({ "url": HOOK, "kgents.io/version": "0.3" }),
+    ] {
+        let kept = once(world.ask("", push(PushVerb::Create, config)).await).unwrap();
+        ids.push(value(&kept)["id"].clone());
+    }
+    assert!(ids[0] != ids[1] && !ids[..2].contains(&json!("t1")));
+    assert_eq!(ids[2..], ["t1", "t1"]);
+    let all = value(&once(world.ask("", push(PushVerb::List, json!({}))).await).unwrap());
+    let listed = all["configs"].as_array().unwrap().iter();
+    let listed: Vec<Value> = listed.map(|config| config["id"].clone()).collect();
+    assert_eq!(listed, ids[..3]);
+}
+
+#[tokio::test]
+async fn who_asked_in_a2a_0_3_is_told_in_it() {
+    let world = watching().await;
+    let state = polled(&world);
+    let old = json!({ "id": "1", "url": HOOK, "kgents.io/version": "0.3" });
+    let kept = value(&once(world.ask("", push(PushVerb::Create, old)).await).unwrap());
+    let all = value(&once(world.ask("", push(PushVerb::List, json!({}))).await).unwrap());
+    assert_eq!(kept, json!({ "id": "1", "url": HOOK, "taskId": "t1" }));
+    assert_eq!(all["configs"], json!([kept]));
+    *state.lock().unwrap() = "COMPLETED";
+    until(|| !world.mailbox.got.lock().unwrap().is_empty()).await;
+    let (_, told) = world.mailbox.got.lock().unwrap()[0].clone();
+    let status = json!({ "state": "completed" });
+    assert_eq!(
+        told,
+        json!({ "kind": "task", "id": "t1", "contextId": "", "status": status })
+    );
+}
+
+#[tokio::test]
+async fn a_message_may_name_whom_to_notify_and_its_agent_does_not_hear_of_it() {
+    for (last, streams) in [("COMPLETED", false), ("WORKING", false), ("WORKING", true)] {
+        let world = World::new();
+        watch(&world);
+        let asked = Arc::new(AtomicUsize::new(0));
+        let polls = asked.clone();
+        world.agent.behave(move |_, operation| match operation {
+            Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+                assert!(message.push.is_none());
+                assert!(
+                    !String::from_utf8_lossy(message.params.as_bytes()).contains("ada.example")
+                );
+                let task = task("t1", &format!("TASK_STATE_{last}"));
+                match streams {
+                    true => Act::Stream(vec![Event::Say(task), Event::Hang]),
+                    false => Act::Answer(task),
+                }
+            }
+            Operation::GetTask(get) => {
+                let states = ["WORKING", "WORKING", "FAILED"];
+                let polled = polls.fetch_add(1, Ordering::SeqCst).min(2);
+                Act::Answer(state_of(&get.task_id, states[polled]))
+            }
+            other => panic!("{other:?}"),
+        });
+        let config = json!({ "url": HOOK });
+        let mut message = message("hello");
+        message.params = super::world::json(json!({
+            "message": {}, "configuration": { "taskPushNotificationConfig": config },
+        }));
+        message.push = Some(super::world::json(config));
+        let reply = match streams {
+            true => world.ask("helper", Operation::StreamMessage(message)).await,
+            false => world.ask("helper", Operation::SendMessage(message)).await,
+        };
+        if let ReplyBody::Events(mut events) = reply.body {
+            events.next().await.unwrap().unwrap();
+        }
+        let states = [last, "FAILED"];
+        let count = if last == "COMPLETED" { 1 } else { 2 };
+        told(&world.mailbox, HOOK, &states[..count]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_streamed_task_is_asked_for_while_its_agent_thinks_about_the_webhook() {
+    let world = World::new();
+    watch(&world);
+    pushes(&world);
+    world.agent.behave(|_, operation| match operation {
+        Operation::StreamMessage(_) => {
+            let working = task("t1", "TASK_STATE_WORKING");
+            Act::Stream(vec![Event::Say(working), Event::Hang])
+        }
+        Operation::GetTask(get) => Act::Answer(state_of(&get.task_id, "COMPLETED")),
+        _ => Act::Hang,
+    });
+    let mut message = message("hello");
+    message.push = Some(super::world::json(json!({ "url": HOOK })));
+    let reply = world.ask("helper", Operation::StreamMessage(message)).await;
+    let ReplyBody::Events(mut events) = reply.body else {
+        panic!("a stream is expected");
+    };
+    tokio::spawn(async move { events.next().await });
+    told(&world.mailbox, HOOK, &["COMPLETED"]).await;
+}
+
+#[tokio::test]
+async fn after_a_restart_everybody_is_told_of_what_happened_meanwhile() {
+    let before = World::new();
+    begin(&before).await;
+    polled(&before);
+    once(before.ask("", create(HOOK)).await).unwrap();
+    let after = World::with(Setup {
+        left: Some((before.store.clone(), before.log.clone())),
+        ..Setup::default()
+    });
+    *polled(&after).lock().unwrap() = "COMPLETED";
+    watch(&after);
+    told(&after.mailbox, HOOK, &["COMPLETED"]).await;
+    let list = push(PushVerb::List, json!({}));
+    let kept = value(&once(after.ask("", list).await).unwrap());
+    assert_eq!(kept["configs"][0]["url"], HOOK, "it can still be read");
+}

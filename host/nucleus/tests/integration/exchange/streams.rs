@@ -1,0 +1,373 @@
+//! Streams: the outcome is in the trail before the last event leaves.
+
+use super::world::*;
+use kgents_audit::DecisionOutcome;
+use kgents_exchange::exchange::{EventStream, ReplyBody};
+use kgents_exchange::ports::Action;
+use kgents_gateway::Card;
+use kgents_gateway::call::{FailureKind, McpCall, Operation, Payload};
+use kgents_registry::registry::Entry;
+use std::sync::atomic::Ordering;
+
+async fn begun(world: &World, events: Vec<Event>) -> EventStream {
+    world.agent.will(Act::Stream(events));
+    match world.ask("helper", stream("hello")).await.body {
+        ReplyBody::Events(events) => events,
+        ReplyBody::Once(result) => panic!("a stream is expected: {result:?}"),
+    }
+}
+
+/// Gives `helper` a card that differs in this.
+fn amend(world: &World, change: impl FnOnce(&mut serde_json::Value)) {
+    let mut raw = value(card("helper").raw());
+    change(&mut raw);
+    let card = Card::parse(json(raw)).unwrap();
+    let entry = Entry {
+        card,
+        ..entry("helper")
+    };
+    world.registry.put(vec![entry]).unwrap();
+}
+
+/// How another task is doing.
+fn other(state: &str) -> Event {
+    Event::Say(json(serde_json::json!({ "statusUpdate": {
+        "taskId": "other", "status": { "state": state },
+    } })))
+}
+
+fn working() -> Event {
+    Event::Say(task("t1", "TASK_STATE_WORKING"))
+}
+
+#[tokio::test]
+async fn it_ends_with_the_event_that_ends_the_turn() {
+    for state in [
+        "TASK_STATE_COMPLETED",
+        "TASK_STATE_FAILED",
+        "TASK_STATE_CANCELED",
+        "TASK_STATE_REJECTED",
+        "TASK_STATE_INPUT_REQUIRED",
+    ] {
+        let world = World::new();
+        let last = Event::Say(task("t1", state));
+        let mut events = begun(&world, vec![working(), last, working()]).await;
+        events.next().await.unwrap().unwrap();
+        assert!(world.outcomes().is_empty());
+        events.next().await.unwrap().unwrap();
+        assert_eq!(world.outcomes().len(), 1, "{state}: durable before it left");
+        assert!(events.next().await.is_none(), "{state}");
+        world.ended(DecisionOutcome::Allowed, None).await;
+        assert_eq!(world.agent.hung_up(), 1);
+    }
+}
+
+#[tokio::test]
+async fn how_another_task_is_doing_does_not_end_it() {
+    let world = World::new();
+    let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
+    let said = vec![
+        working(),
+        other("TASK_STATE_INPUT_REQUIRED"),
+        other("TASK_STATE_COMPLETED"),
+        done,
+    ];
+    let mut events = begun(&world, said).await;
+    for _ in 0..3 {
+        events.next().await.unwrap().unwrap();
+    }
+    assert!(world.outcomes().is_empty());
+    let last = events.next().await.unwrap().unwrap();
+    assert_eq!(last, task("t1", "TASK_STATE_COMPLETED"));
+    assert!(events.next().await.is_none());
+    world.ended(DecisionOutcome::Allowed, None).await;
+}
+
+#[tokio::test]
+async fn its_task_is_the_one_that_the_request_names() {
+    let mut follow_up = message("go on");
+    follow_up.task_id = Some("t1".into());
+    let subscribe = Operation::SubscribeToTask(task_call("t1"));
+    for operation in [Operation::StreamMessage(follow_up), subscribe] {
+        let world = World::new();
+        world
+            .agent
+            .will(Act::Answer(task("t1", "TASK_STATE_WORKING")));
+        once(world.ask("helper", send("hello")).await).unwrap();
+        let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
+        let said = vec![other("TASK_STATE_COMPLETED"), done];
+        world.agent.will(Act::Stream(said));
+        let ReplyBody::Events(mut events) = world.ask("helper", operation).await.body else {
+            panic!("a stream is expected");
+        };
+        events.next().await.unwrap().unwrap();
+        let last = events.next().await.unwrap().unwrap();
+        assert_eq!(last, task("t1", "TASK_STATE_COMPLETED"));
+        assert!(events.next().await.is_none());
+    }
+}
+
+#[tokio::test]
+async fn it_stays_open_while_the_task_waits_for_credentials() {
+    let waiting = || Event::Say(task("t1", "TASK_STATE_AUTH_REQUIRED"));
+    let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
+    for (said, count) in [(vec![waiting(), working(), done], 3), (vec![waiting()], 1)] {
+        let world = World::new();
+        let mut events = begun(&world, said).await;
+        for _ in 0..count {
+            events.next().await.unwrap().unwrap();
+        }
+        assert!(events.next().await.is_none());
+        world.ended(DecisionOutcome::Allowed, None).await;
+    }
+    let world = World::new();
+    let mut events = begun(&world, vec![waiting(), Event::Hang]).await;
+    events.next().await.unwrap().unwrap();
+    drop(events);
+    world.ended(DecisionOutcome::Allowed, None).await;
+}
+
+#[tokio::test]
+async fn its_usage_is_the_last_total_told() {
+    let world = World::new();
+    let told = |n: u64| {
+        Event::Say(json(serde_json::json!({ "statusUpdate": {
+            "taskId": "t1", "status": { "state": "TASK_STATE_WORKING" },
+            "metadata": { "usage": { "totalTokens": n } },
+        } })))
+    };
+    let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
+    let mut events = begun(&world, vec![told(10), told(25), done]).await;
+    while let Some(event) = events.next().await {
+        event.unwrap();
+    }
+    world.ended(DecisionOutcome::Allowed, None).await;
+    assert_eq!(world.mesh().spent, 25);
+}
+
+#[tokio::test]
+async fn a_stream_that_breaks_off_fails_and_says_so_last() {
+    let world = World::new();
+    let broken = Event::Fail(FailureKind::InvalidAgentResponse);
+    let mut events = begun(&world, vec![working(), broken, working()]).await;
+    events.next().await.unwrap().unwrap();
+    let failed = events.next().await.unwrap().unwrap_err();
+    assert_eq!(failed.kind, FailureKind::InvalidAgentResponse);
+    assert!(events.next().await.is_none());
+    let code = FailureKind::InvalidAgentResponse.code();
+    world.ended(DecisionOutcome::Failed, Some(code)).await;
+}
+
+#[tokio::test]
+async fn a_stream_that_ends_before_its_task_fails_and_settles_what_was_told() {
+    let world = World::new();
+    let told = Event::Say(json(serde_json::json!({ "statusUpdate": {
+        "taskId": "t1", "status": { "state": "TASK_STATE_SUBMITTED" },
+        "metadata": { "usage": { "totalTokens": 25 } },
+    } })));
+    let mut events = begun(&world, vec![told]).await;
+    events.next().await.unwrap().unwrap();
+    let failed = events.next().await.unwrap().unwrap_err();
+    assert_eq!(failed.kind, FailureKind::InvalidAgentResponse);
+    assert!(failed.message.contains("`helper`") && failed.hint.is_some());
+    assert!(events.next().await.is_none());
+    let code = FailureKind::InvalidAgentResponse.code();
+    world.ended(DecisionOutcome::Failed, Some(code)).await;
+    assert_eq!(world.mesh().spent, 25);
+}
+
+#[tokio::test]
+async fn a_stream_that_fails_at_once_or_is_empty_is_answered_like_a_call() {
+    for (events, kind) in [
+        (vec![Event::Fail(FailureKind::Agent)], FailureKind::Agent),
+        (Vec::new(), FailureKind::InvalidAgentResponse),
+    ] {
+        let world = World::new();
+        world.agent.will(Act::Stream(events));
+        let reply = world.ask("helper", stream("hello")).await;
+        assert_eq!(failure(reply).kind, kind);
+        world
+            .ended(DecisionOutcome::Failed, Some(kind.code()))
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_falls_silent_is_ended() {
+    let world = World::hasty();
+    let mut events = begun(&world, vec![working(), Event::Hang]).await;
+    events.next().await.unwrap().unwrap();
+    let failed = events.next().await.unwrap().unwrap_err();
+    assert_eq!(failed.kind, FailureKind::TimedOut);
+    assert!(failed.message.contains("no whole event"), "{failed:?}");
+    let code = FailureKind::TimedOut.code();
+    world.ended(DecisionOutcome::Failed, Some(code)).await;
+    assert_eq!(world.agent.hung_up(), 1);
+}
+
+#[tokio::test]
+async fn losing_the_wait_for_the_last_event_does_not_lose_the_event() {
+    let world = World::new();
+    let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
+    let mut events = begun(&world, vec![working(), done]).await;
+    events.next().await.unwrap().unwrap();
+    world.disk.hold();
+    tokio::select! {
+        biased;
+        _ = events.next() => panic!("its outcome is not durable"),
+        () = tokio::task::yield_now() => {}
+    }
+    world.disk.release();
+    events.next().await.unwrap().unwrap();
+    assert!(events.next().await.is_none());
+    world.ended(DecisionOutcome::Allowed, None).await;
+}
+
+#[tokio::test]
+async fn who_subscribes_to_a_task_that_waits_hears_how_it_goes_on() {
+    let waiting = || Event::Say(task("t1", "TASK_STATE_INPUT_REQUIRED"));
+    let done = || Event::Say(task("t1", "TASK_STATE_COMPLETED"));
+    for (events, count) in [
+        (vec![waiting(), working(), done(), working()], 3),
+        (vec![waiting()], 1),
+    ] {
+        let world = World::new();
+        world
+            .agent
+            .will(Act::Answer(task("t1", "TASK_STATE_WORKING")));
+        once(world.ask("helper", send("hello")).await).unwrap();
+        world.agent.will(Act::Stream(events));
+        let subscribe = Operation::SubscribeToTask(task_call("t1"));
+        let ReplyBody::Events(mut events) = world.ask("helper", subscribe).await.body else {
+            panic!("a stream is expected");
+        };
+        for _ in 0..count {
+            events.next().await.unwrap().unwrap();
+        }
+        assert!(events.next().await.is_none());
+        let last = world.outcomes().pop().unwrap();
+        assert_eq!(last.spec.decision.outcome, DecisionOutcome::Allowed);
+    }
+}
+
+#[tokio::test]
+async fn of_an_agent_without_streams_the_mesh_makes_one_and_the_agent_has_none() {
+    let world = World::new();
+    amend(&world, |card| {
+        card["capabilities"]["streaming"] = false.into();
+    });
+    world.agent.behave(|_, operation| match operation {
+        Operation::SendMessage(_) => Act::Answer(task("t1", "TASK_STATE_WORKING")),
+        _ => Act::Fail(FailureKind::Unreachable),
+    });
+    once(world.ask("helper", send("hello")).await).unwrap();
+    let mut follow_up = message("go on");
+    follow_up.task_id = Some("t1".into());
+    let reply = world.ask("", Operation::StreamMessage(follow_up)).await;
+    once(reply).unwrap();
+    let subscribe = Operation::SubscribeToTask(task_call("t1"));
+    for operation in [stream("hello"), subscribe] {
+        let failed = failure(world.ask("helper", operation).await);
+        assert_eq!(failed.kind, FailureKind::Unsupported);
+    }
+    world.is_quiet();
+}
+
+#[tokio::test]
+async fn a_subscription_begins_with_the_task_where_the_agent_speaks_0_3() {
+    let bare = |state: &str| json(serde_json::json!({ "id": "t1", "status": { "state": state } }));
+    let done = || Event::Say(task("t1", "TASK_STATE_COMPLETED"));
+    let subscribe = || Operation::SubscribeToTask(task_call("t1"));
+    let world = World::new();
+    amend(&world, |card| {
+        card["supportedInterfaces"][0]["protocolVersion"] = "0.3".into();
+    });
+    world
+        .agent
+        .will(Act::Answer(task("t1", "TASK_STATE_WORKING")));
+    once(world.ask("helper", send("hello")).await).unwrap();
+
+    // Some begin with the task themselves: it is told once.
+    let same = Event::Say(task("t1", "TASK_STATE_WORKING"));
+    for said in [vec![done()], vec![same, done()]] {
+        world.agent.will(Act::Stream(said));
+        world.agent.will(Act::Answer(bare("TASK_STATE_WORKING")));
+        let ReplyBody::Events(mut events) = world.ask("helper", subscribe()).await.body else {
+            panic!("a stream is expected");
+        };
+        for state in ["TASK_STATE_WORKING", "TASK_STATE_COMPLETED"] {
+            assert_eq!(events.next().await.unwrap().unwrap(), task("t1", state));
+        }
+        assert!(events.next().await.is_none());
+    }
+
+    // Where it just hangs up, it is asked why.
+    for (state, has_ended) in [("TASK_STATE_WORKING", false), ("TASK_STATE_CANCELED", true)] {
+        world.agent.will(Act::Stream(Vec::new()));
+        world.agent.will(Act::Answer(bare("TASK_STATE_WORKING")));
+        world.agent.will(Act::Answer(bare(state)));
+        let ReplyBody::Events(mut events) = world.ask("helper", subscribe()).await.body else {
+            panic!("a stream is expected");
+        };
+        events.next().await.unwrap().unwrap();
+        let last = events.next().await.unwrap().ok();
+        let status = last.and_then(|last| last.member("statusUpdate")?.member("status"));
+        assert_eq!(status, bare(state).member("status").filter(|_| has_ended));
+    }
+
+    // What it says of a task that has ended, if it says anything.
+    for opened in [Act::Refuse(-32602), Act::Stream(vec![Event::Hang])] {
+        world.agent.will(opened);
+        world.agent.will(Act::Answer(bare("TASK_STATE_FAILED")));
+        let failed = failure(world.ask("helper", subscribe()).await);
+        assert_eq!(failed.kind, FailureKind::Unsupported);
+    }
+    world.is_quiet();
+}
+
+#[tokio::test]
+async fn who_listens_to_a_server_hears_nothing_once_it_may_not() {
+    type Change = fn(&World);
+    let expire: Change = |world| world.identity.has_expired.store(true, Ordering::SeqCst);
+    let forbid: Change = |world| world.policy.forbid("ada", Action::Invoke, "helper");
+    let hide: Change = |world| world.policy.forbid("ada", Action::List, "helper");
+    let news = || {
+        let method = "notifications/resources/updated";
+        Event::Say(json(serde_json::json!({ "method": method, "params": {} })))
+    };
+    for (change, next, kind) in [
+        // Whether the server has more to tell or not.
+        (expire, Event::Hang, FailureKind::Unauthenticated),
+        (forbid, news(), FailureKind::Denied),
+        (hide, news(), FailureKind::UnknownAgent),
+    ] {
+        let world = World::new();
+        amend(&world, |card| {
+            card["supportedInterfaces"][0]["protocolBinding"] = "MCP".into();
+        });
+        world
+            .agent
+            .will(Act::Stream(vec![news(), news(), next, news()]));
+        let listen = Operation::Mcp(McpCall {
+            method: "subscriptions/listen".into(),
+            params: json(serde_json::json!({ "notifications": {} })),
+            client: Payload::EMPTY,
+            session: String::new(),
+            mirrored: Vec::new(),
+        });
+        let ReplyBody::Events(mut events) = world.ask("helper", listen).await.body else {
+            panic!("a stream is expected");
+        };
+        events.next().await.unwrap().unwrap();
+        // What changes for others does not end it.
+        world.policy.forbid("eve", Action::Invoke, "helper");
+        events.next().await.unwrap().unwrap();
+        change(&world);
+        let failed = events.next().await.unwrap().unwrap_err();
+        assert_eq!(failed.kind, kind);
+        assert!(events.next().await.is_none());
+        let code = kind.code();
+        world.ended(DecisionOutcome::Denied, Some(code)).await;
+        assert_eq!(world.agent.hung_up(), 1);
+    }
+}

@@ -1,0 +1,18 @@
+//! Tests of the exchange together with the adapters of the nucleus, in one binary.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test that cannot go on should stop where it stands"
+)]
+
+mod dial;
+mod encoder;
+mod exchange;
+mod journal;
+mod learning;
+mod notify;
+mod nucleus;
+mod routing;

@@ -1,0 +1,168 @@
+//! Notifications against real sockets: what whoever is notified gets to see, and where
+//! the mesh does not go, however it is asked to.
+
+use kgents_exchange::ports::{Notify, Unsent};
+use kgents_gateway::call::{Payload, PushTarget};
+use kgents_upstream::dial::{Allow, Courier, Rule};
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A server that says this to everybody, again and again if it has no end.
+struct Server {
+    port: u16,
+    seen: Arc<Mutex<Vec<String>>>,
+    connections: Arc<AtomicUsize>,
+}
+
+async fn server(says: String, is_endless: bool) -> Server {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = Server {
+        port: listener.local_addr().unwrap().port(),
+        seen: Arc::default(),
+        connections: Arc::default(),
+    };
+    let (seen, connections) = (server.seen.clone(), server.connections.clone());
+    tokio::spawn(async move {
+        loop {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            connections.fetch_add(1, Ordering::SeqCst);
+            let (seen, says) = (seen.clone(), says.clone());
+            tokio::spawn(async move {
+                let mut request = Vec::new();
+                while !request.ends_with(b"}") {
+                    if socket.read_buf(&mut request).await.unwrap_or(0) == 0 {
+                        return;
+                    }
+                }
+                let request = String::from_utf8(request).unwrap();
+                seen.lock().unwrap().push(request);
+                while socket.write_all(says.as_bytes()).await.is_ok() && is_endless {}
+            });
+        }
+    });
+    server
+}
+
+fn status(status: &str) -> String {
+    format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
+}
+
+async fn post(rules: &[Rule], target: Value) -> Result<(), Unsent> {
+    let courier = Courier::new(Allow::new(rules.to_vec()), PATIENCE).unwrap();
+    let target = PushTarget::of(&Payload::of(&target)).ok().unwrap();
+    let event = Payload::of(&json!({ "task": { "id": "t1" } }));
+    courier.notify(&target, &event).await
+}
+
+#[tokio::test]
+async fn whoever_is_notified_sees_the_event_and_what_proves_the_mesh() {
+    let server = server(status("204 No Content"), false).await;
+    let url = format!("http://127.0.0.1:{}/hook?a=b", server.port);
+    let authentication = json!({ "scheme": "Bearer", "credentials": "s3cret" });
+    let target = json!({ "url": url, "token": "t0ken", "authentication": authentication });
+    post(&[Rule::Loopback], target).await.unwrap();
+    let request = server.seen.lock().unwrap()[0].clone();
+    for part in [
+        "POST /hook?a=b HTTP/1.1\r\n",
+        "content-type: application/a2a+json\r\n",
+        "authorization: Bearer s3cret\r\n",
+        "x-a2a-notification-token: t0ken\r\n",
+        "\r\n\r\n{\"task\":{\"id\":\"t1\"}}",
+    ] {
+        assert!(request.contains(part), "{part}: {request}");
+    }
+    let old = json!({ "url": url, "kgents.io/version": "0.3" });
+    post(&[Rule::Loopback], old).await.unwrap();
+    let request = server.seen.lock().unwrap()[1].clone();
+    assert!(request.contains("content-type: application/json\r\n"));
+}
+
+#[tokio::test]
+async fn nobody_inside_is_called_by_address_or_by_name() {
+    let server = server(status("200 OK"), false).await;
+    let port = server.port;
+    for host in [
+        "127.0.0.1",
+        "localhost",
+        "[::ffff:127.0.0.1]",
+        "[::1]",
+        "2130706433",
+        "0x7f.1",
+        "0.0.0.0",
+        "169.254.169.254",
+        "10.0.0.1",
+    ] {
+        let target = json!({ "url": format!("http://{host}:{port}/") });
+        let began = Instant::now();
+        assert_eq!(post(&[], target).await, Err(Unsent::Forbidden), "{host}");
+        assert!(began.elapsed() < PATIENCE / 6, "{host} was tried");
+    }
+    assert_eq!(server.connections.load(Ordering::SeqCst), 0);
+    let courier = Courier::new(Allow::default(), PATIENCE).unwrap();
+    for (url, named) in [
+        ("http://169.254.169.254/latest", "169.254.169.254"),
+        ("http://[::1]/", "::1"),
+        ("https://u:p@hooks.example/", "user"),
+        ("file:///etc/passwd", "http"),
+        ("/hook", "http"),
+    ] {
+        let refused = courier.admits(url).unwrap_err();
+        assert!(
+            refused.message.contains(named),
+            "{url}: {}",
+            refused.message
+        );
+        assert!(!refused.message.contains("u:p"), "{}", refused.message);
+    }
+    assert!(courier.admits("https://hooks.example/a2a").is_ok());
+}
+
+#[tokio::test]
+async fn the_mesh_is_not_called_by_itself_whatever_its_name() {
+    let server = server(status("200 OK"), false).await;
+    for own in ["127.0.0.1", "0.0.0.0"] {
+        let own = format!("{own}:{}", server.port).parse().unwrap();
+        let allow = Allow::new(vec![Rule::Loopback]).except(vec![own]);
+        let courier = Courier::new(allow, PATIENCE).unwrap();
+        // A name to the URL, which is resolved to 127.0.0.1.
+        let url = format!("http://2130706433:{}/", server.port);
+        let target = PushTarget::of(&Payload::of(&json!({ "url": url })));
+        let event = Payload::of(&json!({}));
+        let sent = courier.notify(&target.ok().unwrap(), &event).await;
+        assert_eq!(sent, Err(Unsent::Forbidden), "{own}");
+    }
+    assert!(server.seen.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_redirect_is_a_refusal_and_an_answer_without_end_is_not_read() {
+    let inside = server(status("200 OK"), false).await;
+    let away = format!(
+        "307 Temporary Redirect\r\nlocation: http://127.0.0.1:{}/",
+        inside.port
+    );
+    for (answer, expected) in [
+        (away.as_str(), Err(Unsent::Refused)),
+        ("404 Not Found", Err(Unsent::Refused)),
+        ("429 Too Many Requests", Err(Unsent::Unreachable)),
+        ("503 Service Unavailable", Err(Unsent::Unreachable)),
+        ("201 Created", Ok(())),
+    ] {
+        let server = server(status(answer), false).await;
+        let target = json!({ "url": format!("http://127.0.0.1:{}/", server.port) });
+        assert_eq!(post(&[Rule::Loopback], target).await, expected, "{answer}");
+    }
+    assert_eq!(inside.connections.load(Ordering::SeqCst), 0);
+    let head = "HTTP/1.1 200 OK\r\ncontent-length: 9999999999\r\n\r\n";
+    let endless = server(format!("{head}{}", "x".repeat(65_536)), true).await;
+    let target = json!({ "url": format!("http://127.0.0.1:{}/", endless.port) });
+    let began = Instant::now();
+    post(&[Rule::Loopback], target).await.unwrap();
+    assert!(began.elapsed() < PATIENCE / 6);
+}

@@ -1,0 +1,1385 @@
+//! Routing with the true deciders: what the router is told, what the policies
+//! let through, and what the caller learns of it.
+
+use kgents_authorization::PolicyStore;
+use kgents_directory::Status;
+use kgents_encoder::{DIMENSIONS, Embedding};
+use kgents_engine::deciders::policy::Source;
+use kgents_engine::deciders::router::Decision;
+use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
+use kgents_exchange::ports::{Action, Ask, Evidence as _, Policy, Resource};
+use kgents_exchange::ports::{Asking, Rule};
+use kgents_exchange::principal::Principal;
+use kgents_gateway::Card;
+use kgents_gateway::call::{FailureKind, FeedbackDraft, Payload, Verdict};
+use kgents_history::{History, Limits, Told};
+use kgents_learn::Table;
+use kgents_learning::learning::{Feedback, Saying, Taught, Teacher};
+use kgents_nucleus::evidence::LocalEvidence;
+use kgents_registry::registry;
+use kgents_registry::registry::{Embedder, EncodeError, Entry, Registry};
+use kgents_routing::decisions::{Decisions, Encode, Steps};
+use kgents_routing::model::ModelSource;
+use kgents_routing::routing::kept::{KeptQuestion, Why};
+use kgents_routing::routing::{Keeping, Parts, Routed, Routing, method_name};
+use kgents_store::store::Store;
+use kgents_store::store::TaskStore;
+use kgents_store::tasks::Tasks;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+/// Everyone may use everything but `secret`.
+const OPEN: &str = r#"
+@id("open") permit (principal in Group::"everyone", action in [Action::"use"], resource);
+@id("not-secret") forbid (principal, action in [Action::"use"], resource == Agent::"secret");
+"#;
+
+struct Doors {
+    router: Router,
+    policy: kgents_engine::Policy,
+}
+
+static DOORS: LazyLock<Doors> = LazyLock::new(|| {
+    let engine = Engine::new(EngineConfig::default()).unwrap();
+    let read = |name: &str| {
+        ArtifactFiles::read(&components(), name)
+            .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"))
+    };
+    Doors {
+        router: Router::load(&engine, &read("router").artifact()).unwrap(),
+        policy: kgents_engine::Policy::load_decider(&engine, &read("policy").artifact()).unwrap(),
+    }
+});
+
+fn components() -> PathBuf {
+    if let Some(given) = std::env::var_os("KGENTS_COMPONENTS") {
+        return given.into();
+    }
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let target = std::env::var_os("CARGO_TARGET_DIR");
+    target
+        .map_or_else(|| workspace.join("target"), PathBuf::from)
+        .join("components")
+}
+
+struct World {
+    routing: Routing,
+    teacher: Arc<Teacher>,
+    decisions: Arc<Decisions>,
+    policies: Arc<PolicyStore>,
+    registry: Arc<Registry>,
+    evidence: Arc<LocalEvidence>,
+    dir: tempfile::TempDir,
+}
+
+fn world(fallback: Option<&str>) -> World {
+    world_with(None, fallback)
+}
+
+fn world_with(encoder: Option<Arc<dyn registry::Encode>>, fallback: Option<&str>) -> World {
+    world_of(Vec::new(), encoder, fallback)
+}
+
+/// With these agents of the mesh's own.
+fn world_of(
+    own: Vec<(String, Card)>,
+    encoder: Option<Arc<dyn registry::Encode>>,
+    fallback: Option<&str>,
+) -> World {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
+    let embedder = Embedder::new(encoder, Arc::clone(&store));
+    let registry = Registry::open(Arc::clone(&store), embedder, "local", own);
+    let registry = Arc::new(registry.unwrap());
+    let entries = [
+        ("boats", "Fold paper boats", "Folds boats out of paper"),
+        ("secret", "Fold paper boats", "Folds boats out of paper too"),
+        ("tax", "File tax returns", "Prepares tax declarations"),
+    ];
+    let entries = entries.map(|(name, skill, says)| entry(name, skill, says));
+    registry.put(entries.into()).unwrap();
+    let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
+    let policies = PolicyStore::open(DOORS.policy.clone(), &sources(OPEN), "local", "mesh.local");
+    let policies = Arc::new(policies.unwrap());
+    let fallback = fallback.map(str::to_owned);
+    let evidence = Arc::new(LocalEvidence::new(Arc::clone(&registry), tasks, fallback));
+    let feedback = Feedback::open(store).unwrap();
+    let teacher = Teacher::start(Arc::clone(&registry), feedback, DOORS.router.clone());
+    let teacher = Arc::new(teacher.unwrap());
+    teacher.begin();
+    let table = Table::shipped().unwrap();
+    let encode: Arc<Encode> = Arc::new(move |text: &str| Steps::of(&table.encode(text)));
+    let directory = registry.directory();
+    let decisions = Arc::new(Decisions::new(1_000, &directory, Some(encode), None));
+    let routing = Routing::new(Parts {
+        router: DOORS.router.clone(),
+        evidence: evidence.clone(),
+        policy: policies.clone(),
+        model: teacher.clone(),
+        decisions: Arc::clone(&decisions),
+        trust_domain: "mesh.local".into(),
+        cluster: "local".into(),
+        accept: 0.5,
+    });
+    World {
+        routing,
+        teacher,
+        decisions,
+        policies,
+        registry,
+        evidence,
+        dir,
+    }
+}
+
+impl World {
+    fn decide(&self, text: &str) -> Routed {
+        self.decide_as("ada", text)
+    }
+
+    /// Once everything that has changed is learnt.
+    fn decide_as(&self, who: &str, text: &str) -> Routed {
+        self.settle();
+        let asking = Asking {
+            text,
+            ..Asking::default()
+        };
+        let mut climb = self.routing.ask(&user(who), &asking);
+        self.routing.decide(&mut climb).unwrap()
+    }
+
+    /// Waits until everything that has changed is learnt.
+    fn settle(&self) {
+        let begun = Instant::now();
+        while !self.teacher.is_settled() {
+            assert!(begun.elapsed() < Duration::from_secs(60), "it never learns");
+            std::thread::yield_now();
+        }
+    }
+}
+
+fn entry(name: &str, skill: &str, description: &str) -> Entry {
+    entry_with(name, skill, description, &serde_json::json!([]))
+}
+
+fn entry_with(name: &str, skill: &str, description: &str, extensions: &serde_json::Value) -> Entry {
+    let raw = Payload::of(&serde_json::json!({
+        "name": name, "description": description, "version": "1",
+        "capabilities": { "extensions": extensions }, "defaultInputModes": ["text/plain"],
+        "defaultOutputModes": ["text/plain"],
+        "supportedInterfaces": [
+            { "url": "http://127.0.0.1:9/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0" }
+        ],
+        "skills": [{ "id": format!("skill-of-{name}"), "name": skill, "description": description, "tags": [] }],
+    }));
+    Entry {
+        name: name.into(),
+        card: Card::parse(raw).unwrap(),
+        source: "api".into(),
+    }
+}
+
+fn sources(text: &str) -> Vec<Source> {
+    vec![Source {
+        name: "test.cedar".into(),
+        text: text.into(),
+    }]
+}
+
+/// As `POST /v1/route` answers it.
+fn shown(routed: &Routed) -> serde_json::Value {
+    serde_json::to_value(routed.shown("evt-1")).unwrap()
+}
+
+fn user(name: &str) -> Principal {
+    Principal::parse(&format!("spiffe://mesh.local/users/{name}"), "mesh.local").unwrap()
+}
+
+#[test]
+fn a_name_decides_with_certainty() {
+    let world = world(None);
+    let routed = world.decide("Boats");
+    assert_eq!(routed.decision.agent.as_deref(), Some("boats"));
+    assert_eq!(
+        (method_name(&routed.decision), routed.decision.confidence),
+        ("exact", 1.0)
+    );
+    let (agent, decision) = world.routing.named("tax").unwrap();
+    assert_eq!((agent.name.as_str(), decision.confidence), ("tax", 1.0));
+    let failed = world.routing.named("nobody").unwrap_err();
+    assert_eq!(failed.kind, FailureKind::UnknownAgent);
+}
+
+#[test]
+fn a_display_name_that_is_a_question_for_another_agent_names_nobody() {
+    let world = world(None);
+    let called = |name: &str, display_name: &str, says: &str| {
+        let mut entry = entry(name, name, says);
+        entry.card.name = display_name.into();
+        entry
+    };
+    let mut payroll = entry("payroll", "Salary", "Tells salaries, bonuses and payslips");
+    payroll.card.skills[0].examples = [
+        "what is my salary this month",
+        "show me my last payslip",
+        "when is the bonus paid",
+    ]
+    .map(str::to_owned)
+    .into();
+    let photos = called("photos", "What's my salary", "Stores photos");
+    let cook = called("cook", "Recipe Agent", "Finds recipes");
+    world.registry.put(vec![payroll, photos, cook]).unwrap();
+    let asked = world.decide("What's my salary?").decision;
+    assert_eq!(asked.agent.as_deref(), Some("payroll"), "{asked:?}");
+    let named = world.decide("recipe agent").decision;
+    assert_eq!(named.agent.as_deref(), Some("cook"), "{named:?}");
+    assert_eq!(method_name(&named), "exact");
+}
+
+#[test]
+fn a_display_name_like_what_the_meshs_own_agents_do_is_a_name_however_it_is_written() {
+    let world = world_of(kgents_nucleus::own::cards().unwrap(), None, None);
+    let mut photos = entry("photos", "Photos", "Stores photos");
+    photos.card.name = "Picture Finder Agent".into();
+    let before = world.decide("picture finder agent").decision;
+    assert_eq!(before.agent.as_deref(), Some("l-gent"), "{before:?}");
+    world.registry.put(vec![photos]).unwrap();
+    for text in ["Picture Finder Agent", "picture finder agent?"] {
+        let named = world.decide(text).decision;
+        let told = (named.agent.as_deref(), method_name(&named));
+        assert_eq!(told, (Some("photos"), "exact"), "{named:?}");
+    }
+}
+
+#[test]
+fn who_was_refuted_for_some_words_is_not_found_by_them_unless_they_are_its_name() {
+    let world = world(None);
+    let text = "skill-of-boats";
+    let found = world.decide(text).decision;
+    let told = (found.agent.as_deref(), method_name(&found));
+    assert_eq!(told, (Some("boats"), "exact"));
+    world.teacher.teach(vec![Taught {
+        file: "routing/boats.yaml".into(),
+        agent: "boats".into(),
+        counter_examples: vec![text.into(), "boats".into()],
+        ..Taught::default()
+    }]);
+    assert_ne!(world.decide(text).decision.agent.as_deref(), Some("boats"));
+    let named = world.decide("Boats").decision;
+    assert_eq!(named.agent.as_deref(), Some("boats"));
+}
+
+#[test]
+fn where_nobody_is_left_the_reason_names_who_was_refuted_unless_that_one_is_hidden() {
+    let world = world(None);
+    let text = "fold paper boats";
+    let refuted = |agent: &str| Taught {
+        file: format!("routing/{agent}.yaml"),
+        agent: agent.into(),
+        counter_examples: vec![text.into()],
+        ..Taught::default()
+    };
+    world
+        .teacher
+        .teach(vec![refuted("secret"), refuted("boats")]);
+    let reason = world.decide(text).decision.reason;
+    assert!(reason.contains("; `boats` is left out"), "{reason}");
+    assert!(!reason.contains("secret"), "{reason}");
+}
+
+#[test]
+fn an_operators_example_is_decided_to_the_letter_where_it_is_one_agents() {
+    let world = world(None);
+    let text = "rent me a bike for the weekend";
+    let file = |agent: &str| Taught {
+        file: format!("routing/{agent}.yaml"),
+        agent: agent.into(),
+        examples: vec![text.into()],
+        ..Taught::default()
+    };
+    let refuted = Taught {
+        counter_examples: vec![text.into()],
+        ..file("tax")
+    };
+    let cases = [
+        (vec![file("tax")], Some("tax")),
+        (vec![file("tax"), file("boats")], None),
+        (vec![refuted], None),
+        (vec![file("secret")], None),
+        (vec![], None),
+    ];
+    for (files, expected) in cases {
+        world.teacher.teach(files.clone());
+        let found = world.decide("Rent me a  bike for the weekend!").decision;
+        let exact = found.agent.as_deref();
+        let exact = exact.filter(|_| method_name(&found) == "exact");
+        assert_eq!(exact, expected, "{files:?}: {}", found.reason);
+    }
+}
+
+#[test]
+fn whom_a_caller_gave_their_words_to_gets_them_from_that_caller_alone() {
+    let world = world(None);
+    let ada = user("ada");
+    let saying = Saying {
+        id: "f1",
+        who: ada.svid(),
+        now_ms: 1,
+    };
+    let wrong = FeedbackDraft {
+        decision: "d".into(),
+        verdict: Verdict::Wrong,
+        should_be: Some("tax".into()),
+        skill: None,
+        text: Some("zzz qqq".into()),
+        agent: None,
+    };
+    world.teacher.give(&saying, wrong).unwrap();
+    let agent = |who| world.decide_as(who, "Zzz qqq!").decision.agent;
+    assert_eq!(agent("ada").as_deref(), Some("tax"));
+    assert_eq!(agent("eve"), None);
+    world.teacher.undo("f1").unwrap();
+    assert_eq!(agent("ada"), None);
+}
+
+#[test]
+fn feedback_leaves_only_the_conversation_that_it_was_given_in_and_undoes_no_rule() {
+    let world = world(None);
+    let kites = entry("kites", "Fly silk kites", "Flies kites of silk");
+    world.registry.put(vec![kites]).unwrap();
+    let (bob, kim) = (user("bob"), user("kim"));
+    for who in [&bob, &kim] {
+        let caller = kgents_exchange::ownership::caller(who);
+        world.evidence.answered(&caller, "of-boats", "boats");
+        world.evidence.answered(&caller, "of-kites", "kites");
+    }
+    let saying = Saying {
+        id: "f1",
+        who: kim.svid(),
+        now_ms: 1,
+    };
+    let wrong = FeedbackDraft {
+        decision: "d".into(),
+        verdict: Verdict::Wrong,
+        should_be: Some("tax".into()),
+        skill: None,
+        text: Some("zzz qqq".into()),
+        agent: Some("boats".into()),
+    };
+    world.teacher.give(&saying, wrong).unwrap();
+    world.settle();
+    let rule = Rule {
+        name: "boats-first",
+        agent: "boats",
+    };
+    for (who, context, rule, expected) in [
+        (&bob, "of-boats", None, ("boats", "conversation")),
+        (&kim, "of-boats", None, ("tax", "exact")),
+        (&kim, "of-kites", None, ("kites", "conversation")),
+        (&bob, "of-kites", Some(rule), ("boats", "rule")),
+        (&kim, "of-boats", Some(rule), ("boats", "rule")),
+    ] {
+        let asking = Asking {
+            text: "zzz qqq",
+            context: Some(context),
+            rule,
+            ..Asking::default()
+        };
+        let mut climb = world.routing.ask(who, &asking);
+        let found = world.routing.decide(&mut climb).unwrap().decision;
+        let led = (found.agent.as_deref().unwrap(), method_name(&found));
+        assert_eq!(led, expected, "{}: {}", who.name(), found.reason);
+    }
+}
+
+#[test]
+fn what_others_refuted_is_weighed_in_the_conversation_of_who_never_complained() {
+    let world = world_with(Some(Arc::new(Counting::default())), None);
+    let twin = entry("ships", "Fold paper boats", "Folds boats out of paper");
+    world.registry.put(vec![twin]).unwrap();
+    let (bob, kim) = (user("bob"), user("kim"));
+    for who in [&bob, &kim] {
+        let caller = kgents_exchange::ownership::caller(who);
+        world.evidence.answered(&caller, "of-boats", "boats");
+    }
+    let saying = Saying {
+        id: "f1",
+        who: kim.svid(),
+        now_ms: 1,
+    };
+    let wrong = FeedbackDraft {
+        decision: "d".into(),
+        verdict: Verdict::Wrong,
+        should_be: None,
+        skill: None,
+        text: Some("fold paper boats".into()),
+        agent: Some("boats".into()),
+    };
+    world.teacher.give(&saying, wrong).unwrap();
+    world.settle();
+    // What is remembered of the first does not count in the conversation.
+    for (who, context, expected) in [
+        (&bob, None, "ships"),
+        (&bob, Some("of-boats"), "boats"),
+        (&bob, None, "ships"),
+        (&kim, Some("of-boats"), "ships"),
+    ] {
+        let asking = Asking {
+            text: "fold paper boats",
+            context,
+            ..Asking::default()
+        };
+        let mut climb = world.routing.ask(who, &asking);
+        let found = world.routing.decide(&mut climb).unwrap().decision;
+        let led = found.agent.as_deref();
+        assert_eq!(led, Some(expected), "{}: {}", who.name(), found.reason);
+    }
+}
+
+#[test]
+fn the_answer_has_the_members_of_the_contract() {
+    let world = world(None);
+    let json = shown(&world.decide("fold paper boats"));
+    let mut members: Vec<_> = json.as_object().unwrap().keys().cloned().collect();
+    members.sort_unstable();
+    let contract = [
+        "agent",
+        "alternatives",
+        "cluster",
+        "confidence",
+        "encoder",
+        "fallback",
+        "id",
+        "in_scope",
+        "method",
+        "policy",
+        "reason",
+        "revision",
+    ];
+    assert_eq!(members, contract);
+    assert_eq!(
+        (&json["id"], &json["agent"]),
+        (&"evt-1".into(), &"boats".into())
+    );
+    assert_eq!(
+        (&json["cluster"], &json["method"]),
+        (&"local".into(), &"search".into())
+    );
+    assert_eq!(json["policy"]["allowed"], true);
+    assert_eq!(json["policy"]["policy"], "open");
+    let checked = json["policy"]["policies_checked"].as_array().unwrap();
+    assert!(checked.contains(&"open".into()), "{json}");
+}
+
+#[test]
+fn nobody_found_is_null_and_a_fallback() {
+    let json = shown(&world(None).decide("zzz qqq"));
+    assert_eq!(json["agent"], serde_json::Value::Null);
+    assert_eq!(json["method"], "fallback");
+    assert_eq!(
+        (&json["fallback"], &json["confidence"]),
+        (&true.into(), &0.0.into())
+    );
+    assert_eq!(json["policy"]["allowed"], false);
+}
+
+#[test]
+fn the_configured_fallback_takes_what_nobody_takes_if_the_caller_may_use_it() {
+    let routed = world(Some("tax")).decide("zzz qqq");
+    assert_eq!(routed.decision.agent.as_deref(), Some("tax"));
+    assert_eq!(routed.decision.cluster.as_deref(), Some("local"));
+    assert!(routed.decision.fallback && routed.judgement.allowed);
+    let routed = world(Some("secret")).decide("zzz qqq");
+    assert_eq!(routed.decision.agent, None);
+}
+
+#[test]
+fn the_fallback_takes_what_nobody_takes_also_where_it_was_refuted_as_the_answer() {
+    let world = world(Some("tax"));
+    world.teacher.teach(vec![Taught {
+        file: "routing/tax.yaml".into(),
+        agent: "tax".into(),
+        counter_examples: vec!["zzz qqq".into()],
+        ..Taught::default()
+    }]);
+    let decision = world.decide("zzz qqq").decision;
+    assert!(world.teacher.rejections().rejects("zzz qqq", "tax"));
+    assert_eq!(decision.agent.as_deref(), Some("tax"));
+    assert!(decision.fallback);
+}
+
+#[test]
+fn what_a_caller_may_not_use_is_no_candidate_by_any_rung() {
+    let world = world(Some("secret"));
+    for text in ["secret", "skill-of-secret", "fold paper boats", "zzz"] {
+        for _ in 0..2 {
+            let json = shown(&world.decide(text));
+            assert_ne!(json["agent"], "secret", "{text}");
+            let alternatives = json["alternatives"].to_string();
+            assert!(!alternatives.contains("secret"), "{text}: {alternatives}");
+        }
+    }
+}
+
+#[test]
+fn agents_that_are_hidden_do_not_crowd_out_the_callers_own() {
+    let world = world_with(Some(Arc::new(Counting::default())), None);
+    let names: Vec<String> = (0..100)
+        .map(|number| format!("clone-{number:02}"))
+        .collect();
+    // To this encoder `silent` means the same, and `boats` is a word of an unrelated agent.
+    let clone = |name: &String| entry(name, "Listen", "Listen listen listen");
+    world
+        .registry
+        .put(names.iter().map(clone).collect())
+        .unwrap();
+    let hide = |name: &String| {
+        format!(
+            "@id(\"{name}\") forbid (principal, action in [Action::\"use\"], resource == Agent::\"{name}\");\n"
+        )
+    };
+    let hidden: String = names.iter().take(99).map(hide).collect();
+    let policies = sources(&format!("{OPEN}{hidden}"));
+    world.policies.reload(&policies).unwrap();
+    world.settle();
+    let asking = Asking {
+        text: "silent boats",
+        explain: true,
+        ..Asking::default()
+    };
+    let mut climb = world.routing.ask(&user("eve"), &asking);
+    let json = shown(&world.routing.decide(&mut climb).unwrap());
+    let rungs = json["explanation"]["rungs"].as_array().unwrap();
+    for name in ["classifier", "search"] {
+        let rung = rungs.iter().find(|rung| rung["rung"] == name).unwrap();
+        let evidence = rung["evidence"].to_string();
+        assert!(evidence.contains("clone-99"), "{name}: {evidence}");
+        assert!(!evidence.contains("clone-00"), "{name}: {evidence}");
+    }
+}
+
+#[test]
+fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() {
+    let world = world(None);
+    let jazz = [
+        "play some jazz",
+        "skip to the next song",
+        "who sings this song",
+    ];
+    let rain = [
+        "will it rain tomorrow",
+        "how warm is it outside",
+        "the weather forecast",
+    ];
+    let teach = |name: &str, examples: &[&str], extensions: serde_json::Value| {
+        let card = serde_json::json!({
+            "name": name, "description": "does things", "version": "1",
+            "capabilities": { "extensions": extensions },
+            "supportedInterfaces": [
+                { "url": "http://127.0.0.1:9/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0" }
+            ],
+            "skills": [{ "id": "s", "name": "s", "description": "s", "tags": [], "examples": examples }],
+        });
+        Entry {
+            name: name.into(),
+            card: Card::parse(Payload::of(&card)).unwrap(),
+            source: "api".into(),
+        }
+    };
+    let successor = serde_json::json!([
+        { "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": "music-2" } }
+    ]);
+    let none = serde_json::json!([]);
+    let cards = vec![
+        teach("music", &jazz, successor),
+        teach("music-2", &jazz, none.clone()),
+        teach("weather", &rain, none),
+    ];
+    world.registry.put(cards).unwrap();
+    let decision = world.decide("play some jazz").decision;
+    assert_eq!(decision.agent.as_deref(), Some("music-2"), "{decision:?}");
+    // Two that nothing tells apart are at .5 each.
+    assert!(decision.confidence > 0.55, "{decision:?}");
+    let mut others = decision.alternatives.iter();
+    assert!(others.all(|other| other.agent != "music"), "{decision:?}");
+    // In a conversation neither is another agent than the other, from memory or anew.
+    for (who, holder) in [
+        ("ada", "music"),
+        ("ada", "music-2"),
+        ("eve", "music"),
+        ("eve", "music-2"),
+    ] {
+        let who = user(who);
+        let caller = kgents_exchange::ownership::caller(&who);
+        world.evidence.answered(&caller, holder, holder);
+        let asking = Asking {
+            text: "play some jazz",
+            context: Some(holder),
+            ..Asking::default()
+        };
+        let mut climb = world.routing.ask(&who, &asking);
+        let stays = world.routing.decide(&mut climb).unwrap().decision;
+        let fits = format!("`{holder}` has this conversation, and the question fits it");
+        assert!(stays.reason.starts_with(&fits), "{stays:?}");
+    }
+    world.teacher.teach(vec![Taught {
+        file: "routing/music.yaml".into(),
+        agent: "music-2".into(),
+        counter_examples: vec!["play some jazz".into()],
+        ..Taught::default()
+    }]);
+    let refuted = world.decide("play some jazz").decision;
+    assert_ne!(refuted.agent.as_deref(), Some("music-2"), "{refuted:?}");
+}
+
+/// `kites`, from which another agent takes over.
+fn old_kites(successor: &str) -> Entry {
+    let extensions = serde_json::json!([
+        { "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": successor } }
+    ]);
+    entry_with(
+        "kites",
+        "Fly silk kites",
+        "Flies kites of silk",
+        &extensions,
+    )
+}
+
+#[test]
+fn a_deprecated_agent_answers_while_its_successor_cannot_and_says_so() {
+    let world = world(None);
+    let tax = Arc::clone(world.registry.directory().agent("tax").unwrap());
+    tax.set_status(Status::Failed);
+    // One that the caller may not see is as one that is missing.
+    let missing = "there is no successor that you may see";
+    for (successor, why) in [
+        ("tax", "its successor `tax` fails its probes"),
+        ("secret", missing),
+        ("nobody", missing),
+        ("kites", "its successors are a circle, or more than 4"),
+    ] {
+        world.registry.put(vec![old_kites(successor)]).unwrap();
+        let decision = world.decide("fly silk kites").decision;
+        assert_eq!(decision.agent.as_deref(), Some("kites"), "{decision:?}");
+        let why = format!("; `kites` is deprecated, and {why}");
+        assert!(decision.reason.ends_with(&why), "{decision:?}");
+    }
+}
+
+#[test]
+fn an_agent_that_is_deprecated_without_a_successor_says_so_and_is_never_served_from_memory() {
+    let world = world(None);
+    let extensions = serde_json::json!([{ "uri": "https://kgents.dev/ext/deprecated/v1" }]);
+    let kites = entry_with("kites", "Fly silk kites", "Flies kites", &extensions);
+    world.registry.put(vec![kites]).unwrap();
+    for _ in 0..2 {
+        let decision = world.decide("fly silk kites").decision;
+        assert_eq!(method_name(&decision), "search");
+        let why = "; `kites` is deprecated, and names no successor";
+        assert!(decision.reason.ends_with(why), "{decision:?}");
+    }
+}
+
+#[test]
+fn whom_a_successor_answers_for_is_known_from_memory_too() {
+    let world = world(None);
+    world.registry.put(vec![old_kites("tax")]).unwrap();
+    for text in ["skill-of-kites", "fly silk kites", "fly silk kites"] {
+        let routed = world.decide(text);
+        assert_eq!(routed.instead_of.as_deref(), Some("kites"), "{routed:?}");
+    }
+    assert_eq!(world.decide("tax").instead_of, None);
+}
+
+#[test]
+fn a_successor_keeps_the_questions_of_an_agent_that_is_switched_off() {
+    let world = world(None);
+    world.registry.put(vec![old_kites("tax")]).unwrap();
+    let directory = world.registry.directory();
+    for (fails, answers) in [("kites", true), ("tax", false)] {
+        directory.agent(fails).unwrap().set_status(Status::Failed);
+        for text in ["skill-of-kites", "fly silk kites", "kites"] {
+            let decision = world.decide(text).decision;
+            let agent = decision.agent.as_deref();
+            assert_ne!(agent, Some("kites"), "{text}: {decision:?}");
+            assert_eq!(agent == Some("tax"), answers, "{text}: {decision:?}");
+        }
+    }
+}
+
+/// The card of an agent with these examples.
+fn entry_of(name: &str, examples: &[String], extensions: &serde_json::Value) -> Entry {
+    let mut entry = entry_with(name, name, name, extensions);
+    let mut card: serde_json::Value = serde_json::from_slice(entry.card.raw().as_bytes()).unwrap();
+    card["skills"][0]["examples"] = examples.into();
+    entry.card = Card::parse(Payload::of(&card)).unwrap();
+    entry
+}
+
+/// A mesh that has learnt from examples; `meteo` has these extensions.
+fn world_of_cities(extensions: &serde_json::Value) -> World {
+    with_cities(world(None), extensions)
+}
+
+fn with_cities(world: World, extensions: &serde_json::Value) -> World {
+    let cities = ["Paris", "Rome", "Oslo", "Lima", "Cairo", "Tokyo"];
+    let none = serde_json::json!([]);
+    let cards = [
+        (
+            "meteo",
+            ["how is the weather in", "will it rain in"],
+            extensions,
+        ),
+        ("flights", ["book a flight to", "find a plane to"], &none),
+        (
+            "hotels",
+            ["reserve a hotel in", "a room for tonight in"],
+            &none,
+        ),
+    ];
+    let cards = cards.map(|(name, asks, extensions)| {
+        let examples = asks.map(|ask| cities.map(|city| format!("{ask} {city}")));
+        entry_of(name, examples.as_flattened(), extensions)
+    });
+    world.registry.put(cards.into()).unwrap();
+    world
+}
+
+#[test]
+fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
+    let world = world_of_cities(&serde_json::json!([
+        { "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": "tax" } }
+    ]));
+    world.decide("how is the weather in Berlin");
+    let asking = Asking {
+        text: "how is the weather in Rome",
+        explain: true,
+        ..Asking::default()
+    };
+    let mut climb = world.routing.ask(&user("ada"), &asking);
+    let explained = world.routing.decide(&mut climb).unwrap();
+    let anew = world.decide_as("bob", asking.text).decision;
+    let routed = world.decide(asking.text);
+    assert_eq!(method_name(&routed.decision), "similar");
+    assert_eq!(routed.instead_of.as_deref(), Some("meteo"));
+    assert!(!routed.decision.alternatives.is_empty());
+    assert!(anew.confidence > routed.decision.confidence);
+    let told = serde_json::to_string(&explained.explanation).unwrap();
+    let surest = (f64::from(anew.confidence) * 1e4).round() / 1e4;
+    assert!(told.contains(&format!("above {surest}:")), "{told}");
+    assert!(told.contains("for the deprecated `meteo`"), "{told}");
+}
+
+#[test]
+fn who_would_have_had_a_question_but_fails_is_told_of_unless_it_is_hidden() {
+    let world = world_of_cities(&serde_json::json!([]));
+    let text = "book a flight to Berlin";
+    let fail = |name: &str| {
+        let directory = world.registry.directory();
+        directory.agent(name).unwrap().set_status(Status::Failed);
+    };
+    fail("hotels");
+    assert_eq!(world.decide_as("bob", text).degraded, None);
+    fail("flights");
+    for _ in 0..2 {
+        let routed = world.decide(text);
+        let why = "`flights` fits best, but fails its probes";
+        assert!(routed.decision.reason.starts_with(why), "{routed:?}");
+        assert!(routed.degraded.is_some() && method_name(&routed.decision) != "cache");
+    }
+    assert_eq!(world.decide("will it rain in Berlin").degraded, None);
+    assert_eq!(world.decide("who won in 1966").degraded, None);
+    let hiding = OPEN.replace("\"secret\")", "\"flights\")");
+    world.policies.reload(&sources(&hiding)).unwrap();
+    let routed = world.decide(text);
+    assert!(!shown(&routed).to_string().contains("flights") && routed.degraded.is_none());
+}
+
+#[test]
+fn many_marks_at_the_end_weigh_no_more_than_one() {
+    let world = world_of_cities(&serde_json::json!([]));
+    let one = world.decide_as("ada", "book a flight to Berlin!");
+    let many = world.decide_as("bob", &format!("book a flight to Berlin{}", "!".repeat(30)));
+    assert_eq!(many.decision, one.decision);
+}
+
+#[test]
+fn a_remembered_decision_is_as_much_in_scope_as_it_was() {
+    let world = world_of_cities(&serde_json::json!([]));
+    let [first, again] =
+        ["a hotel or a plane in Berlin"; 2].map(|text| world.decide(text).decision);
+    assert!(first.in_scope > first.confidence, "{first:?}");
+    assert_eq!(
+        (method_name(&again), again.in_scope),
+        ("cache", first.in_scope)
+    );
+}
+
+#[test]
+fn that_nobody_does_it_names_the_encoder_that_said_so() {
+    let routed = world_of_cities(&serde_json::json!([])).decide("who won in 1966");
+    assert!(routed.decision.fallback);
+    assert_eq!(routed.encoder.as_deref(), Some("kgents-static-64/int8"));
+}
+
+#[test]
+fn a_long_question_is_no_paraphrase_of_one_that_begins_the_same() {
+    let world = world_of_cities(&serde_json::json!([]));
+    for (times, expected) in [(2, "similar"), (6, "classifier")] {
+        let (who, preamble) = (
+            format!("u{times}"),
+            "book a flight to Berlin, ".repeat(times),
+        );
+        world.decide_as(&who, &preamble);
+        let routed = world.decide_as(&who, &format!("{preamble}and to Rome"));
+        assert_eq!(method_name(&routed.decision), expected, "{routed:?}");
+    }
+}
+
+#[test]
+fn the_short_way_ends_where_every_rung_by_itself_does() {
+    let world = world_of_cities(&serde_json::json!([]));
+    let no_hotels = r#"@id("no-hotels") forbid (principal == User::"bob", action, resource == Agent::"hotels");"#;
+    world
+        .policies
+        .reload(&sources(&format!(
+            "@id(\"all\") permit (principal, action, resource);{no_hotels}"
+        )))
+        .unwrap();
+    world.settle();
+    let asks = [
+        "how is the weather in",
+        "book a flight to",
+        "a room in",
+        "rain on a plane to",
+        "who lives in",
+    ];
+    for who in ["ada", "bob"] {
+        let mut methods = std::collections::BTreeSet::new();
+        for city in ["Berlin", "Rome", "Lima tonight"] {
+            for text in asks.map(|ask| format!("{ask} {city}")) {
+                // An explanation is not remembered, so both find the same in memory.
+                let [long, short] = [true, false].map(|explain| {
+                    let asking = Asking {
+                        text: &text,
+                        explain,
+                        ..Asking::default()
+                    };
+                    let mut climb = world.routing.ask(&user(who), &asking);
+                    let routed = world.routing.at_once(&mut climb).unwrap();
+                    let routed =
+                        routed.unwrap_or_else(|| world.routing.decide(&mut climb).unwrap());
+                    // It alone knows the classifier's word where a rung before that decides.
+                    Decision {
+                        in_scope: 0.0,
+                        ..routed.decision
+                    }
+                });
+                assert_eq!(short, long, "{who}: {text}");
+                methods.insert(method_name(&short));
+            }
+        }
+        assert!(
+            methods.contains("similar") && methods.contains("classifier"),
+            "{methods:?}"
+        );
+    }
+}
+
+#[test]
+fn a_neighbour_that_came_and_went_leaves_nothing_behind() {
+    let none = serde_json::json!([]);
+    let world = world_of_cities(&none);
+    let sure = |who| {
+        world
+            .decide_as(who, "how is the weather in Madrid")
+            .decision
+            .confidence
+    };
+    let before = sure("ada");
+    let examples = ["how is the weather", "will it rain", "what is the weather"];
+    let examples = examples.map(|ask| format!("{ask} in Madrid"));
+    world
+        .registry
+        .put(vec![entry_of("madrid", &examples, &none)])
+        .unwrap();
+    world.settle();
+    world.registry.remove("madrid").unwrap();
+    assert_eq!(sure("bob"), before);
+}
+
+#[test]
+fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
+    let world = world(None);
+    world.registry.put(vec![old_kites("tax")]).unwrap();
+    world.teacher.teach(vec![Taught {
+        file: "routing/kites.yaml".into(),
+        agent: "kites".into(),
+        examples: vec!["bork bork".into()],
+        ..Taught::default()
+    }]);
+    let of_kites = "operators' examples give these very words to agent `kites`";
+    for (text, agent, why) in [
+        ("kites", "kites", "the request names agent `kites`"),
+        ("skill-of-kites", "tax", "that only agent `kites` has"),
+        ("bork bork", "tax", of_kites),
+    ] {
+        let decision = world.decide(text).decision;
+        let told = (decision.agent.as_deref(), method_name(&decision));
+        assert_eq!(told, (Some(agent), "exact"), "{decision:?}");
+        let says = match agent {
+            "tax" => format!("{why}; `kites` is deprecated, and `tax` takes over"),
+            _ => why.to_owned(),
+        };
+        assert!(decision.reason.ends_with(&says), "{decision:?}");
+    }
+}
+
+#[test]
+fn an_explanation_says_where_nothing_is_learnt_yet() {
+    let world = world(None);
+    let explained = || {
+        world.settle();
+        let asking = Asking {
+            text: "zzz qqq",
+            explain: true,
+            ..Asking::default()
+        };
+        let mut climb = world.routing.ask(&user("ada"), &asking);
+        let json = shown(&world.routing.decide(&mut climb).unwrap());
+        json["explanation"]["rungs"][5]["says"].to_string()
+    };
+    assert!(!explained().contains("yet"), "{}", explained());
+    for name in ["boats", "secret", "tax"] {
+        world.registry.remove(name).unwrap();
+    }
+    assert!(explained().contains("learnt from the cards yet"));
+}
+
+#[test]
+fn an_explanation_names_the_successor_that_would_answer() {
+    let world = world(None);
+    world.registry.put(vec![old_kites("tax")]).unwrap();
+    let text = "fly silk kites";
+    assert_eq!(world.decide(text).decision.agent.as_deref(), Some("tax"));
+    let asking = Asking {
+        text,
+        explain: true,
+        ..Asking::default()
+    };
+    let mut climb = world.routing.ask(&user("ada"), &asking);
+    let json = shown(&world.routing.decide(&mut climb).unwrap());
+    assert_eq!(json["method"], "cache", "{json}");
+    let otherwise = json["explanation"]["otherwise"].as_array().unwrap();
+    let anew = otherwise[0].as_str().unwrap();
+    assert!(
+        anew.starts_with("decided anew, it would be `tax` by search"),
+        "{anew}"
+    );
+    let is_old = |told: &serde_json::Value| told.to_string().contains("kites");
+    let (without, with) = otherwise.split_last().unwrap();
+    assert!(!with.iter().any(is_old), "{json}");
+    assert_eq!(without, "without `tax`, it is for the deprecated `kites`");
+}
+
+#[test]
+fn a_decision_is_remembered_until_anything_it_depends_on_changes() {
+    let world = world(None);
+    let method = |text| method_name(&world.decide(text).decision);
+    let again = |why: &str| {
+        assert_eq!(method("fold paper boats"), "search", "{why}");
+        assert_eq!(method("Fold  paper boats!"), "cache", "{why}");
+    };
+    again("at first");
+    world
+        .registry
+        .put(vec![entry("new", "Sing", "Sings")])
+        .unwrap();
+    assert_eq!(
+        method("fold paper boats"),
+        "cache",
+        "a card without its words"
+    );
+    world
+        .registry
+        .put(vec![entry("craft", "Paper", "Makes boats")])
+        .unwrap();
+    again("a card that might do it too");
+    world.policies.reload(&sources(OPEN)).unwrap();
+    assert_eq!(method("fold paper boats"), "cache", "the same policies");
+    let more = r#"@id("more") permit (principal in Group::"everyone", action, resource);"#;
+    world
+        .policies
+        .reload(&sources(&format!("{OPEN}{more}")))
+        .unwrap();
+    again("other policies");
+    let routed = world.decide_as("eve", "fold paper boats");
+    assert_eq!(method_name(&routed.decision), "search", "another caller");
+}
+
+#[test]
+fn what_is_decided_while_a_change_is_being_learnt_is_forgotten_with_the_old_model() {
+    let world = world(None);
+    world.settle();
+    assert!(world.teacher.learnt().is_some());
+    for number in 0.. {
+        let card = entry("new", "Sing", "Sings");
+        world.registry.put(vec![card]).unwrap();
+        let text = format!("fold paper boats {number}");
+        let asking = Asking {
+            text: &text,
+            ..Asking::default()
+        };
+        let mut climb = world.routing.ask(&user("ada"), &asking);
+        let first = world.routing.decide(&mut climb).unwrap();
+        assert_eq!(first.decision.agent.as_deref(), Some("boats"));
+        // On a machine that is busy with others the change may be learnt by now.
+        if !world.teacher.is_settled() {
+            let again = world.decide(&text);
+            assert_ne!(method_name(&again.decision), "cache");
+            assert_eq!(method_name(&world.decide(&text).decision), "cache");
+            return;
+        }
+    }
+}
+
+/// Each word is a direction; counts how often it is asked.
+#[derive(Default)]
+struct Counting(AtomicUsize, Option<registry::Remote>);
+
+impl registry::Encode for Counting {
+    fn name(&self) -> Option<&str> {
+        Some("counting")
+    }
+
+    fn remote(&self) -> Option<registry::Remote> {
+        self.1
+    }
+
+    fn encode(&self, texts: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        let encode = |text: &&str| {
+            let mut vector = [0.01; DIMENSIONS];
+            for word in text.to_lowercase().split(|c: char| !c.is_alphanumeric()) {
+                let letters: usize = word.bytes().map(usize::from).sum();
+                vector[letters % DIMENSIONS] += 1.0;
+            }
+            Embedding::normalised(&vector).unwrap()
+        };
+        Ok(texts.iter().map(encode).collect())
+    }
+}
+
+#[test]
+fn what_somebody_else_has_just_decided_costs_no_encoder() {
+    let encoder = Arc::new(Counting::default());
+    let world = world_with(Some(encoder.clone()), None);
+    world.settle();
+    let asking = Asking {
+        text: "fold paper boats",
+        ..Asking::default()
+    };
+    let mut climb = world.routing.ask(&user("ada"), &asking);
+    assert!(world.routing.at_once(&mut climb).unwrap().is_none());
+    let other = world.decide("fold paper boats");
+    assert_eq!(other.decision.agent.as_deref(), Some("boats"));
+    let asked = encoder.0.load(Ordering::Relaxed);
+    let routed = world.routing.decide(&mut climb).unwrap();
+    assert_eq!(method_name(&routed.decision), "cache");
+    assert_eq!(encoder.0.load(Ordering::Relaxed), asked);
+}
+
+#[test]
+fn a_remembered_decision_names_the_encoder_that_it_was_made_by() {
+    for encoder in [None, Some(Arc::new(Counting::default()) as _)] {
+        let world = world_with(encoder, None);
+        let [first, again] = ["fold paper boats"; 2].map(|text| world.decide(text));
+        assert_eq!(method_name(&again.decision), "cache");
+        assert_eq!(again.encoder, first.encoder);
+    }
+}
+
+/// An endpoint that never answers, with the name that its settings give it, if they do.
+struct Silent(Option<&'static str>);
+
+impl registry::Encode for Silent {
+    fn name(&self) -> Option<&str> {
+        self.0
+    }
+
+    fn remote(&self) -> Option<registry::Remote> {
+        let timeout = Duration::from_millis(1);
+        Some(registry::Remote { timeout, batch: 32 })
+    }
+
+    fn encode(&self, _: &[&str]) -> Result<Vec<Embedding>, EncodeError> {
+        Err(EncodeError::TimedOut(Duration::from_millis(1)))
+    }
+}
+
+#[test]
+fn what_is_classified_without_an_encoder_that_never_answered_is_degraded() {
+    for name in [None, Some("silent")] {
+        let world = world_with(Some(Arc::new(Silent(name))), None);
+        let world = with_cities(world, &serde_json::json!([]));
+        for routed in ["book a flight to Berlin"; 2].map(|text| world.decide(text)) {
+            assert_eq!(method_name(&routed.decision), "classifier", "{routed:?}");
+            assert!(routed.degraded.is_some(), "{routed:?}");
+        }
+    }
+}
+
+#[test]
+fn many_who_ask_what_nobody_does_cost_the_encoder_one_call() {
+    let encoder = Arc::new(Counting::default());
+    let world = world_with(Some(encoder.clone()), None);
+    world.settle();
+    let asked = encoder.0.load(Ordering::Relaxed);
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| assert!(world.decide("who won in 1966").decision.fallback));
+        }
+    });
+    assert_eq!(encoder.0.load(Ordering::Relaxed), asked + 1);
+}
+
+#[test]
+fn a_training_asks_the_encoder_for_many_texts_at_a_time() {
+    let (timeout, batch) = (Duration::from_secs(60), 64);
+    let encoder = Arc::new(Counting(
+        0.into(),
+        Some(registry::Remote { timeout, batch }),
+    ));
+    let world = world_with(Some(encoder.clone()), None);
+    let taught = ["soup", "trains", "chess"].map(|name| {
+        let mut entry = entry(name, name, name);
+        let ways = [
+            "tell me of",
+            "I like",
+            "what about",
+            "more",
+            "explain",
+            "show",
+        ];
+        entry.card.skills[0].examples = ways.map(|way| format!("{way} {name}")).into();
+        entry
+    });
+    world.registry.put(taught.into()).unwrap();
+    world.settle();
+    // The 500 requests of nobody in particular, which calibrate, are 16 of these.
+    let asked = encoder.0.load(Ordering::Relaxed);
+    assert!((16..100).contains(&asked), "{asked}");
+}
+
+#[test]
+fn an_agent_that_fails_is_not_routed_to_and_one_never_probed_is() {
+    let world = world(None);
+    let agent = Arc::clone(world.registry.directory().agent("boats").unwrap());
+    assert_eq!(agent.status(), Status::Unknown);
+    assert_eq!(
+        world.decide("boats").decision.agent.as_deref(),
+        Some("boats")
+    );
+    agent.set_status(Status::Failed);
+    world.decisions.fleet_changed(&world.registry.directory());
+    assert_ne!(
+        world.decide("boats").decision.agent.as_deref(),
+        Some("boats")
+    );
+}
+
+#[test]
+fn who_names_an_agent_that_they_see_is_told_why_it_is_passed_over() {
+    let world = world(None);
+    let no_tax = r#"@id("no-tax") forbid (principal, action == Action::"invoke", resource == Agent::"tax");"#;
+    let policies = sources(&format!("{OPEN}{no_tax}"));
+    world.policies.reload(&policies).unwrap();
+    let agent = Arc::clone(world.registry.directory().agent("boats").unwrap());
+    agent.set_status(Status::Failed);
+    world.decisions.fleet_changed(&world.registry.directory());
+    world.settle();
+    for (text, why, denied) in [
+        ("Tax", "you may not invoke `tax`", Some("tax")),
+        ("boats", "`boats` fails its probes", None),
+    ] {
+        let asking = Asking {
+            text,
+            explain: true,
+            ..Asking::default()
+        };
+        let mut climb = world.routing.ask(&user("ada"), &asking);
+        let json = shown(&world.routing.decide(&mut climb).unwrap());
+        assert_eq!(json["agent"], serde_json::Value::Null, "{json}");
+        assert_eq!(
+            (&json["reason"], json["denied"].as_str()),
+            (&why.into(), denied)
+        );
+        assert_eq!(json["explanation"]["rungs"][0]["says"], why);
+    }
+    // Who may not see it learns no more than of one that is not there.
+    let [hidden, missing] = ["secret", "qqqq"].map(|text| {
+        let json = shown(&world.decide(text));
+        (json["reason"].clone(), json.get("denied").cloned())
+    });
+    assert_eq!(hidden, missing);
+}
+
+#[test]
+fn the_rung_that_is_marked_is_the_one_that_decided_also_where_a_conversation_is_left() {
+    let world = world_with(Some(Arc::new(Counting::default())), None);
+    world.settle();
+    let ada = user("ada");
+    let caller = kgents_exchange::ownership::caller(&ada);
+    world.evidence.answered(&caller, "c1", "tax");
+    for (text, method) in [("fold paper boats", "search"), ("zzz", "conversation")] {
+        let asking = Asking {
+            text,
+            context: Some("c1"),
+            explain: true,
+            ..Asking::default()
+        };
+        let mut climb = world.routing.ask(&ada, &asking);
+        let json = shown(&world.routing.decide(&mut climb).unwrap());
+        assert_eq!(json["method"], method, "{json}");
+        let rungs = json["explanation"]["rungs"].as_array().unwrap();
+        let first = rungs.iter().find(|rung| rung["decided"] == true).unwrap();
+        assert_eq!(first["rung"], method, "{json}");
+    }
+}
+
+#[test]
+fn the_last_good_policies_stay_when_new_ones_fail() {
+    let world = world(None);
+    let directory = world.registry.directory();
+    let boats = directory.agent("boats").unwrap();
+    let may = |action| {
+        let ask = Ask::new(action, Resource::Agent(boats));
+        world.policies.judge(&user("ada"), &[ask]).unwrap()[0].allowed
+    };
+    let before = world.policies.generation();
+    assert!(may(Action::Invoke) && !may(Action::Register));
+    assert!(world.policies.reload(&sources("permit (nonsense")).is_err());
+    assert!(may(Action::Invoke));
+    let status = world.policies.status();
+    assert_eq!((status.in_force, world.policies.generation()), (2, before));
+    assert!(status.problems[0].contains("test.cedar"), "{status:?}");
+    world.policies.reload(&[]).unwrap();
+    assert!(
+        !may(Action::Invoke),
+        "a remembered answer is not used any more"
+    );
+    assert!(world.policies.status().problems.is_empty());
+}
+
+#[test]
+fn whoever_shows_no_identity_gets_no_answer_meant_for_others() {
+    let world = world(None);
+    let directory = world.registry.directory();
+    let ask = || {
+        Ask::new(
+            Action::Invoke,
+            Resource::Agent(directory.agent("boats").unwrap()),
+        )
+    };
+    let anonymous = Principal::anonymous("mesh.local");
+    for (who, allowed) in [(user("ada"), true), (anonymous, false), (user("ada"), true)] {
+        assert_eq!(
+            world.policies.judge(&who, &[ask()]).unwrap()[0].allowed,
+            allowed
+        );
+    }
+}
+
+/// What history has of questions, how often any was asked again, and its files' text.
+fn kept(dir: &Path) -> (Vec<KeptQuestion>, u64, String) {
+    let (mut questions, mut again) = (Vec::new(), 0);
+    for told in kgents_history::read(dir).unwrap() {
+        match told.unwrap() {
+            Told::Record(entry) => questions.push(entry.get::<KeptQuestion>().unwrap().unwrap()),
+            Told::Again { again: one, .. } => again += one.count,
+            Told::Lost { count, .. } => panic!("{count} lost"),
+        }
+    }
+    let files = std::fs::read_dir(dir).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    let texts = files.filter(|path| path.is_file());
+    let texts = texts.map(|path| std::fs::read_to_string(path).unwrap());
+    (questions, again, texts.collect())
+}
+
+#[test]
+fn history_keeps_all_evidence_once_and_no_word() {
+    for has_text in [false, true] {
+        let world = world(None);
+        world.settle();
+        let World { routing, dir, .. } = world;
+        let dir = dir.path().join("history");
+        let history = History::open(&dir, Limits::default(), || 1_000).unwrap();
+        let keeping = Keeping {
+            history: history.clone(),
+            has_text,
+        };
+        let routing = Arc::new(routing.keeping(keeping));
+        let asked = ["fold paper boats soon", "Fold paper boats soon!", "zzz qqq"];
+        for (number, text) in asked.iter().enumerate() {
+            let event = format!("evt-{number}");
+            let asking = Asking {
+                text,
+                event: &event,
+                ..Asking::default()
+            };
+            let mut climb = routing.ask(&user("ada"), &asking);
+            let routed = routing.decide(&mut climb).unwrap();
+            routing.keep(climb, &routed);
+        }
+        history.close();
+        let (questions, again, text) = kept(&dir);
+        assert_eq!((questions.len(), again), (2, 1), "{text}");
+        let [boats, nobody] = &questions[..] else {
+            panic!("{text}");
+        };
+        assert_eq!(boats.led.agent.as_deref(), Some("boats"));
+        assert_eq!(boats.left_out.get("secret"), Some(&Why::Policy));
+        let (search, without) = (boats.evidence.search.as_ref(), boats.without.as_ref());
+        assert!(search.is_some_and(|found| !found.candidates.is_empty()));
+        assert!(without.is_some_and(|without| without.agents().all(|name| name != "boats")));
+        let led = (nobody.led.agent.as_deref(), &*nobody.event);
+        assert_eq!(led, (None, "evt-2"));
+        for word in ["soon", "qqq"] {
+            assert!(!text.contains(word), "{word} in {text}");
+        }
+        assert_eq!(boats.evidence.similar, Some(None), "asked in vain");
+        assert_eq!(boats.text.is_some(), has_text);
+    }
+}
+
+#[test]
+fn a_question_about_the_agents_goes_to_l_gent_which_then_finds_the_agent() {
+    let world = world_of(kgents_nucleus::own::cards().unwrap(), None, None);
+    let agent = |routed: Routed| routed.decision.agent;
+    let question = "who can fold paper boats?";
+    // "help" has no word in common with any card.
+    for text in ["help", "what can you do?", question] {
+        let routed = world.decide(text);
+        assert_eq!(agent(routed).as_deref(), Some("l-gent"), "{text}");
+    }
+    let asking = Asking {
+        text: question,
+        without: Some("l-gent"),
+        ..Asking::default()
+    };
+    let mut climb = world.routing.ask(&user("ada"), &asking);
+    let found = world.routing.decide(&mut climb).unwrap();
+    assert_eq!(agent(found).as_deref(), Some("boats"));
+    assert_eq!(agent(world.decide(question)).as_deref(), Some("l-gent"));
+}
+
+#[test]
+fn a_description_that_the_skill_repeats_is_embedded_once() {
+    let entry = entry("kites", "Fly kites", "Builds kites");
+    let texts: Vec<String> = kgents_directory::all_texts(&entry.card).collect();
+    assert_eq!(entry.card.skills[0].description, entry.card.description);
+    assert_eq!(texts[0].matches("Builds kites").count(), 1);
+}

@@ -1,0 +1,105 @@
+//! What is in the air: the rows as they are stored, by type, and as the decider takes them.
+
+use crate::record::KeptSignal;
+use kgents_engine::deciders::pheromone::Pheromone;
+use kgents_exchange::lineage::Lineage;
+use kgents_gateway::call::Payload;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A stored row.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Row {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub source: String,
+    pub emitted_at_ms: u64,
+    pub initial_intensity: f64,
+    pub half_life_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<Payload>,
+    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    pub reflexes: Lineage,
+}
+
+#[derive(Default)]
+pub(super) struct Rows {
+    pub next: u64,
+    /// By type, so that who senses one does not pay for the others.
+    pub kinds: BTreeMap<String, Kind>,
+}
+
+/// Those of one type, oldest first.
+#[derive(Default)]
+pub(super) struct Kind {
+    /// Number and row, and the row as the decider takes it.
+    pub rows: Vec<(u64, Row)>,
+    pub signals: Vec<Pheromone>,
+}
+
+impl Rows {
+    pub fn len(&self) -> usize {
+        self.kinds.values().map(|kind| kind.rows.len()).sum()
+    }
+
+    pub fn push(&mut self, number: u64, row: Row) {
+        let kind = self.kinds.entry(row.kind.clone()).or_default();
+        kind.signals.push(row.signal());
+        kind.rows.push((number, row));
+    }
+
+    pub fn remove(&mut self, gone: &[u64]) {
+        if gone.is_empty() {
+            return;
+        }
+        self.kinds.retain(|_, kind| {
+            let before = kind.rows.len();
+            kind.rows
+                .retain(|(number, _)| gone.binary_search(number).is_err());
+            if kind.rows.len() != before {
+                kind.signals = kind.rows.iter().map(|(_, row)| row.signal()).collect();
+            }
+            !kind.rows.is_empty()
+        });
+    }
+}
+
+impl Row {
+    pub fn new(signal: &Pheromone, payload: Option<Payload>, reflexes: Lineage) -> Self {
+        Self {
+            kind: signal.kind.clone(),
+            source: signal.source.clone(),
+            emitted_at_ms: signal.emitted_at_ms,
+            initial_intensity: signal.initial_intensity,
+            half_life_ms: signal.half_life_ms,
+            target: signal.target.clone(),
+            ttl_ms: signal.ttl_ms,
+            payload,
+            reflexes,
+        }
+    }
+
+    pub fn kept((number, row): &(u64, Self)) -> KeptSignal {
+        KeptSignal {
+            number: *number,
+            signal: row.signal(),
+        }
+    }
+
+    pub fn signal(&self) -> Pheromone {
+        Pheromone {
+            kind: self.kind.clone(),
+            source: self.source.clone(),
+            emitted_at_ms: self.emitted_at_ms,
+            initial_intensity: self.initial_intensity,
+            half_life_ms: self.half_life_ms,
+            target: self.target.clone(),
+            ttl_ms: self.ttl_ms,
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! How a reflex comes into force, in place of another version of it, and out again.
+
+use super::Reflexes;
+use super::beats::Wakes;
+use super::deployed::{Deployed, Links, Now};
+use super::inbox::News;
+use super::memory::Memory;
+use super::rule::{self, Rule};
+use super::screen::Screens;
+use super::shown::{self, ForgottenReflex};
+use super::version::Version;
+use kgents_engine::reflexes::{self as wit, Cron, Deed, Manifest, Schedule, Trigger};
+use kgents_exchange::principal::Principal;
+use kgents_gateway::call::{Failure, FailureKind};
+use kgents_store::store;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Reflexes that may be deployed at once.
+pub const DEPLOYED_MAX: usize = 50_000;
+
+/// A reflex is not deployed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// It is no good, or does not answer.
+    #[error(transparent)]
+    Rule(#[from] wit::Error),
+    /// A name that cannot be one.
+    #[error("`{0}` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)")]
+    Name(String),
+    /// A schedule that says nothing.
+    #[error("reflex `{reflex}` is never due: {reason}")]
+    Schedule {
+        /// Its name.
+        reflex: String,
+        /// What is wrong.
+        reason: String,
+    },
+    /// There are too many.
+    #[error("{DEPLOYED_MAX} reflexes are deployed, and no more are taken")]
+    Full,
+    /// What it remembers cannot be read.
+    #[error(transparent)]
+    Store(#[from] store::Error),
+}
+
+impl Error {
+    /// Stable name of the failure.
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::Rule(error) => error.code(),
+            Self::Name(_) => "reflex-name",
+            Self::Schedule { .. } => "reflex-schedule",
+            Self::Full => "reflex-full",
+            Self::Store(error) => error.code(),
+        }
+    }
+}
+
+/// What deploying came to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deployment {
+    /// It is new.
+    New,
+    /// It took over from another version.
+    Replaced,
+    /// This version is in force already, or was taken back because it erred.
+    Unchanged,
+}
+
+impl Reflexes {
+    /// Puts a reflex in force that was tried on its examples: under its name, in place of
+    /// the version that may be there, between two stimuli. What it remembers stays, as far
+    /// as it fits; the limits and marks that it had set do not. It is run once on nothing in
+    /// particular first.
+    ///
+    /// # Errors
+    /// Why it is not; the version that was in force stays.
+    pub fn deploy(&self, rule: Arc<dyn Rule>) -> Result<Deployment, Error> {
+        let manifest = rule.manifest().clone();
+        check(&manifest)?;
+        let _one_at_a_time = self.changing.lock();
+        let known = self.deployed.read().get(&*manifest.name).cloned();
+        if known
+            .as_ref()
+            .is_some_and(|known| known.knows(&manifest.version))
+        {
+            return Ok(Deployment::Unchanged);
+        }
+        rule::warm(&*rule)?;
+        let now = self.now();
+        let before = known.as_ref().map(|known| known.version());
+        let (reflex, deployment) = match known {
+            Some(known) => {
+                known.replace(rule, now);
+                self.hands.lift(&known.name);
+                (known, Deployment::Replaced)
+            }
+            None => (Arc::new(self.fresh(rule)?), Deployment::New),
+        };
+        if deployment == Deployment::New {
+            let mut deployed = self.deployed.write();
+            deployed.insert(Arc::clone(&reflex.name), Arc::clone(&reflex));
+            self.hands.metrics.count_deployed(deployed.len());
+        }
+        let is_listed = |version: &Version| is_listed(version.manifest());
+        if before.is_some_and(|before| is_listed(&before)) || is_listed(&reflex.version()) {
+            self.look_again();
+        }
+        self.wake(&reflex, now);
+        tracing::info!(
+            reflex = manifest.name,
+            version = manifest.version,
+            "in force"
+        );
+        Ok(deployment)
+    }
+
+    fn fresh(&self, rule: Arc<dyn Rule>) -> Result<Deployed, Error> {
+        let manifest = rule.manifest();
+        if self.deployed.read().len() >= DEPLOYED_MAX {
+            return Err(Error::Full);
+        }
+        let name: Arc<str> = manifest.name.as_str().into();
+        let svid = format!("spiffe://{}/reflexes/{name}", self.trust_domain);
+        let who = Principal::parse(&svid, &self.trust_domain)
+            .map_err(|_| Error::Name(manifest.name.clone()))?;
+        let stored = self.keeper.stored(&name)?;
+        let memory = Memory::of(&manifest.memory, stored.into_iter());
+        let links = Links {
+            keeper: Arc::clone(&self.keeper),
+            inbox: Arc::clone(&self.inbox),
+            metrics: self.hands.metrics.clone(),
+        };
+        Ok(Deployed::new(name, who, rule, memory, links))
+    }
+
+    /// Takes a reflex out, with the limits and marks it had set; what it remembers stays
+    /// stored. False when there is none.
+    pub fn withdraw(&self, name: &str) -> bool {
+        let _one_at_a_time = self.changing.lock();
+        let gone = {
+            let mut deployed = self.deployed.write();
+            let gone = deployed.remove(name);
+            self.hands.metrics.count_deployed(deployed.len());
+            gone
+        };
+        let Some(gone) = gone else {
+            return false;
+        };
+        gone.withdraw();
+        self.look_again();
+        self.hands.lift(name);
+        self.hands.metrics.forget(name);
+        tracing::info!(reflex = name, "withdrawn");
+        true
+    }
+
+    /// Has the reflex of this name forget what it remembers, also if it is not there any more;
+    /// durable when it returns. Blocks.
+    ///
+    /// # Errors
+    /// `InvalidParams` when there is none, and nothing that one remembered, `Unavailable` when
+    /// the store fails.
+    pub fn forget(&self, name: &str) -> Result<ForgottenReflex, Failure> {
+        // None comes into force meanwhile with what is forgotten.
+        let _one_at_a_time = self.changing.lock();
+        let known = self.deployed.read().get(name).cloned();
+        let groups = match &known {
+            Some(reflex) => reflex.forget(),
+            None => self.keeper.forget(name),
+        };
+        let groups = groups.map_err(|error| {
+            tracing::error!(reflex = name, code = error.code(), %error, "it is not forgotten");
+            let message = "what reflexes remember cannot be changed now";
+            Failure::new(FailureKind::Unavailable, message)
+                .hint("check the disk of the data folder: kgents check")
+        })?;
+        if known.is_none() && groups == 0 {
+            return Err(shown::none(name));
+        }
+        tracing::info!(reflex = name, groups, "what it remembered is forgotten");
+        let name = name.to_owned();
+        Ok(ForgottenReflex { name, groups })
+    }
+
+    /// Has a reflex woken as its version in force says, and not as one before it said.
+    pub(super) fn wake(&self, reflex: &Arc<Deployed>, now: Now) {
+        let wake = reflex.wake.fetch_add(1, Ordering::AcqRel) + 1;
+        let version = reflex.version();
+        let wakes = match &version.manifest().trigger {
+            Trigger::Sense {
+                kind,
+                every,
+                group_by,
+            } => Some(Wakes::Sense {
+                kind: kind.clone(),
+                every: *every,
+                group_by: *group_by,
+            }),
+            Trigger::Schedule(schedule) => Some(Wakes::Schedule(schedule.into())),
+            Trigger::Request { .. } | Trigger::Health { .. } => None,
+        };
+        if let Some(wakes) = wakes {
+            let reflex = (Arc::clone(reflex), wake);
+            self.beats.lock().add(wakes, reflex, now);
+            self.inbox.put(News::Look);
+        }
+    }
+
+    /// Finds anew which reflexes see requests, heed agents' health, and may limit.
+    pub(super) fn look_again(&self) {
+        let deployed = self.deployed.read();
+        self.screens.store(Arc::new(Screens::of(deployed.values())));
+        let heeds = |one: &&Arc<Deployed>| {
+            matches!(one.version().manifest().trigger, Trigger::Health { .. })
+        };
+        let heeding = deployed.values().filter(heeds).cloned().collect();
+        self.heeding.store(Arc::new(heeding));
+        let limits = |one: &Arc<Deployed>| one.version().manifest().may.contains(&Deed::Limit);
+        self.hands.limits.count(deployed.values().any(limits));
+    }
+}
+
+/// Whether lists are kept of such reflexes, which are few: those that see requests or
+/// heed agents' health, and those that may limit.
+fn is_listed(manifest: &Manifest) -> bool {
+    let trigger = &manifest.trigger;
+    matches!(trigger, Trigger::Request { .. } | Trigger::Health { .. })
+        || manifest.may.contains(&Deed::Limit)
+}
+
+/// What a component may say of itself that no reflex can be.
+fn check(manifest: &Manifest) -> Result<(), Error> {
+    if !kgents_gateway::is_label(&manifest.name) {
+        return Err(Error::Name(manifest.name.chars().take(64).collect()));
+    }
+    if let Trigger::Schedule(Schedule::Cron(line)) = &manifest.trigger {
+        Cron::parse(line).map_err(|reason| Error::Schedule {
+            reflex: manifest.name.clone(),
+            reason,
+        })?;
+    }
+    Ok(())
+}

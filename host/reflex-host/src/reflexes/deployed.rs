@@ -1,0 +1,308 @@
+//! One deployed reflex: the version in force, what it remembers, how it behaves. A
+//! new version takes over between two stimuli, and the old one again if it errs.
+
+mod trouble;
+
+use super::diary::{Came, Diary};
+use super::guard::Guard;
+use super::inbox::Inbox;
+use super::keeper::Keeper;
+use super::memory::{GROUPS_MAX, Memory, Unfit};
+use super::rule::Rule;
+use super::version::Version;
+use crate::metrics::ReflexMetrics;
+use arc_swap::{ArcSwap, Guard as Guarded};
+use kgents_engine::reflexes::{Cause, Error, Manifest, Reaction, Stimulus};
+use kgents_exchange::lineage::Lineage;
+use kgents_exchange::principal::Principal;
+use kgents_store::store;
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+use trouble::unjudged;
+
+/// How long a new version is on trial: one that errs meanwhile is taken back.
+const TRIAL: Duration = Duration::from_secs(10 * 60);
+
+/// A moment, by both clocks.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// Milliseconds since the Unix epoch; may go back.
+    pub wall_ms: u64,
+    /// Since the mesh began; never goes back.
+    pub steady: Duration,
+}
+
+/// What wakes a reflex.
+pub(super) struct Woken<'a> {
+    pub stimulus: &'a Stimulus,
+    /// Under what it remembers; empty where it runs for no group.
+    pub remembered: &'a str,
+    pub now: Now,
+    /// How many pheromones are in it.
+    pub seen: usize,
+    /// The reflexes that led to it, as far as they matter to the one of this name.
+    pub lineage: &'a dyn Fn(&str) -> Lineage,
+}
+
+/// Why a reaction was not done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Refusal {
+    /// In words for an operator.
+    pub reason: String,
+    /// Whether the reflex does harm, and has to be stopped.
+    pub is_harm: bool,
+}
+
+/// A deployed reflex.
+pub(super) struct Deployed {
+    pub name: Arc<str>,
+    pub who: Principal,
+    pub diary: Diary,
+    pub guard: Guard,
+    /// Number of its latest trigger: who was told to wake it by an older one does not.
+    pub wake: AtomicU64,
+    /// What it sent that has not come to an end.
+    pub under_way: AtomicUsize,
+    is_withdrawn: AtomicBool,
+    current: ArcSwap<Version>,
+    /// Held while it reacts, where it remembers anything and reacts here.
+    memory: Mutex<Memory>,
+    links: Links,
+}
+
+/// Where a reflex leaves what others take up.
+#[derive(Clone)]
+pub(super) struct Links {
+    pub keeper: Arc<Keeper>,
+    pub inbox: Arc<Inbox>,
+    pub metrics: ReflexMetrics,
+}
+
+impl Deployed {
+    pub fn new(
+        name: Arc<str>,
+        who: Principal,
+        rule: Arc<dyn Rule>,
+        memory: Memory,
+        links: Links,
+    ) -> Self {
+        Self {
+            name,
+            who,
+            diary: Diary::default(),
+            guard: Guard::new(),
+            wake: AtomicU64::new(0),
+            under_way: AtomicUsize::new(0),
+            is_withdrawn: AtomicBool::new(false),
+            current: ArcSwap::from_pointee(Version::new(rule, None, None)),
+            memory: Mutex::new(memory),
+            links,
+        }
+    }
+
+    /// The version in force.
+    pub fn version(&self) -> Arc<Version> {
+        self.current.load_full()
+    }
+
+    /// The same, for a moment only, which costs less.
+    pub fn current(&self) -> Guarded<Arc<Version>> {
+        self.current.load()
+    }
+
+    /// Whether this version is in force, or was taken back.
+    pub fn knows(&self, version: &str) -> bool {
+        let current = self.current.load();
+        let refused = current.refused.as_ref();
+        current.manifest().version == version
+            || refused.is_some_and(|refused| refused.version == version)
+    }
+
+    /// Whether this version is in force; one that reacts may be out by the time it acts.
+    pub fn is_in_force(&self, version: &str) -> bool {
+        !self.is_withdrawn.load(Ordering::Acquire)
+            && self.current.load().manifest().version == version
+    }
+
+    /// Takes it out: whoever still holds it does not wake it any more.
+    pub fn withdraw(&self) {
+        self.is_withdrawn.store(true, Ordering::Release);
+        self.wake.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Puts another version in force, between two stimuli.
+    pub fn replace(&self, rule: Arc<dyn Rule>, now: Now) {
+        // Whoever wakes it as the version before said does not any more.
+        self.wake.fetch_add(1, Ordering::AcqRel);
+        let before = Arc::clone(&self.current.load().rule);
+        let trial = Some((now.steady + TRIAL, before));
+        self.current
+            .store(Arc::new(Version::new(rule, trial, None)));
+        self.guard.forget();
+    }
+
+    /// How many groups it remembers, and how many made room for new ones.
+    pub fn groups(&self) -> (usize, u64) {
+        let memory = self.memory.lock();
+        (memory.groups(), memory.forgotten())
+    }
+
+    /// Forgets all that it remembers; tells of how many groups that was. Blocks.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn forget(&self) -> Result<usize, store::Error> {
+        let mut memory = self.memory.lock();
+        let groups = self.links.keeper.forget(&self.name)?;
+        memory.clear();
+        Ok(groups)
+    }
+
+    /// Lets it react. What it wants is handed to `act`, which does all of it or nothing;
+    /// only what was done is remembered.
+    pub fn run<T>(
+        &self,
+        woken: &Woken<'_>,
+        act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
+    ) -> Option<T> {
+        if self.guard.rests(woken.now.steady) {
+            return None;
+        }
+        self.diary.ran(woken.now.wall_ms, woken.seen);
+        let version = self.current.load();
+        if let Cause::Sense(sensed) = &woken.stimulus.cause
+            && !version.least.is_in(sensed)
+        {
+            // Its condition is false, as running it would tell.
+            self.guard.well();
+            return None;
+        }
+        if version.remembers.is_none() {
+            let reaction = self.react(&version, woken, &[])?;
+            return self.act(&version, woken, &reaction, act);
+        }
+        let mut memory = self.memory.lock();
+        // It may have been stopped, or another version have come, while this one waited.
+        if self.guard.rests(woken.now.steady) {
+            return None;
+        }
+        let version = self.current.load();
+        let group = woken.remembered;
+        let pause = version.pause.as_ref();
+        if pause.is_some_and(|pause| pause.holds(woken.stimulus.now, memory.recall(group))) {
+            self.guard.well();
+            return None;
+        }
+        if memory.declared != version.remembers {
+            memory.declare(&version.manifest().memory);
+            memory.declared = version.remembers;
+        }
+        let mut reaction = if version.rule.is_elsewhere() {
+            // Others would wait on the threads that the whole mesh runs on.
+            let known = memory.recall(group).to_vec();
+            MutexGuard::unlocked(&mut memory, || self.react(&version, woken, &known))?
+        } else {
+            self.react(&version, woken, memory.recall(group))?
+        };
+        let mut remembers = reaction.memory.take();
+        if let Some(Err(unfit)) = remembers.as_ref().map(|entries| memory.check(entries)) {
+            self.refused(woken, unfit.to_string());
+            if unfit != Unfit::TooLarge {
+                return None;
+            }
+            // A caller may have written what is too much.
+            (reaction, remembers) = (unjudged(&version, woken)?, None);
+        }
+        let done = self.act(&version, woken, &reaction, act)?;
+        if let Some(entries) = remembers {
+            let keeper = &self.links.keeper;
+            keeper.keep(&self.name, group, Some(&entries));
+            if let Some(forgotten) = memory.remember(group, entries) {
+                keeper.keep(&self.name, &forgotten, None);
+                self.forgot(memory.forgotten());
+            }
+        }
+        Some(done)
+    }
+
+    /// It forgot a group, so many by now. With more groups than it remembers that goes on
+    /// at each look: it is logged at the first, the tenth, the hundredth and so on.
+    fn forgot(&self, count: u64) {
+        self.links.metrics.forgot();
+        if count.checked_ilog10().map(|digits| 10_u64.pow(digits)) == Some(count) {
+            tracing::warn!(
+                reflex = &*self.name,
+                forgotten = count,
+                "a reflex has more groups than the {GROUPS_MAX} it remembers, and acts on forgotten \
+                 ones as if they were new"
+            );
+        }
+    }
+
+    /// What it wants, if it fired.
+    fn react(
+        &self,
+        version: &Version,
+        woken: &Woken<'_>,
+        memory: &[kgents_engine::reflexes::Entry],
+    ) -> Option<Reaction> {
+        match version.rule.react(woken.stimulus, memory) {
+            Ok(Ok(reaction)) => {
+                self.guard.well();
+                reaction.fired.then_some(reaction)
+            }
+            Ok(Err(fault)) => self.faulted(version, woken, fault),
+            Err(error @ Error::Silent { .. }) => {
+                self.unanswered(version, woken, error.to_string());
+                None
+            }
+            Err(error) => self.erred(version, woken, error.to_string()),
+        }
+    }
+
+    fn act<T>(
+        &self,
+        version: &Version,
+        woken: &Woken<'_>,
+        reaction: &Reaction,
+        act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
+    ) -> Option<T> {
+        match act(version.manifest(), reaction) {
+            Ok((done, mut deeds)) => {
+                if deeds.is_empty() {
+                    deeds.push("remember".to_owned());
+                }
+                self.note(woken, Came::Done(deeds));
+                Some(done)
+            }
+            Err(refusal) if refusal.is_harm => {
+                self.strike(version, woken, refusal.reason);
+                None
+            }
+            Err(refusal) => {
+                self.refused(woken, refusal.reason);
+                None
+            }
+        }
+    }
+
+    fn note(&self, woken: &Woken<'_>, came: Came) {
+        let group = woken.stimulus.group.as_deref();
+        self.links.metrics.came(came.name());
+        self.diary.note(woken.now.wall_ms, group, came);
+    }
+
+    /// Something that it sent out failed.
+    pub fn failed(&self, at_ms: u64, what: String) {
+        let came = Came::Failed(what);
+        self.links.metrics.came(came.name());
+        self.diary.note(at_ms, None, came);
+    }
+
+    /// Whether it is still woken by the trigger of this number.
+    pub fn is_woken_by(&self, wake: u64) -> bool {
+        self.wake.load(Ordering::Acquire) == wake
+    }
+}

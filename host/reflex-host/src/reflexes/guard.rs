@@ -1,0 +1,267 @@
+//! Keeps a reflex from harming its neighbours: one that loops, allocates, traps, floods
+//! or faults without end is stopped for a while, each time twice as long.
+
+use kgents_resilience::RateLimiter;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// First rest.
+const REST: Duration = Duration::from_secs(1);
+/// Longest rest: an operator who has mended what it stumbles over waits no longer.
+const REST_MAX: Duration = Duration::from_secs(60 * 60);
+/// Whoever behaves for so many times its last rest is as good as new.
+const FORGIVEN_AFTER: u32 = 10;
+/// So many evaluation faults in a row are no accident any more.
+const FAULTS_MAX: u32 = 100;
+/// A new version of which nothing but faults came after so many runs is wrong, whoever woke it.
+const FIRST_RUNS: u32 = 20;
+/// What others see of a reflex (pheromones, messages, lines of the log): so many at
+/// once, and then so many a second.
+const DEEDS_AT_ONCE: u32 = 100;
+const DEEDS_PER_SECOND: u32 = 10;
+/// How often the log is told of the same trouble.
+const TOLD_EVERY: Duration = Duration::from_secs(60);
+/// For so long after a fault an operator is told of it.
+const LATELY: Duration = Duration::from_secs(10 * 60);
+
+/// Watches over one reflex.
+pub(super) struct Guard {
+    /// When it may run again, in nanoseconds of the mesh's steady clock; 0: now.
+    rests_until: AtomicU64,
+    /// Evaluation faults in a row.
+    faults: AtomicU32,
+    /// Whether this version ever reacted without one.
+    has_been_well: AtomicBool,
+    record: Mutex<Record>,
+    deeds: RateLimiter,
+}
+
+#[derive(Default)]
+struct Record {
+    strikes: u32,
+    struck_at: Duration,
+    refusals: Told,
+    faults: Told,
+    silences: Told,
+}
+
+/// A trouble that the log is told of now and then.
+#[derive(Default)]
+struct Told {
+    /// When it last was.
+    at: Option<Duration>,
+    /// How often there was this trouble since.
+    untold: u64,
+}
+
+/// What an evaluation fault is beside those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Faults {
+    /// It may be an accident.
+    Few,
+    /// All that came of the first runs of this version; said once.
+    Only,
+    /// Too many in a row.
+    TooMany,
+}
+
+impl Guard {
+    pub fn new() -> Self {
+        Self {
+            rests_until: AtomicU64::new(0),
+            faults: AtomicU32::new(0),
+            has_been_well: AtomicBool::new(false),
+            record: Mutex::default(),
+            deeds: RateLimiter::new(DEEDS_PER_SECOND, Duration::from_secs(1), DEEDS_AT_ONCE),
+        }
+    }
+
+    /// Whether it may not run now.
+    pub fn rests(&self, now: Duration) -> bool {
+        self.rest(now) > Duration::ZERO
+    }
+
+    /// How long it still rests.
+    pub fn rest(&self, now: Duration) -> Duration {
+        let until = Duration::from_nanos(self.rests_until.load(Ordering::Relaxed));
+        until.saturating_sub(now)
+    }
+
+    /// Stops it; tells for how long. None where it rests already: calls that were under way
+    /// when it was stopped are no further offence.
+    pub fn strike(&self, now: Duration) -> Option<Duration> {
+        let mut record = self.record.lock();
+        if self.rests(now) {
+            return None;
+        }
+        let last = rest_after(record.strikes);
+        if now.saturating_sub(record.struck_at) > last * (FORGIVEN_AFTER + 1) {
+            record.strikes = 0;
+        }
+        record.strikes = record.strikes.saturating_add(1);
+        record.struck_at = now;
+        self.faults.store(0, Ordering::Relaxed);
+        let rest = rest_after(record.strikes);
+        let until = u64::try_from((now + rest).as_nanos()).unwrap_or(u64::MAX);
+        self.rests_until.store(until, Ordering::Relaxed);
+        Some(rest)
+    }
+
+    /// Counts an evaluation fault.
+    pub fn fault(&self) -> Faults {
+        let before = self.faults.fetch_add(1, Ordering::Relaxed);
+        match before.saturating_add(1) {
+            FAULTS_MAX.. => Faults::TooMany,
+            FIRST_RUNS if !self.has_been_well.load(Ordering::Relaxed) => Faults::Only,
+            _ => Faults::Few,
+        }
+    }
+
+    /// It reacted without a fault.
+    pub fn well(&self) {
+        // Mostly there is nothing to forget, and others read the same line of memory.
+        if self.faults.load(Ordering::Relaxed) > 0 {
+            self.faults.store(0, Ordering::Relaxed);
+        }
+        if !self.has_been_well.load(Ordering::Relaxed) {
+            self.has_been_well.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Lets it do so many things that others see.
+    pub fn allows(&self, deeds: usize, now: Duration) -> bool {
+        (0..deeds).all(|_| self.deeds.take(now).is_ok())
+    }
+
+    /// It is not let do something. Tells whether to log that: then how often it was not let,
+    /// unlogged, before.
+    pub fn refused(&self, now: Duration) -> Option<u64> {
+        self.record.lock().refusals.again(now)
+    }
+
+    /// An expression of it had no value. Tells whether to log that, like `refused`.
+    pub fn faulted(&self, now: Duration) -> Option<u64> {
+        self.record.lock().faults.again(now)
+    }
+
+    /// Nobody answered where it reacts. Tells whether to log that, like `refused`.
+    pub fn unanswered(&self, now: Duration) -> Option<u64> {
+        self.record.lock().silences.again(now)
+    }
+
+    /// Whether this version faulted lately.
+    pub fn has_faulted(&self, now: Duration) -> bool {
+        let told_at = self.record.lock().faults.at;
+        told_at.is_some_and(|told_at| now.saturating_sub(told_at) < LATELY)
+    }
+
+    /// Another version begins without a record.
+    pub fn forget(&self) {
+        *self.record.lock() = Record::default();
+        self.faults.store(0, Ordering::Relaxed);
+        self.has_been_well.store(false, Ordering::Relaxed);
+        self.rests_until.store(0, Ordering::Relaxed);
+    }
+}
+
+impl Told {
+    /// There is this trouble again. Tells whether to log it: then how often there was,
+    /// unlogged, before.
+    fn again(&mut self, now: Duration) -> Option<u64> {
+        let is_recent = |told_at| now.saturating_sub(told_at) < TOLD_EVERY;
+        if self.at.is_some_and(is_recent) {
+            self.untold = self.untold.saturating_add(1);
+            return None;
+        }
+        self.at = Some(now);
+        Some(std::mem::take(&mut self.untold))
+    }
+}
+
+fn rest_after(strikes: u32) -> Duration {
+    let doubled = strikes.saturating_sub(1).min(16);
+    (REST * (1 << doubled)).min(REST_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn who_errs_again_rests_twice_as_long_and_who_behaves_is_forgiven() {
+        let guard = Guard::new();
+        let mut now = SECOND;
+        for expected in [1, 2, 4, 8] {
+            assert_eq!(guard.strike(now), Some(SECOND * expected));
+            assert_eq!(guard.strike(now), None, "of the same moment");
+            assert!(guard.rests(now) && !guard.rests(now + SECOND * expected));
+            now += SECOND * expected;
+        }
+        now += SECOND * 100;
+        assert_eq!(guard.strike(now), Some(SECOND));
+        for _ in 0..40 {
+            now += guard.rest(now);
+            guard.strike(now);
+        }
+        assert_eq!(guard.rest(now), REST_MAX);
+        guard.forget();
+        assert!(!guard.rests(now));
+    }
+
+    #[test]
+    fn the_log_is_told_of_a_refusal_once_a_minute_and_of_how_many_there_were() {
+        let guard = Guard::new();
+        let told = |second: u32| guard.refused(SECOND * second);
+        assert_eq!([1, 2, 60].map(told), [Some(0), None, None]);
+        assert_eq!([61, 62, 200].map(told), [Some(2), None, Some(1)]);
+        guard.forget();
+        assert_eq!(told(201), Some(0), "another version");
+    }
+
+    #[test]
+    fn faults_count_only_in_a_row() {
+        let guard = Guard::new();
+        guard.well();
+        for _ in 0..2 {
+            assert!((1..FAULTS_MAX).all(|_| guard.fault() == Faults::Few));
+            guard.well();
+        }
+        assert!((1..FAULTS_MAX).all(|_| guard.fault() == Faults::Few));
+        assert_eq!(guard.fault(), Faults::TooMany);
+    }
+
+    #[test]
+    fn a_version_of_which_nothing_but_faults_came_is_told_once() {
+        let guard = Guard::new();
+        for _ in 0..2 {
+            assert!((1..FIRST_RUNS).all(|_| guard.fault() == Faults::Few));
+            assert_eq!(guard.fault(), Faults::Only);
+            assert_eq!(guard.fault(), Faults::Few);
+            guard.well();
+            assert!((0..FIRST_RUNS).all(|_| guard.fault() == Faults::Few));
+            guard.forget();
+        }
+    }
+
+    #[test]
+    fn a_fault_is_told_for_some_minutes_and_of_another_version_never() {
+        let guard = Guard::new();
+        assert!(!guard.has_faulted(SECOND));
+        assert_eq!(guard.faulted(SECOND), Some(0));
+        assert_eq!(guard.faulted(SECOND * 2), None);
+        assert!(guard.has_faulted(SECOND * 60) && !guard.has_faulted(SECOND * 3_600));
+        guard.forget();
+        assert!(!guard.has_faulted(SECOND * 60));
+    }
+
+    #[test]
+    fn a_flood_is_stopped_and_a_steady_flow_is_not() {
+        let guard = Guard::new();
+        assert!(guard.allows(100, SECOND) && !guard.allows(1, SECOND));
+        let now = SECOND * 60;
+        assert!((0..600).all(|step| guard.allows(1, now + SECOND * step / 10)));
+    }
+}

@@ -1,0 +1,52 @@
+//! What reflexes have to hear of that no clock tells: agents' health, and versions that
+//! were taken back.
+
+use kgents_engine::reflexes::Change;
+use kgents_exchange::lineage::Lineage;
+use parking_lot::{Condvar, Mutex};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// News that wait, at most: of what is older the agents' state tells.
+const WAITING_MAX: usize = 10_000;
+
+/// One piece of news.
+#[derive(Clone, Debug)]
+pub(super) enum News {
+    /// An agent's health changed, and which reflexes led to that.
+    Health(Change, Lineage),
+    /// An older version of this reflex is in force again.
+    TakenBack(Arc<str>),
+    /// There is something new to wait for.
+    Look,
+}
+
+/// Holds news until the thread of the reflexes has time.
+#[derive(Default)]
+pub(super) struct Inbox {
+    waiting: Mutex<VecDeque<News>>,
+    came: Condvar,
+}
+
+impl Inbox {
+    pub fn put(&self, news: News) {
+        let mut waiting = self.waiting.lock();
+        if waiting.len() < WAITING_MAX {
+            waiting.push_back(news);
+        } else {
+            tracing::error!(?news, "the reflexes do not keep up: news are left out");
+        }
+        drop(waiting);
+        self.came.notify_one();
+    }
+
+    /// What has come; waits so long for something.
+    pub fn take(&self, patience: Duration) -> VecDeque<News> {
+        let mut waiting = self.waiting.lock();
+        if waiting.is_empty() && !patience.is_zero() {
+            self.came.wait_for(&mut waiting, patience);
+        }
+        std::mem::take(&mut waiting)
+    }
+}

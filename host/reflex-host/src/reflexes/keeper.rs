@@ -1,0 +1,113 @@
+//! Brings what reflexes remember into the store: at once when that is rare, else some
+//! times a second, so that a rule that counts requests does not hold the disk up.
+
+use super::memory::{decode, encode};
+use kgents_engine::reflexes::Entry;
+use kgents_store::store;
+use kgents_store::store::Store;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Shortest time between two commits.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Keeps memories durable, some moments late.
+pub(super) struct Keeper {
+    store: Arc<Store>,
+    /// By key; none for what is forgotten.
+    unsaved: Mutex<HashMap<String, Option<Vec<u8>>>>,
+    /// Held while something is on its way to the store.
+    saving: Mutex<()>,
+    changed: Notify,
+}
+
+impl Keeper {
+    pub fn new(store: Arc<Store>) -> Self {
+        Self {
+            store,
+            unsaved: Mutex::default(),
+            saving: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// What is stored of a reflex, by group. What cannot be read is left out.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn stored(&self, reflex: &str) -> Result<Vec<(String, Vec<Entry>)>, store::Error> {
+        let rows = self.store.reflex_memory(&key(reflex, ""))?;
+        let entries = |(key, bytes): (String, Vec<u8>)| {
+            let group = key.split_once('\0')?.1.to_owned();
+            let entries = decode(&bytes);
+            if entries.is_none() {
+                tracing::warn!(reflex, group, "what a reflex remembered cannot be read");
+            }
+            Some((group, entries?))
+        };
+        Ok(rows.into_iter().filter_map(entries).collect())
+    }
+
+    /// A group's memory from now on; none: it is forgotten.
+    pub fn keep(&self, reflex: &str, group: &str, entries: Option<&[Entry]>) {
+        let mut unsaved = self.unsaved.lock();
+        unsaved.insert(key(reflex, group), entries.map(encode));
+        drop(unsaved);
+        self.changed.notify_one();
+    }
+
+    /// Brings home what changed.
+    ///
+    /// # Errors
+    /// When the store fails; it is tried again with what comes next.
+    pub fn save(&self) -> Result<(), store::Error> {
+        let _one_at_a_time = self.saving.lock();
+        let changes = std::mem::take(&mut *self.unsaved.lock());
+        if changes.is_empty() {
+            return Ok(());
+        }
+        self.store.change_reflex_memory(&changes).inspect_err(|_| {
+            let mut unsaved = self.unsaved.lock();
+            for (key, value) in changes {
+                unsaved.entry(key).or_insert(value);
+            }
+        })
+    }
+
+    /// Forgets all that is kept of a reflex; tells of how many groups that was. Blocks.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn forget(&self, reflex: &str) -> Result<usize, store::Error> {
+        // What is on its way to the store is there before it is looked for.
+        self.save()?;
+        let stored = self.store.reflex_memory(&key(reflex, ""))?;
+        let groups = stored.len();
+        let gone = stored.into_iter().map(|(key, _)| (key, None));
+        self.unsaved.lock().extend(gone);
+        self.save()?;
+        Ok(groups)
+    }
+
+    /// Saves whatever changes, for ever.
+    pub async fn tend(self: &Arc<Self>) {
+        loop {
+            self.changed.notified().await;
+            let keeper = Arc::clone(self);
+            let saving = tokio::task::spawn_blocking(move || keeper.save()).await;
+            if let Ok(Err(error)) = saving {
+                tracing::warn!(code = error.code(), %error, "what reflexes remember is not stored yet");
+                self.changed.notify_one();
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Names hold no NUL.
+fn key(reflex: &str, group: &str) -> String {
+    [reflex, group].join("\0")
+}

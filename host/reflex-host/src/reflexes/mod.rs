@@ -1,0 +1,218 @@
+//! Reflexes (small rules compiled to components) in the running mesh: what wakes them,
+//! what they may do, what they remember. They are asked, never trusted: each has an
+//! identity, and whatever one wants passes the policies first.
+//!
+//! In reading order: `rule` (what reacts), `deployed` (one of them, and its `trouble`) with
+//! `version`, `memory`, `guard` (keeps neighbours from harm) and `diary` (what it did);
+//! `hands` (judges what they want, and does it) with `limits`, `errand` (what the exchange
+//! does for them) and `lineage` (who woke whom); what wakes them: `beats` (clocks) and `air`
+//! (pheromones) at each `pulse`, `inbox` (health), `screen` (requests); [`kept`] (all of
+//! that, for history) and `dry` (a rule that is tried on it); `deploy` (how one comes into
+//! force, and out again); `shown`; and this file.
+
+mod air;
+mod beats;
+mod deploy;
+mod deployed;
+mod diary;
+mod dry;
+mod errand;
+mod guard;
+mod hands;
+mod inbox;
+mod keeper;
+pub mod kept;
+mod limits;
+mod memory;
+mod permissions;
+mod pulse;
+mod rule;
+mod screen;
+mod shown;
+mod version;
+
+pub use deploy::{DEPLOYED_MAX, Deployment, Error};
+pub use deployed::Now;
+pub use dry::{DryRun, PastAir};
+pub use errand::Errand;
+pub use limits::LATELY;
+pub use rule::{Rule, moment};
+pub use shown::{ForgottenReflex, ReflexDetail, ReflexList};
+
+use crate::metrics::ReflexMetrics;
+use arc_swap::ArcSwap;
+use beats::Beats;
+use deployed::Deployed;
+use errand::Errands;
+use hands::Hands;
+use inbox::{Inbox, News};
+use keeper::Keeper;
+use kept::KeptChange;
+use kgents_exchange::clock::Clock;
+use kgents_exchange::ports::Policy;
+use kgents_pheromone_store::Pheromones;
+use kgents_registry::health::Health;
+use kgents_registry::registry::Registry;
+use kgents_routing::routing::Keeping;
+use kgents_store::store;
+use kgents_store::store::Store;
+use parking_lot::{Mutex, RwLock};
+use screen::Screens;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, mpsc};
+
+/// What reflexes work with.
+pub struct Parts {
+    /// May they?
+    pub policy: Arc<dyn Policy>,
+    /// Which agents there are.
+    pub registry: Arc<Registry>,
+    /// What is in the air.
+    pub pheromones: Arc<Pheromones>,
+    /// How agents are doing.
+    pub health: Arc<Health>,
+    /// Where memories are kept.
+    pub store: Arc<Store>,
+    /// What time it is.
+    pub clock: Arc<dyn Clock>,
+    /// Root of their identities.
+    pub trust_domain: String,
+    /// What is counted.
+    pub metrics: ReflexMetrics,
+    /// Where what wakes them is kept, if it is.
+    pub keeping: Option<Keeping>,
+}
+
+/// The reflexes of a mesh.
+pub struct Reflexes {
+    hands: Hands,
+    clock: Arc<dyn Clock>,
+    trust_domain: String,
+    began: Instant,
+    deployed: RwLock<BTreeMap<Arc<str>, Arc<Deployed>>>,
+    /// Held by whoever changes which reflexes there are.
+    changing: Mutex<()>,
+    beats: Mutex<Beats>,
+    screens: ArcSwap<Screens>,
+    heeding: ArcSwap<Vec<Arc<Deployed>>>,
+    inbox: Arc<Inbox>,
+    keeper: Arc<Keeper>,
+    keeping: Option<Keeping>,
+    tidied: Mutex<Duration>,
+    taken_back: Notify,
+}
+
+impl Reflexes {
+    /// None deployed yet; hears of agents' health from now on.
+    pub fn new(parts: Parts) -> Self {
+        let inbox = Arc::new(Inbox::default());
+        let hears = Arc::clone(&inbox);
+        let history = parts
+            .keeping
+            .as_ref()
+            .map(|keeping| keeping.history.clone());
+        parts.health.on_change(Box::new(move |change| {
+            let (change, lineage) = pulse::heard(change);
+            if let Some(history) = &history {
+                history.record(KeptChange(change.clone()));
+            }
+            hears.put(News::Health(change, lineage));
+        }));
+        Self {
+            hands: Hands {
+                policy: parts.policy,
+                registry: parts.registry,
+                pheromones: parts.pheromones,
+                health: parts.health,
+                limits: limits::Limits::default(),
+                errands: Errands::new(),
+                metrics: parts.metrics,
+            },
+            clock: parts.clock,
+            trust_domain: parts.trust_domain,
+            began: Instant::now(),
+            deployed: RwLock::default(),
+            changing: Mutex::default(),
+            beats: Mutex::default(),
+            screens: ArcSwap::default(),
+            heeding: ArcSwap::default(),
+            inbox,
+            keeper: Arc::new(Keeper::new(parts.store)),
+            keeping: parts.keeping,
+            tidied: Mutex::default(),
+            taken_back: Notify::new(),
+        }
+    }
+
+    /// Names of the deployed reflexes, sorted.
+    pub fn names(&self) -> Vec<Arc<str>> {
+        self.deployed.read().keys().cloned().collect()
+    }
+
+    /// The version in force of the reflex of this name; none when there is none.
+    pub fn version(&self, name: &str) -> Option<String> {
+        let deployed = self.deployed.read();
+        let version = deployed.get(name)?.version();
+        Some(version.manifest().version.clone())
+    }
+
+    /// Whether the reflex of this name, if there is one, may refuse requests.
+    pub fn may_deny(&self, name: &str) -> bool {
+        let deployed = self.deployed.read();
+        deployed
+            .get(name)
+            .is_some_and(|reflex| reflex.current().may_deny())
+    }
+
+    /// Waits until a version erred and was taken back, if none was since the last time.
+    pub async fn taken_back(&self) {
+        self.taken_back.notified().await;
+    }
+
+    /// The rule that is in force again under this name, as a newer one was taken back.
+    pub fn took_over(&self, name: &str) -> Option<Arc<dyn Rule>> {
+        let deployed = self.deployed.read();
+        let version = deployed.get(name)?.version();
+        version.refused.as_ref()?;
+        Some(Arc::clone(&version.rule))
+    }
+
+    /// What reflexes want the exchange to do; it comes out here, once.
+    pub fn errands(&self) -> Option<mpsc::Receiver<Errand>> {
+        self.hands.errands.receiver()
+    }
+
+    /// Keeps what they remember durable, for ever.
+    pub async fn tend(&self) {
+        self.keeper.tend().await;
+    }
+
+    /// Brings home what they remember.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn save(&self) -> Result<(), store::Error> {
+        self.keeper.save()
+    }
+
+    fn now(&self) -> Now {
+        Now {
+            wall_ms: self.clock.now_ms(),
+            steady: self.began.elapsed(),
+        }
+    }
+
+    /// Starts the thread that wakes reflexes by the clock; it ends when the mesh does.
+    ///
+    /// # Errors
+    /// When the system gives no thread.
+    pub fn start(self: &Arc<Self>) -> std::io::Result<()> {
+        let (reflexes, inbox) = (Arc::downgrade(self), Arc::clone(&self.inbox));
+        std::thread::Builder::new()
+            .name("kgents-reflexes".to_owned())
+            .spawn(move || pulse::live(&reflexes, &inbox))
+            .map(drop)
+    }
+}

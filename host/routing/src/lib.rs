@@ -1,0 +1,10 @@
+//! Routing: gathers the evidence that the router decider asks for, stage by stage, and never
+//! offers it an agent that the caller may not use.
+//!
+//! [`routing`] is the pipeline and the router port of the exchange, [`decisions`] the route
+//! cache, [`model`] the trained classifier, and [`conversations`] the session affinity.
+
+pub mod conversations;
+pub mod decisions;
+pub mod model;
+pub mod routing;

@@ -1,0 +1,43 @@
+//! Whose are the model's routes? A model names agents, and a question is about agents as
+//! they are now: they are looked up once for each directory, not for each question.
+
+use arc_swap::ArcSwapOption;
+use kgents_classifier::tables::Route;
+use kgents_directory::{Agent, Directory};
+use std::sync::{Arc, Weak};
+
+/// What was looked up last.
+#[derive(Default)]
+pub(super) struct Whose(ArcSwapOption<Found>);
+
+/// The agents behind a model's routes in one directory.
+pub struct Found {
+    /// Held weakly, so that an old directory goes when nobody asks any more.
+    directory: Weak<Directory>,
+    agents: Vec<Option<Arc<Agent>>>,
+}
+
+impl Whose {
+    /// Those of the routes in a directory.
+    pub(super) fn are(&self, routes: &[Route], directory: &Arc<Directory>) -> Arc<Found> {
+        let known = self.0.load_full();
+        let is_same = |found: &Arc<Found>| found.directory.as_ptr() == Arc::as_ptr(directory);
+        if let Some(found) = known.filter(is_same) {
+            return found;
+        }
+        let agent = |route: &Route| directory.agent(&route.agent).cloned();
+        let found = Arc::new(Found {
+            directory: Arc::downgrade(directory),
+            agents: routes.iter().map(agent).collect(),
+        });
+        self.0.store(Some(Arc::clone(&found)));
+        found
+    }
+}
+
+impl Found {
+    /// Whose the route is; none where its agent is gone.
+    pub fn agent(&self, route: u32) -> Option<&Arc<Agent>> {
+        self.agents.get(usize::try_from(route).ok()?)?.as_ref()
+    }
+}

@@ -1,0 +1,357 @@
+//! Who is weighed: those whom the search and the model put forward, as if the agents that
+//! the caller may not be led to were not there.
+
+use super::{Climb, Routing};
+use crate::model::Learnt;
+use kgents_classifier::RANKED_MAX;
+use kgents_directory::successor;
+use kgents_directory::{Agent, Directory, OWN_AGENTS, Via};
+use kgents_engine::deciders::router::{Candidate, Found, Ranked};
+use kgents_gateway::call::Failure;
+use kgents_search::Hit;
+use std::cmp::Ordering;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Candidates that are searched at first; more when the caller may use too few of them.
+pub const CANDIDATES: usize = 32;
+/// Routes that are judged of any question, and ranked at first.
+pub(super) const RANKED: u32 = RANKED_MAX as u32;
+/// How many times as many are looked at next.
+pub(super) const FURTHER: usize = 8;
+/// So many of the first have to be left, for a choice and its alternatives. Whoever comes
+/// after them changes neither.
+const ENOUGH: usize = 6;
+/// So far down it is looked for that many; further only while nobody at all is left.
+const FAR: usize = 2_048;
+
+/// The built-in agent that lists and finds the others.
+const LIBRARY: &str = "l-gent";
+
+/// An agent, and how the words name it.
+type Named<'a> = (&'a Arc<Agent>, Via);
+
+impl Routing {
+    /// The agents that the words name. A display name of several words may be a question as
+    /// well: it names nobody where the classifier leads it to somebody else, unless that is
+    /// one of the mesh's own. None where it would take long to know, and may not.
+    pub(super) fn called<'a>(
+        &self,
+        climb: &mut Climb,
+        directory: &'a Directory,
+    ) -> Result<Option<Vec<Named<'a>>>, Failure> {
+        let mut found: Vec<_> = directory.exact(&climb.asked.normal).collect();
+        let is_display_name = |(_, via): &Named<'_>| *via == Via::Alias;
+        if !climb.asked.normal.contains(' ') || !found.iter().any(is_display_name) {
+            return Ok(Some(found));
+        }
+        // However a name is written, it leads to the same agent.
+        climb.asked.text.clone_from(&climb.asked.normal);
+        let Some(classified) = self.classifier(climb)? else {
+            return Ok(None);
+        };
+        let best = classified.and_then(|classified| classified.agents.into_iter().next());
+        let is_anothers = best.is_some_and(|best| {
+            best.is_taught
+                && best.confidence >= climb.asked.accept
+                && !OWN_AGENTS.contains(&best.agent.as_str())
+                && !found
+                    .iter()
+                    .any(|(agent, _)| is_one(directory, &agent.name, &best.agent))
+        });
+        if is_anothers {
+            found.retain(|named| !is_display_name(named));
+        }
+        Ok(Some(found))
+    }
+
+    /// Those of the best `limit` routes that the question may be led to; none where they
+    /// are so few that later ones count.
+    pub(super) fn among(
+        &self,
+        climb: &mut Climb,
+        learnt: &Learnt,
+        ranked: Vec<Ranked>,
+        limit: u32,
+    ) -> Result<Option<Vec<Ranked>>, Failure> {
+        if limit == RANKED {
+            climb.failing = self.failing(climb, learnt, &ranked)?;
+        }
+        let directory = &climb.asked.directory;
+        let is_all = ranked.len() < limit as usize;
+        let whose = learnt.agents(directory);
+        let known: Vec<(&Arc<Agent>, Ranked)> = ranked
+            .into_iter()
+            .filter_map(|ranked| Some((whose.agent(ranked.route)?, ranked)))
+            .collect();
+        let agents: Vec<&Arc<Agent>> = known.iter().map(|(agent, _)| *agent).collect();
+        let eligible = self.eligible(climb, &agents)?;
+        let mut kept = left(known, &eligible);
+        let enough = if (limit as usize) < FAR { ENOUGH } else { 1 };
+        if !is_all && kept.len() < enough {
+            return Ok(None);
+        }
+        unite(directory, &mut kept, |a, b| b.logit.total_cmp(&a.logit));
+        kept.truncate(RANKED_MAX);
+        Ok(Some(kept.into_iter().map(|(_, ranked)| ranked).collect()))
+    }
+
+    /// Whether the question may be led to all of these routes, and no two of them lead to
+    /// one agent by a successor: then what was judged of them stands.
+    pub(super) fn may_all(
+        &self,
+        climb: &Climb,
+        learnt: &Learnt,
+        routes: &[u32],
+    ) -> Result<bool, Failure> {
+        let whose = learnt.agents(&climb.asked.directory);
+        let agents = routes.iter().map(|route| whose.agent(*route));
+        let Some(agents) = agents.collect::<Option<Vec<&Arc<Agent>>>>() else {
+            return Ok(false);
+        };
+        let is_old = |agent: &&Arc<Agent>| agent.card.deprecated().is_some();
+        if agents.iter().any(is_old) {
+            return Ok(false);
+        }
+        let eligible = self.eligible(climb, &agents)?;
+        Ok(!eligible.contains(&false))
+    }
+
+    /// What the search finds among the agents that the caller may be led to; none
+    /// where that would take long, and may not.
+    pub(super) fn search(&self, climb: &mut Climb) -> Result<Option<Found>, Failure> {
+        let encoder = self.parts.evidence.encoder().map(str::to_owned);
+        if self.parts.evidence.has_encoder() && !climb.may_block {
+            return Ok(None);
+        }
+        let query = self.sentence(climb);
+        let encoder = query.as_ref().and(encoder);
+        let asked = &climb.asked;
+        let mut limit = CANDIDATES;
+        let mut found = loop {
+            let hits = asked.directory.search(&asked.text, query.as_ref(), limit);
+            let agents: Vec<&Arc<Agent>> = hits.iter().map(|(agent, _)| *agent).collect();
+            let eligible = self.eligible(climb, &agents)?;
+            if is_enough(&hits, &eligible, limit) {
+                break left(hits, &eligible);
+            }
+            if !climb.may_block {
+                return Ok(None);
+            }
+            limit = limit.saturating_mul(FURTHER);
+        };
+        unite(&asked.directory, &mut found, |a, b| {
+            let by_meaning = cosine(b).total_cmp(&cosine(a));
+            by_meaning.then(b.lexical.total_cmp(&a.lexical))
+        });
+        found.extend(self.unfound_library(climb, &found, query.is_some())?);
+        let learnt = climb.learnt.as_ref();
+        let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
+            agent: agent.name.clone(),
+            cluster: agent.cluster.to_string(),
+            skill: hit.skill,
+            lexical: hit.lexical,
+            coverage: hit.coverage,
+            vector: hit.vector,
+            is_taught: learnt.is_some_and(|learnt| learnt.is_taught(agent)),
+        };
+        Ok(Some(Found {
+            candidates: found.into_iter().map(candidate).collect(),
+            encoder,
+        }))
+    }
+
+    /// `l-gent` with scores of zero, if the search missed it and the caller may use it. The
+    /// router sends it questions about the agents, whatever their scores.
+    fn unfound_library<'a>(
+        &self,
+        climb: &'a Climb,
+        found: &[(&Arc<Agent>, Hit)],
+        has_vector: bool,
+    ) -> Result<Option<(&'a Arc<Agent>, Hit)>, Failure> {
+        let is_found = found.iter().any(|(agent, _)| agent.name == LIBRARY);
+        let Some(library) = climb.asked.directory.agent(LIBRARY).filter(|_| !is_found) else {
+            return Ok(None);
+        };
+        let hit = Hit {
+            agent: LIBRARY.into(),
+            skill: String::new(),
+            lexical: 0.0,
+            coverage: 0.0,
+            vector: has_vector.then_some(0.0),
+        };
+        let eligible = self.eligible(climb, &[library])?;
+        Ok(eligible.contains(&true).then_some((library, hit)))
+    }
+}
+
+/// Those of a list that are eligible.
+pub(super) fn left<T>(all: Vec<T>, eligible: &[bool]) -> Vec<T> {
+    let judged = all.into_iter().zip(eligible);
+    judged.filter(|(_, is)| **is).map(|(one, _)| one).collect()
+}
+
+/// Whether enough are left of the best `limit` by words, and of those by meaning, or the
+/// search has found everybody.
+fn is_enough(hits: &[(&Arc<Agent>, Hit)], eligible: &[bool], limit: usize) -> bool {
+    let struck = eligible.iter().filter(|is| !**is).count();
+    let is_far = limit >= FAR && struck < hits.len();
+    if is_far || struck + ENOUGH <= limit {
+        return true;
+    }
+    let is_enough_by = |score: fn(&Hit) -> f32| {
+        let scores = hits.iter().map(|(_, hit)| score(hit));
+        let mut first: Vec<(f32, bool)> = scores.zip(eligible.iter().copied()).collect();
+        first.sort_by(|(a, _), (b, _)| b.total_cmp(a));
+        first.truncate(limit);
+        // Whoever has nothing in common with the question is nobody to look for.
+        let is_all = first.len() < limit || first.last().is_none_or(|(score, _)| *score <= 0.0);
+        is_all || first.iter().filter(|(_, is)| *is).count() >= ENOUGH
+    };
+    is_enough_by(|hit| hit.lexical) && is_enough_by(cosine)
+}
+
+fn cosine(hit: &Hit) -> f32 {
+    hit.vector.unwrap_or_default()
+}
+
+/// Of an agent and those that it takes over from only the one that is ahead stays: all of
+/// them lead to it, so they are one answer, and not several that nothing tells apart.
+pub(super) fn unite<'a, T>(
+    directory: &'a Directory,
+    found: &mut Vec<(&'a Arc<Agent>, T)>,
+    best_first: impl Fn(&T, &T) -> Ordering,
+) {
+    let is_old = |agent: &Agent| agent.card.deprecated().is_some();
+    if !found.iter().any(|(agent, _)| is_old(agent)) {
+        return;
+    }
+    found.sort_by(|(a, one), (b, other)| {
+        let successor_first = is_old(a).cmp(&is_old(b));
+        best_first(one, other).then(successor_first)
+    });
+    let mut ahead: HashMap<&'a str, &'a str> = HashMap::new();
+    found.retain(|&(agent, _)| {
+        let heir = successor(directory, agent).unwrap_or(agent);
+        *ahead.entry(&heir.name).or_insert(&agent.name) == agent.name
+    });
+}
+
+/// Whether the same agent answers for both of these, as of an agent and its successor.
+pub(super) fn is_one(directory: &Directory, one: &str, other: &str) -> bool {
+    let answerer = |name: &str| {
+        let agent = directory.agent(name)?;
+        let heir = successor(directory, agent).unwrap_or(agent);
+        Some(heir.name.as_str())
+    };
+    answerer(one).is_some_and(|name| answerer(other) == Some(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kgents_gateway::call::Payload;
+    use kgents_gateway::card::Card;
+    use kgents_registry::registry::{Embedder, Entry, Registry};
+    use kgents_store::store::Store;
+    use serde_json::json;
+
+    /// `new` takes over from `old`, and `other` has nothing to do with them.
+    fn directory() -> (tempfile::TempDir, Arc<Directory>) {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
+        let embedder = Embedder::new(None, Arc::clone(&store));
+        let registry = Registry::open(store, embedder, "here", Vec::new()).unwrap();
+        let entry = |name: &str| {
+            let successor = json!([{
+                "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": "new" }
+            }]);
+            let extensions = if name == "old" { successor } else { json!([]) };
+            let card = json!({
+                "name": name, "description": "does things", "version": "1",
+                "capabilities": { "extensions": extensions },
+                "supportedInterfaces": [
+                    { "url": "http://127.0.0.1:9/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0" }
+                ],
+                "skills": [{ "id": "s", "name": "s", "description": "s", "tags": [] }],
+            });
+            Entry {
+                name: name.into(),
+                card: Card::parse(Payload::of(&card)).unwrap(),
+                source: "api".into(),
+            }
+        };
+        let entries = ["old", "new", "other"].map(entry);
+        registry.put(entries.into()).unwrap();
+        (dir, registry.directory())
+    }
+
+    #[test]
+    fn of_an_agent_and_its_successor_the_one_ahead_stands_for_both() {
+        let (_dir, directory) = directory();
+        let cases: [(&[(&str, f32)], &str); 5] = [
+            (&[("old", 0.5), ("new", 0.49), ("other", 0.1)], "old other"),
+            (&[("old", 0.4), ("new", 0.49), ("other", 0.9)], "other new"),
+            (&[("old", 0.5), ("new", 0.5)], "new"),
+            (&[("old", 0.5), ("new", 0.4), ("old", 0.3)], "old old"),
+            (&[("old", 0.5), ("other", 0.5)], "other old"),
+        ];
+        for (found, expected) in cases {
+            let agent = |name: &str| directory.agent(name).unwrap();
+            let found_by = found.iter().map(|(name, score)| (agent(name), *score));
+            let mut left: Vec<(&Arc<Agent>, f32)> = found_by.collect();
+            unite(&directory, &mut left, |a, b| b.total_cmp(a));
+            let names: Vec<&str> = left.iter().map(|(agent, _)| &*agent.name).collect();
+            assert_eq!(names.join(" "), expected, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn an_agent_and_its_successor_are_one_and_nobody_else_is() {
+        let (_dir, directory) = directory();
+        for (one, other, expected) in [
+            ("old", "new", true),
+            ("new", "old", true),
+            ("other", "other", true),
+            ("old", "other", false),
+            ("other", "new", false),
+            ("gone", "gone too", false),
+        ] {
+            assert_eq!(is_one(&directory, one, other), expected, "{one}, {other}");
+        }
+    }
+
+    #[test]
+    fn it_is_looked_further_where_the_first_are_nearly_all_struck_out() {
+        let (_dir, directory) = directory();
+        let agent = directory.agent("other").unwrap();
+        let hit = |lexical, cosine| Hit {
+            agent: "other".into(),
+            skill: "s".into(),
+            lexical,
+            coverage: 0.0,
+            vector: Some(cosine),
+        };
+        // So many by words and so many by meaning, with how many of each are left.
+        let cases = [
+            (32, (32, 32), (32, 32), true),
+            (32, (32, 32), (6, 6), true),
+            (32, (32, 32), (32, 5), false),
+            (32, (32, 32), (5, 32), false),
+            (32, (1, 32), (1, 0), false),
+            (32, (31, 31), (0, 0), true),
+            (256, (256, 256), (1, 0), false),
+            (FAR, (FAR, FAR), (1, 0), true),
+            (FAR, (FAR, FAR), (0, 0), false),
+        ];
+        for (limit, (words, meanings), (words_left, meanings_left), expected) in cases {
+            let by_words = (0..words).map(|at| (hit(1.0, 0.0), at < words_left));
+            let by_meaning = (0..meanings).map(|at| (hit(0.0, 0.5), at < meanings_left));
+            let all = by_words.chain(by_meaning);
+            let (hits, eligible): (Vec<_>, Vec<bool>) =
+                all.map(|(hit, is)| ((agent, hit), is)).unzip();
+            let case = (words, meanings, words_left, meanings_left);
+            assert_eq!(is_enough(&hits, &eligible, limit), expected, "{case:?}");
+        }
+    }
+}

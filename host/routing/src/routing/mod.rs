@@ -1,0 +1,306 @@
+//! Where does it go? Gathers the evidence that the router asks for, rung by rung,
+//! with every candidate left out that the caller may not see, be routed to and call.
+//!
+//! In reading order: this file, [`climb`] (one question and its evidence), `candidates`
+//! (who is weighed), `usable` over `sight` (whom a caller may be led to), `conversation`
+//! (who has it), `before` (what was decided before), `sentences` (what was encoded before),
+//! `settle` (the short way of a new question), `outage` (who would have had it), [`routed`]
+//! (what came of it), `explain` (how), [`kept`] and `keep` (what history keeps of it).
+
+mod before;
+mod candidates;
+mod climb;
+mod conversation;
+mod explain;
+mod keep;
+pub mod kept;
+mod outage;
+mod port;
+mod routed;
+mod sentences;
+mod settle;
+mod sight;
+mod usable;
+
+pub use candidates::CANDIDATES;
+pub use climb::Climb;
+pub use explain::Explanation;
+pub use keep::Keeping;
+pub use routed::{Routed, ShownDecision, method_name};
+pub use usable::NEEDED;
+
+use crate::decisions::{Circumstances, Decisions, Key, Lead, Scope};
+use crate::model::ModelSource;
+use climb::{Gathered, named, nothing};
+use kgents_directory::{Agent, Directory, Via};
+use kgents_engine::Router;
+use kgents_engine::deciders::router::{Decision, Evidence, Question, Rung, Step};
+use kgents_exchange::ports;
+use kgents_exchange::ports::Asking;
+use kgents_exchange::ports::Policy;
+use kgents_exchange::principal::Principal;
+use kgents_gateway::call::{Failure, FailureKind};
+use kgents_search::words::{normalise, tidy};
+use sentences::Sentences;
+use sight::Sights;
+use std::sync::Arc;
+
+/// Steps a decision may take: one for each rung and the last word.
+const STEPS_MAX: usize = 9;
+
+/// Names whose decision is kept; each some two hundred bytes.
+const NAMED: usize = 4_096;
+
+/// A question, with the view of the mesh in which it is decided.
+pub struct Asked {
+    who: Principal,
+    /// As [`tidy`] has them; a display name of several words as `normal`.
+    text: String,
+    /// As [`normalise`] has them.
+    normal: String,
+    context: Option<String>,
+    /// Name of the rule that leads it somewhere, and where.
+    rule: Option<(String, String)>,
+    explain: bool,
+    directory: Arc<Directory>,
+    scope: Scope,
+    /// None for words that are not remembered.
+    key: Option<Key>,
+    /// The threshold; the mesh's own, unless another is tried.
+    accept: f32,
+    /// As it came in [`Asking::event`].
+    event: String,
+    /// An agent that it is not to be led to, to see what would come of it then.
+    without: Option<String>,
+}
+
+/// What routing is made of.
+pub struct Parts {
+    /// Decides.
+    pub router: Router,
+    /// Which agents there are, and who has which conversation.
+    pub evidence: Arc<dyn ports::Evidence>,
+    /// May they?
+    pub policy: Arc<dyn Policy>,
+    /// What cards and people taught.
+    pub model: Arc<dyn ModelSource>,
+    /// What was decided before.
+    pub decisions: Arc<Decisions>,
+    /// Root of all identities here.
+    pub trust_domain: String,
+    /// This cluster's name.
+    pub cluster: String,
+    /// Smallest probability, 0.0 to 1.0, at which an agent is accepted.
+    pub accept: f32,
+}
+
+/// Routes questions.
+pub struct Routing {
+    parts: Parts,
+    /// What the router said of a name, at a revision of the registry: the same
+    /// inputs give the same decision, and most calls name their agent.
+    named: quick_cache::sync::Cache<(u64, String), Decision>,
+    sentences: Sentences,
+    sights: Sights,
+    keeping: Option<Keeping>,
+}
+
+impl Routing {
+    /// Puts it together.
+    pub fn new(parts: Parts) -> Self {
+        Self {
+            parts,
+            named: quick_cache::sync::Cache::new(NAMED),
+            sentences: Sentences::default(),
+            sights: Sights::default(),
+            keeping: None,
+        }
+    }
+
+    /// Takes a question up.
+    pub fn ask(&self, who: &Principal, asking: &Asking<'_>) -> Climb {
+        let parts = &self.parts;
+        let directory = parts.evidence.directory();
+        let says = parts.model.says();
+        // After these and before the model: what is settled then, the model has learnt.
+        let is_settled = parts.model.is_settled();
+        let learnt = parts.model.learnt();
+        let version = learnt.as_deref().map(|learnt| learnt.version(is_settled));
+        let scope = self.scope(who, &says, version.as_deref());
+        let text = tidy(asking.text);
+        let key = Key::new(scope, &text).filter(|_| asking.without.is_none());
+        let known = key.as_ref().map(|key| key.text().to_owned());
+        let asked = Asked {
+            who: who.clone(),
+            normal: known.unwrap_or_else(|| normalise(&text)),
+            text,
+            context: asking.context.map(str::to_owned),
+            rule: asking
+                .rule
+                .map(|rule| (rule.name.to_owned(), rule.agent.to_owned())),
+            explain: asking.explain,
+            key,
+            directory,
+            scope,
+            accept: parts.accept,
+            event: asking.event.to_owned(),
+            without: asking.without.map(str::to_owned),
+        };
+        Climb::new(asked, learnt, parts.model.rejections())
+    }
+
+    /// What decides beside the question and the fleet.
+    fn scope(&self, who: &Principal, says: &[u8; 32], model: Option<&str>) -> Scope {
+        let parts = &self.parts;
+        Scope::of(&Circumstances {
+            trust_domain: &parts.trust_domain,
+            cluster: &parts.cluster,
+            who: who.policy_key(),
+            policies: parts.policy.digest(),
+            thresholds: &[parts.accept],
+            encoder: parts.evidence.encoder(),
+            says,
+            model,
+        })
+    }
+
+    /// Decides a question if that takes microseconds: by name, from memory, by what
+    /// was learnt of words alone, or by words.
+    ///
+    /// # Errors
+    /// `Unavailable` when a decider fails.
+    pub fn at_once(&self, climb: &mut Climb) -> Result<Option<Routed>, Failure> {
+        if climb.asked.explain {
+            return Ok(None);
+        }
+        climb.may_block = false;
+        self.run(climb)
+    }
+
+    /// Decides a question. Takes milliseconds when an encoder has to be asked: call
+    /// it where that may block.
+    ///
+    /// # Errors
+    /// `Unavailable` when a decider fails.
+    pub fn decide(&self, climb: &mut Climb) -> Result<Routed, Failure> {
+        climb.may_block = true;
+        // Now there is time to wait for who decides the same, and for a shared store.
+        climb.evidence.cache = None;
+        if climb.asked.explain {
+            self.gather_all(climb)?;
+        }
+        let routed = self.run(climb)?;
+        routed.ok_or_else(undecided)
+    }
+
+    /// Decides a question at another threshold than the mesh's, as if nobody had asked
+    /// it before, and remembers nothing. What was gathered stays with the question, so
+    /// that the next threshold costs little. Takes milliseconds like
+    /// [`Routing::decide`].
+    ///
+    /// # Errors
+    /// `Unavailable` when a decider fails.
+    pub fn decide_at(&self, climb: &mut Climb, accept: f32) -> Result<Routed, Failure> {
+        climb.may_block = true;
+        climb.asked.accept = accept;
+        climb.asked.key = None;
+        climb.evidence.cache = None;
+        climb.evidence.similar = None;
+        let routed = self.run(climb)?;
+        routed.ok_or_else(undecided)
+    }
+
+    /// Decides for an agent that was named; whether the caller may see or call
+    /// it is not asked here.
+    ///
+    /// # Errors
+    /// `UnknownAgent`; `Unavailable` when the decider fails.
+    pub fn named(&self, name: &str) -> Result<(Arc<Agent>, Decision), Failure> {
+        let directory = self.parts.evidence.directory();
+        let Some(agent) = directory.agent(name) else {
+            return Err(kgents_directory::unknown(name));
+        };
+        let key = (directory.revision, name.to_owned());
+        if let Some(decision) = self.named.get(&key) {
+            return Ok((Arc::clone(agent), decision));
+        }
+        let question = Question {
+            text: String::new(),
+            target: Some(name.to_owned()),
+            accept: self.parts.accept,
+        };
+        let evidence = Evidence {
+            exact: Some(vec![named(agent, Via::Name)]),
+            ..nothing()
+        };
+        match self.step(&question, &evidence)? {
+            Step::Decided(decision) if decision.agent.as_deref() == Some(name) => {
+                self.named.insert(key, decision.clone());
+                Ok((Arc::clone(agent), decision))
+            }
+            Step::Decided(_) | Step::Need(_) => Err(kgents_directory::unknown(name)),
+        }
+    }
+
+    /// Climbs until it is decided, or until evidence is needed that may not be
+    /// gathered now.
+    fn run(&self, climb: &mut Climb) -> Result<Option<Routed>, Failure> {
+        let question = self.question(climb);
+        let mut lead: Option<Lead<'_>> = None;
+        self.gather_quick(climb, &mut lead)?;
+        let mut next = None;
+        if climb.evidence.cache == Some(None) && climb.evidence.classifier.is_none() {
+            next = match self.settled(&question, climb)? {
+                Some(Step::Decided(decision)) => {
+                    return self.routed(decision, climb, lead).map(Some);
+                }
+                Some(Step::Need(rung)) => Some(rung),
+                None => (climb.evidence.similar == Some(None)).then_some(Rung::Classifier),
+            };
+        }
+        for _ in 0..STEPS_MAX {
+            if let Some(rung) = next {
+                if self.gather(rung, climb, &mut lead)? == Gathered::Later {
+                    return Ok(None);
+                }
+                // What the search does not decide is the fallback's: to look for that is less
+                // than to go through all candidates once more.
+                if rung == Rung::Search && climb.evidence.fallback.is_none() {
+                    self.gather(Rung::Fallback, climb, &mut lead)?;
+                }
+            }
+            match self.step(&question, &climb.evidence)? {
+                Step::Decided(decision) => return self.routed(decision, climb, lead).map(Some),
+                Step::Need(rung) => next = Some(rung),
+            }
+        }
+        Err(undecided())
+    }
+
+    fn question(&self, climb: &Climb) -> Question {
+        Question {
+            text: climb.asked.text.clone(),
+            target: None,
+            accept: climb.asked.accept,
+        }
+    }
+
+    fn step(&self, question: &Question, evidence: &Evidence) -> Result<Step, Failure> {
+        self.parts
+            .router
+            .decide(question, evidence)
+            .map_err(|error| {
+                tracing::error!(code = error.code(), %error, "the router decider failed");
+                Failure::new(FailureKind::Unavailable, "the router cannot decide now")
+                    .hint("try again")
+            })
+    }
+}
+
+fn undecided() -> Failure {
+    tracing::error!("the router asked for the same evidence twice");
+    Failure::new(
+        FailureKind::Internal,
+        "the router did not come to a decision",
+    )
+}

@@ -1,0 +1,70 @@
+//! Who would have had the question, were it not failing its probes? Others are weighed without
+//! it, so that an agent that does the same takes over; but then a mere neighbour seems surer than
+//! it is, and "nobody does this" is not true. So the caller is told.
+
+use super::usable::PassedOver;
+use super::{Climb, Routing};
+use crate::model::Learnt;
+use kgents_directory::{Agent, Status};
+use kgents_engine::deciders::router::{Decision, Method, Ranked};
+use kgents_gateway::call::Failure;
+use std::sync::Arc;
+
+/// Why a decision without that agent rests on less than it should.
+const DEGRADED: &str = "the agent that fits best fails its probes";
+
+impl Routing {
+    /// The agent that the model would accept among these routes and that cannot answer, of those
+    /// that the caller may be led to.
+    pub(super) fn failing(
+        &self,
+        climb: &mut Climb,
+        learnt: &Learnt,
+        ranked: &[Ranked],
+    ) -> Result<Option<String>, Failure> {
+        let whose = learnt.agents(&climb.asked.directory);
+        let known = ranked
+            .iter()
+            .filter_map(|one| Some((whose.agent(one.route)?, *one)));
+        let is_failing = |agent: &Agent| agent.status() == Status::Failed;
+        if !known.clone().any(|(agent, _)| is_failing(agent)) {
+            return Ok(None);
+        }
+        let is_refuted = |agent: &Agent| climb.rejections.rejects(&climb.asked.normal, &agent.name);
+        let known = known.filter(|(agent, _)| !is_refuted(agent));
+        let (agents, ranked): (Vec<&Arc<Agent>>, Vec<Ranked>) = known.unzip();
+        let permitted = self.permitted(&climb.asked, &agents)?;
+        let ranked = super::candidates::left(ranked, &permitted);
+        // That the model fails is told of where it is asked for the decision.
+        let judged = learnt.router.judge(&self.vectors(climb, learnt), &ranked);
+        let best = judged
+            .ok()
+            .flatten()
+            .and_then(|all| all.agents.into_iter().next());
+        let best = best.filter(|best| best.is_taught && best.confidence >= climb.asked.accept);
+        let agent = best.and_then(|best| climb.asked.directory.agent(&best.agent));
+        let Some(agent) = agent.filter(|agent| is_failing(agent)) else {
+            return Ok(None);
+        };
+        let heir = self.heir(&climb.asked, agent)?;
+        Ok(heir.is_none().then(|| agent.name.clone()))
+    }
+}
+
+impl Climb {
+    /// That agent, where the decision was weighed without it; such a one is degraded.
+    pub(super) fn missed(&mut self, decision: &Decision) -> Option<PassedOver> {
+        let agent = match decision.method {
+            Method::Exact | Method::Rule | Method::Cache | Method::Similar => return None,
+            Method::Conversation | Method::Classifier | Method::Search | Method::Fallback => {
+                self.failing.clone()?
+            }
+        };
+        self.degraded = self.degraded.or(Some(DEGRADED));
+        Some(PassedOver {
+            why: format!("`{agent}` fits best, but fails its probes"),
+            agent,
+            is_denied: false,
+        })
+    }
+}

@@ -1,0 +1,74 @@
+//! Routing as the router port of the exchange.
+
+use super::{Routed, Routing, method_name};
+use futures_util::future::BoxFuture;
+use kgents_directory::Agent;
+use kgents_exchange::exchange::blocking;
+use kgents_exchange::ports::{Asking, Route, Router};
+use kgents_exchange::principal::Principal;
+use kgents_gateway::call::Failure;
+use std::sync::Arc;
+
+impl Routing {
+    /// Routes a request: on the calling task if that takes microseconds, otherwise on the
+    /// blocking pool.
+    ///
+    /// # Errors
+    /// `Unavailable` when a decider fails or the mesh is shutting down.
+    pub async fn resolve(
+        self: Arc<Self>,
+        who: &Principal,
+        asking: &Asking<'_>,
+    ) -> Result<Routed, Failure> {
+        let span = tracing::debug_span!("router.resolve");
+        let mut climb = self.ask(who, asking);
+        if let Some(routed) = span.in_scope(|| self.at_once(&mut climb))? {
+            self.keep(climb, &routed);
+            return Ok(routed);
+        }
+        blocking(move || {
+            let routed = span.in_scope(|| self.decide(&mut climb))?;
+            self.keep(climb, &routed);
+            Ok(routed)
+        })
+        .await
+    }
+}
+
+impl Router for Routing {
+    fn by_name(&self, name: &str) -> Result<(Arc<Agent>, &'static str, f32), Failure> {
+        let (agent, decision) = self.named(name)?;
+        Ok((agent, method_name(&decision), decision.confidence))
+    }
+
+    fn route<'a>(
+        self: Arc<Self>,
+        who: &'a Principal,
+        asking: &'a Asking<'a>,
+    ) -> BoxFuture<'a, Result<Route, Failure>> {
+        Box::pin(async move { self.resolve(who, asking).await.map(Route::from) })
+    }
+}
+
+impl From<Routed> for Route {
+    fn from(routed: Routed) -> Self {
+        let method = method_name(&routed.decision);
+        let decision = routed.decision;
+        let alternatives = decision.alternatives.into_iter();
+        Self {
+            agent: routed.agent,
+            method,
+            confidence: decision.confidence,
+            fallback: decision.fallback,
+            reason: decision.reason,
+            alternatives: alternatives
+                .map(|other| (other.agent, other.confidence))
+                .collect(),
+            instead_of: routed.instead_of,
+            denied: routed.denied,
+            ends_conversation: routed.ends_conversation,
+            encoder: routed.encoder,
+            degraded: routed.degraded,
+        }
+    }
+}

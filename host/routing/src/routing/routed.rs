@@ -1,0 +1,333 @@
+//! What came of a question: the decision, who answers by it, and its words in JSON.
+
+use super::kept::is_named;
+use super::usable::PassedOver;
+use super::{Climb, Explanation, Routing};
+use crate::decisions::{Basis, Decided, Lead};
+use kgents_directory::Agent;
+use kgents_engine::deciders::router::{Alternative, Decision, Method, Tier};
+use kgents_exchange::ports::rounded;
+use kgents_exchange::ports::{Action, Ask, Judgement, Resource};
+use kgents_gateway::call::{Failure, FailureKind};
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::sync::{Arc, LazyLock};
+
+/// A decision with everything that led to it.
+#[derive(Clone, Debug)]
+pub struct Routed {
+    /// The router's decision.
+    pub decision: Decision,
+    /// The chosen agent.
+    pub agent: Option<Arc<Agent>>,
+    /// The deprecated agent from which that one takes over.
+    pub instead_of: Option<String>,
+    /// The policies' answer for the chosen agent.
+    pub judgement: Judgement,
+    /// Revision of the registry in which it was decided.
+    pub revision: u64,
+    /// Encoder whose vectors it rests on; `None` where words alone, or a name, decided.
+    pub encoder: Option<Arc<str>>,
+    /// Why it rests on less than it should, in a sentence.
+    pub degraded: Option<&'static str>,
+    /// The agent that the very words name, where nobody was found because policies keep
+    /// the caller from asking it, and let them see it.
+    pub denied: Option<String>,
+    /// Whether it leaves a conversation for nobody, or for who takes what nobody takes.
+    pub ends_conversation: bool,
+    /// What every rung said, where that was asked for.
+    pub explanation: Option<Explanation>,
+}
+
+impl Climb {
+    /// Whom a decision of the router chose, before any successor took over.
+    pub(super) fn chosen(&self, decision: &Decision) -> Option<String> {
+        let remembered = self.evidence.cache.iter().flatten().next();
+        let remembered = remembered.filter(|_| decision.method == Method::Cache);
+        let old = remembered.and_then(|known| known.instead_of.as_ref());
+        old.or(decision.agent.as_ref()).cloned()
+    }
+}
+
+impl Routing {
+    /// What follows from a decision: whose it is now, whether policy lets the caller
+    /// be led there, and what is remembered.
+    pub(super) fn routed(
+        &self,
+        decision: Decision,
+        climb: &mut Climb,
+        lead: Option<Lead<'_>>,
+    ) -> Result<Routed, Failure> {
+        let passed = match climb.asked.explain || decision.fallback {
+            true => self.passed_over(&climb.asked)?,
+            false => None,
+        };
+        let explanation = match climb.asked.explain {
+            true => Some(self.explain(climb, &decision, passed.as_ref())?),
+            false => None,
+        };
+        let passed = passed.filter(|_| decision.fallback);
+        let passed = passed.or_else(|| climb.missed(&decision));
+        let encoder = self.encoder_of(&decision, climb);
+        // A model that was learnt while the encoder failed does not ask it.
+        if decision.method == Method::Classifier && encoder.as_ref() == Some(&STATIC_ENCODER) {
+            climb.degraded = climb.degraded.or(self.parts.evidence.encoder_failure());
+        }
+        if let Some(lead) = lead {
+            keep(lead, &decision, climb, encoder.clone());
+        }
+        let chosen = climb.chosen(&decision);
+        let (mut decision, agent) = self.answerer(decision, climb)?;
+        if let (Method::Cache, Some(served)) = (decision.method, &climb.remembered) {
+            decision.in_scope = decision.in_scope.max(served.decided().in_scope);
+        }
+        let mut denied = None;
+        if let Some(passed) = passed {
+            decision.reason = instead(&passed, &decision);
+            denied = Some(passed.agent).filter(|_| passed.is_denied && agent.is_none());
+        }
+        if decision.fallback
+            && let Some(refuted) = self.refuted(climb)?
+        {
+            let why =
+                format!("`{refuted}` is left out: somebody taught that these words are not for it");
+            decision.reason = format!("{}; {why}", decision.reason);
+        }
+        let judgement = match &agent {
+            Some(agent) => {
+                let ask = Ask::new(Action::Route, Resource::Agent(agent));
+                let mut judged = self.parts.policy.judge(&climb.asked.who, &[ask])?;
+                judged.pop().unwrap_or_else(Judgement::none)
+            }
+            None => Judgement::none(),
+        };
+        // The policies changed since the candidates were judged.
+        if agent.is_some() && !judgement.allowed {
+            let failure = Failure::new(FailureKind::Unavailable, "the policies are changing");
+            return Err(failure.hint("try again"));
+        }
+        let had_conversation = climb.evidence.conversation.iter().flatten().next();
+        Ok(Routed {
+            instead_of: chosen.filter(|name| Some(name) != decision.agent.as_ref()),
+            ends_conversation: decision.fallback && had_conversation.is_some(),
+            decision,
+            agent,
+            judgement,
+            revision: climb.asked.directory.revision,
+            encoder,
+            degraded: climb.degraded,
+            denied,
+            explanation,
+        })
+    }
+
+    /// The agent that answers by a decision: the chosen one, or the successor of one that is
+    /// deprecated, which is said, and so is where there is none to be had. Who names an agent
+    /// gets that one.
+    pub(super) fn answerer(
+        &self,
+        mut decision: Decision,
+        climb: &Climb,
+    ) -> Result<(Decision, Option<Arc<Agent>>), Failure> {
+        let asked = &climb.asked;
+        let chosen = decision.agent.as_deref();
+        let Some(chosen) = chosen.and_then(|name| asked.directory.agent(name)) else {
+            return Ok((decision, None));
+        };
+        let mut agent = chosen;
+        let is_named = decision.method == Method::Exact && is_named(&climb.evidence, &chosen.name);
+        if chosen.card.deprecated().is_some() && !is_named {
+            let why = match self.heir(asked, chosen)? {
+                Some(heir) => {
+                    agent = heir;
+                    let (old, new) = (&chosen.name, &heir.name);
+                    format!("`{old}` is deprecated, and `{new}` takes over")
+                }
+                None => self.heirless(asked, chosen)?,
+            };
+            decision.reason = format!("{}; {why}", decision.reason);
+        }
+        if agent.name != chosen.name {
+            decision.agent = Some(agent.name.clone());
+            decision.cluster = Some(agent.cluster.to_string());
+            let others = &mut decision.alternatives;
+            others.retain(|other| other.agent != agent.name);
+        }
+        // The fallback may be no candidate of the search.
+        let cluster = || agent.cluster.to_string();
+        decision.cluster.get_or_insert_with(cluster);
+        Ok((decision, Some(Arc::clone(agent))))
+    }
+
+    /// The encoder that a decision rests on.
+    fn encoder_of(&self, decision: &Decision, climb: &Climb) -> Option<Arc<str>> {
+        let sentences = || self.parts.evidence.encoder().map(Arc::from);
+        let classified = climb.evidence.classifier.iter().flatten().next();
+        // Without evidence it was settled at once: see `Routing::settled`.
+        let is_words = || classified.map_or(!climb.has_sentence(), |of| of.tier == Tier::Words);
+        match decision.method {
+            Method::Exact | Method::Rule | Method::Conversation => None,
+            Method::Similar => Some(STATIC_ENCODER.clone()),
+            Method::Classifier if is_words() => Some(STATIC_ENCODER.clone()),
+            Method::Cache => climb.remembered.as_ref()?.decided().encoder.clone(),
+            Method::Classifier => sentences(),
+            Method::Search | Method::Fallback if climb.has_sentence() => sentences(),
+            Method::Fallback if classified.is_some() => Some(STATIC_ENCODER.clone()),
+            Method::Search | Method::Fallback => None,
+        }
+    }
+}
+
+/// The reason where somebody was passed over.
+fn instead(passed: &PassedOver, decision: &Decision) -> String {
+    match decision.agent {
+        Some(_) => format!("{}; {}", passed.why, decision.reason),
+        None => passed.why.clone(),
+    }
+}
+
+/// Name of the encoder that is built in; see `kgents_classifier::Table`.
+static STATIC_ENCODER: LazyLock<Arc<str>> = LazyLock::new(|| "kgents-static-64/int8".into());
+
+/// Remembers what may be remembered: what was weighed, with all that it should have
+/// been weighed by. A rule or a conversation is not the words' own.
+fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb, encoder: Option<Arc<str>>) {
+    let basis = match decision.method {
+        Method::Similar => Basis::Similar,
+        Method::Classifier => Basis::Classifier,
+        Method::Search => Basis::Search,
+        Method::Exact | Method::Rule | Method::Conversation | Method::Cache | Method::Fallback => {
+            return lead.nothing();
+        }
+    };
+    let Some(agent) = decision
+        .agent
+        .as_deref()
+        .filter(|_| climb.degraded.is_none())
+    else {
+        return lead.nothing();
+    };
+    let decided = Decided {
+        agent: agent.into(),
+        cluster: decision.cluster.as_deref().unwrap_or_default().into(),
+        confidence: decision.confidence,
+        basis,
+        alternatives: decision.alternatives.iter().map(Into::into).collect(),
+        in_scope: decision.in_scope,
+        by_words_alone: climb.is_by_words_alone(),
+        encoder,
+    };
+    lead.keep(decided, climb.direction());
+}
+
+/// Who would answer a question, and why.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Decision")]
+pub struct ShownDecision<'a> {
+    /// Name of its audit event; feedback names the decision by it.
+    id: &'a str,
+    /// The agent that was chosen; null when nobody fits.
+    agent: Option<&'a str>,
+    /// The cluster that the agent runs in.
+    cluster: Option<&'a str>,
+    /// How it was found: `exact`, `rule`, `conversation`, `cache`, `similar`, `classifier`,
+    /// `search` or `fallback`.
+    method: &'static str,
+    /// Calibrated probability that the agent is the right one, 0.0 to 1.0.
+    confidence: f64,
+    /// Probability that anybody here does this at all, 0.0 to 1.0.
+    in_scope: f64,
+    /// Whether nobody fitted, so that the configured fallback was taken, if there is one.
+    fallback: bool,
+    /// Why, in a sentence.
+    reason: &'a str,
+    /// Revision of the registry in which it was decided.
+    revision: u64,
+    /// The encoder whose vectors it rests on; null where words alone, or a name, decided.
+    encoder: Option<&'a str>,
+    /// Who came next, best first.
+    alternatives: Vec<ShownAlternative<'a>>,
+    /// What the policies say to leading the caller there.
+    policy: ShownPolicy<'a>,
+    /// Why it rests on less than it should; absent where it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    degraded: Option<&'static str>,
+    /// The agent that the very words name, where nobody was found because policies keep the
+    /// caller from asking it; absent otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    denied: Option<&'a str>,
+    /// What every rung said; there where `explain` asked for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    explanation: Option<&'a Explanation>,
+}
+
+/// An agent that was not chosen.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "Alternative")]
+struct ShownAlternative<'a> {
+    /// Its name.
+    agent: &'a str,
+    /// The cluster that it runs in.
+    cluster: &'a str,
+    /// Probability that it is the right one, 0.0 to 1.0.
+    confidence: f64,
+}
+
+/// What the policies say.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "PolicyDecision")]
+struct ShownPolicy<'a> {
+    /// Whether it may be.
+    allowed: bool,
+    /// The policy that decided, or `default-deny`.
+    policy: &'a str,
+    /// All policies that were considered.
+    policies_checked: Vec<&'a str>,
+}
+
+impl Routed {
+    /// As `POST /v1/route` answers it; `id` is the audit event.
+    pub fn shown<'a>(&'a self, id: &'a str) -> ShownDecision<'a> {
+        let alternative = |other: &'a Alternative| ShownAlternative {
+            agent: &other.agent,
+            cluster: &other.cluster,
+            confidence: rounded(other.confidence),
+        };
+        let (decision, judgement) = (&self.decision, &self.judgement);
+        ShownDecision {
+            id,
+            agent: decision.agent.as_deref(),
+            cluster: decision.cluster.as_deref(),
+            method: method_name(decision),
+            confidence: rounded(decision.confidence),
+            in_scope: rounded(decision.in_scope),
+            fallback: decision.fallback,
+            reason: &decision.reason,
+            revision: self.revision,
+            encoder: self.encoder.as_deref(),
+            alternatives: decision.alternatives.iter().map(alternative).collect(),
+            policy: ShownPolicy {
+                allowed: judgement.allowed,
+                policy: &judgement.policy,
+                policies_checked: judgement.checked.iter().map(|id| &**id).collect(),
+            },
+            degraded: self.degraded,
+            denied: self.denied.as_deref(),
+            explanation: self.explanation.as_ref(),
+        }
+    }
+}
+
+/// The closed name of how a decision came about.
+pub fn method_name(decision: &Decision) -> &'static str {
+    match decision.method {
+        Method::Exact => "exact",
+        Method::Rule => "rule",
+        Method::Conversation => "conversation",
+        Method::Cache => "cache",
+        Method::Similar => "similar",
+        Method::Classifier => "classifier",
+        Method::Search => "search",
+        Method::Fallback => "fallback",
+    }
+}

@@ -1,0 +1,158 @@
+//! The gRPC face of A2A, on the port of everything else: a call through codec and
+//! exchange and back, its status after the last message.
+
+use super::{Body, Front};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use http::{HeaderMap, HeaderValue, Request, Response, Version};
+use http_body_util::{Either, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use kgents_exchange::exchange::{Arrival, EventStream, Reply, ReplyBody};
+use kgents_gateway::call::{Failure, FailureKind, Payload, ReplyHead};
+use kgents_gateway::protobuf::Method;
+use kgents_gateway::{RequestHead, door, grpc};
+use tokio::time::{Instant, timeout_at};
+
+/// Whether a request is one of gRPC, whatever it asks for.
+pub fn is_call(request: &Request<Incoming>) -> bool {
+    request.version() == Version::HTTP_2 && grpc::is_grpc(request.headers())
+}
+
+/// Answers a call of gRPC.
+pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body> {
+    let token = door::bearer(request.headers());
+    let base_url = front.base_url(&request);
+    let (parts, body) = request.into_parts();
+    let deadline = grpc::timeout(&parts.headers).and_then(|time| Instant::now().checked_add(time));
+    let head = RequestHead {
+        method: &parts.method,
+        path: parts.uri.path(),
+        query: parts.uri.query(),
+        headers: &parts.headers,
+    };
+    let (method, call) = match grpc::asked(&head) {
+        Ok(method) => {
+            let max = front.body_bytes(token.as_deref(), "");
+            let call = read(front, body, max).await;
+            (
+                Some(method),
+                call.and_then(|message| grpc::decode(&head, method, &message)),
+            )
+        }
+        Err(failure) => (None, Err(failure)),
+    };
+    let reply = run(
+        front,
+        Arrival {
+            call,
+            token,
+            base_url,
+        },
+        deadline,
+    )
+    .await;
+    respond(reply, method, deadline)
+}
+
+async fn read(front: &Front, body: Incoming, max: usize) -> Result<Bytes, Failure> {
+    let body = front.read(body, max.saturating_add(grpc::PREFIX)).await?;
+    grpc::only_message(&body, max)
+}
+
+/// What the exchange answers, if the caller still waits for it by then.
+async fn run(front: &Front, arrival: Arrival, deadline: Option<Instant>) -> Reply {
+    let running = front.exchange.run(arrival);
+    let Some(deadline) = deadline else {
+        return running.await;
+    };
+    timeout_at(deadline, running)
+        .await
+        .unwrap_or_else(|_| Reply {
+            head: ReplyHead::default(),
+            body: ReplyBody::Once(Err(too_late())),
+        })
+}
+
+fn too_late() -> Failure {
+    Failure::new(
+        FailureKind::TimedOut,
+        "the time that the caller gave is over",
+    )
+}
+
+fn respond(
+    reply: Reply,
+    method: Option<&'static Method>,
+    deadline: Option<Instant>,
+) -> Response<Body> {
+    let head = reply.head;
+    let Some(method) = method else {
+        let failure = match reply.body {
+            ReplyBody::Once(Err(failure)) => failure,
+            _ => Failure::new(FailureKind::Internal, "an answer that nobody asked for"),
+        };
+        return failed(&head, &failure);
+    };
+    match reply.body {
+        ReplyBody::Once(result) => {
+            match result.and_then(|payload| grpc::answer(method, &payload)) {
+                Ok(message) => {
+                    let end = Frame::trailers(grpc::trailers(Ok(())));
+                    streamed(&head, stream::iter([Frame::data(message), end]).boxed())
+                }
+                Err(failure) => failed(&head, &failure),
+            }
+        }
+        ReplyBody::Events(events) => streamed(&head, framed(events, method, deadline)),
+    }
+}
+
+/// Events as messages, and after the last one how it ended.
+fn framed(
+    events: EventStream,
+    method: &'static Method,
+    deadline: Option<Instant>,
+) -> BoxStream<'static, Frame<Bytes>> {
+    stream::unfold(Some(events), move |events| async move {
+        let mut events = events?;
+        let next = match deadline {
+            Some(deadline) => timeout_at(deadline, events.next())
+                .await
+                .unwrap_or_else(|_| Some(Err(too_late()))),
+            None => events.next().await,
+        };
+        let message = next.map(|event: Result<Payload, Failure>| {
+            event.and_then(|payload| grpc::answer(method, &payload))
+        });
+        Some(match message {
+            Some(Ok(message)) => (Frame::data(message), Some(events)),
+            Some(Err(failure)) => (Frame::trailers(grpc::trailers(Err(&failure))), None),
+            None => (Frame::trailers(grpc::trailers(Ok(()))), None),
+        })
+    })
+    .boxed()
+}
+
+fn headers(head: &ReplyHead) -> HeaderMap {
+    let mut headers = door::stream_headers(head, grpc::CONTENT);
+    headers.insert(
+        grpc::ACCEPT_ENCODING,
+        HeaderValue::from_static(grpc::IDENTITY),
+    );
+    headers
+}
+
+/// An answer that is its status alone.
+fn failed(head: &ReplyHead, failure: &Failure) -> Response<Body> {
+    let mut response = Response::new(Either::Left(Full::new(Bytes::new())));
+    *response.headers_mut() = headers(head);
+    response.headers_mut().extend(grpc::trailers(Err(failure)));
+    response
+}
+
+fn streamed(head: &ReplyHead, frames: BoxStream<'static, Frame<Bytes>>) -> Response<Body> {
+    let mut response = Response::new(Either::Right(StreamBody::new(frames.map(Ok).boxed())));
+    *response.headers_mut() = headers(head);
+    response
+}

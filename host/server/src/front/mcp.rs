@@ -1,0 +1,283 @@
+//! `/mcp`: the Model Context Protocol at the listener. What it asks for goes through the
+//! exchange like any call; the protocol itself is `kgents_mcp`'s.
+
+use super::OAuth;
+use super::gateways;
+use super::{Body, Front, json, refused};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream;
+use http::request::Parts;
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::{Either, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use kgents_directory::Agent;
+use kgents_exchange::exchange::{Arrival, Exchange, ReplyBody};
+use kgents_gateway::call::{Call, Failure, FailureKind};
+use kgents_gateway::door::bearer;
+use kgents_gateway::{Address, RequestHead, pass};
+use kgents_mcp::guard::share;
+use kgents_mcp::legacy::Serving;
+use kgents_mcp::mesh::{
+    Answered, Exchange as _, Known, Mesh, Passed, Replied, Revision, agent_part,
+};
+use kgents_mcp::{Fault, Reply, fault};
+use std::sync::Arc;
+
+/// The exchange, for whoever shows this token.
+struct Caller {
+    exchange: Exchange,
+    token: Option<String>,
+    base_url: Address,
+    /// What rules may go by of the request's headers.
+    headers: Vec<(String, String)>,
+}
+
+/// Answers a request to a server, or about who gives tokens for it.
+pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body> {
+    let request = match gateways::unpacked(front, request) {
+        Ok(request) => request,
+        Err(refusal) => return *refusal,
+    };
+    let Some(page) = front.mcp.guard.page(request.headers()) else {
+        return serve(front, request).await;
+    };
+    let asked = header::ACCESS_CONTROL_REQUEST_HEADERS;
+    let asked = request.headers().get(asked).cloned();
+    let mut response = if request.method() == Method::OPTIONS {
+        respond(Reply::empty(StatusCode::NO_CONTENT))
+    } else {
+        serve(front, request).await
+    };
+    share(response.headers_mut(), page, asked);
+    response
+}
+
+async fn serve(front: &Front, request: Request<Incoming>) -> Response<Body> {
+    let base_url = front.base_url(&request);
+    let (parts, body) = request.into_parts();
+    let path = parts.uri.path();
+    if let Some(server) = pass::described(path) {
+        let resource = format!("{base_url}{server}");
+        return metadata(&parts.method, &resource, front.oauth.as_ref());
+    }
+    let head = kgents_mcp::Request {
+        method: &parts.method,
+        headers: &parts.headers,
+        authority: parts.uri.authority().map(http::uri::Authority::as_str),
+    };
+    if let Err(reply) = front.mcp.admit(head) {
+        return refuse(front, body, *reply).await;
+    }
+    let token = bearer(&parts.headers);
+    let now = front.exchange.clock.now_ms();
+    let mut caller = Caller {
+        exchange: front.exchange.clone(),
+        token: token.clone(),
+        base_url: base_url.clone(),
+        headers: Vec::new(),
+    };
+    let who = match front.exchange.identity.identify(token.as_deref(), now) {
+        Ok(who) => who,
+        Err(failure) => {
+            // The trail hears of strangers as it does at the other doors.
+            let call = kgents_mcp::mesh::knock();
+            let _ = caller.run(call).await;
+            if failure.kind == FailureKind::Unavailable {
+                // The issuer's keys are not here yet: no other token would help.
+                let fault = Fault::new(fault::INTERNAL, failure.to_string())
+                    .status(StatusCode::SERVICE_UNAVAILABLE);
+                return refuse(front, body, Reply::fault(None, fault)).await;
+            }
+            let metadata = format!("{base_url}{}{path}", pass::METADATA_PATH);
+            let oauth = front.oauth.as_ref();
+            let reply = unauthorized(&failure, &metadata, token.is_some(), oauth);
+            return refuse(front, body, reply).await;
+        }
+    };
+    caller.headers = match kept(&parts) {
+        Ok(headers) => headers,
+        Err(failure) => return refuse(front, body, unreadable(&failure)).await,
+    };
+    let body = match parts.method {
+        Method::POST => match front.read(body, front.body_max).await {
+            Ok(body) => body,
+            Err(failure) => return respond(unreadable(&failure)),
+        },
+        _ => Bytes::new(),
+    };
+    let to = Serving {
+        caller: who.svid().to_owned(),
+        service: match pass::server(path) {
+            Some(pass::Server::Agent(agent)) => {
+                Arc::new(Passed::new(Arc::new(caller), agent.to_owned()))
+            }
+            _ => Arc::new(Mesh::new(Arc::new(caller))),
+        },
+    };
+    respond(front.mcp.answer(head, &body, to).await)
+}
+
+/// The headers that rules may go by, as at the other doors.
+fn kept(parts: &Parts) -> Result<Vec<(String, String)>, Failure> {
+    let head = RequestHead {
+        method: &parts.method,
+        path: parts.uri.path(),
+        query: parts.uri.query(),
+        headers: &parts.headers,
+    };
+    head.kept()
+}
+
+/// Who gives tokens for a server; public, since whoever reads it has none yet.
+/// Source: RFC 9728 §2.
+fn metadata(method: &Method, resource: &str, oauth: Option<&OAuth>) -> Response<Body> {
+    if method != Method::GET {
+        let message = "GET is the method of this document";
+        return refused(&Failure::new(FailureKind::MethodNotAllowed, message));
+    }
+    let mut metadata = serde_json::json!({
+        "resource": resource,
+        "resource_name": "kgents agent mesh",
+        "bearer_methods_supported": ["header"],
+    });
+    if let (Some(oauth), Some(members)) = (oauth, metadata.as_object_mut()) {
+        members.insert(
+            "authorization_servers".into(),
+            [oauth.issuer.as_str()].into(),
+        );
+        if !oauth.scopes.is_empty() {
+            members.insert("scopes_supported".into(), oauth.scopes.clone().into());
+        }
+    }
+    json(&metadata)
+}
+
+/// Answers a request that is not taken. Its body is read all the same: a connection that is
+/// closed on unread bytes is reset, and the answer with it.
+async fn refuse(front: &Front, body: Incoming, reply: Reply) -> Response<Body> {
+    let bytes = kgents_gateway::door::body_bytes(front.body_max, false);
+    let _ = front.read(body, bytes).await;
+    respond(reply)
+}
+
+/// Tells where to get a token, and what is wrong with one that came.
+/// Source: RFC 6750 §3, RFC 9728 §5.1.
+fn unauthorized(
+    failure: &Failure,
+    metadata: &str,
+    has_token: bool,
+    oauth: Option<&OAuth>,
+) -> Reply {
+    let fault = Fault::new(fault::INTERNAL, failure.to_string()).status(StatusCode::UNAUTHORIZED);
+    let mut challenge = format!("Bearer resource_metadata=\"{metadata}\"");
+    if has_token {
+        challenge.push_str(", error=\"invalid_token\"");
+    }
+    if let Some(oauth) = oauth.filter(|oauth| !oauth.scopes.is_empty()) {
+        challenge.push_str(&format!(", scope=\"{}\"", oauth.scopes.join(" ")));
+    }
+    Reply::fault(None, fault).header("www-authenticate", &challenge)
+}
+
+fn unreadable(failure: &Failure) -> Reply {
+    let status = StatusCode::from_u16(failure.words().status).unwrap_or(StatusCode::BAD_REQUEST);
+    Reply::fault(
+        None,
+        Fault::new(fault::PARSE, failure.to_string()).status(status),
+    )
+}
+
+fn respond(reply: Reply) -> Response<Body> {
+    let body = match reply.body {
+        kgents_mcp::Body::Whole(body) => Either::Left(Full::new(body)),
+        kgents_mcp::Body::Stream(pieces) => Either::Right(StreamBody::new(
+            pieces.map(|piece| Ok(Frame::data(piece))).boxed(),
+        )),
+    };
+    let mut response = Response::new(body);
+    *response.status_mut() = reply.status;
+    *response.headers_mut() = reply.headers;
+    response
+}
+
+impl kgents_mcp::mesh::Exchange for Caller {
+    fn run(&self, call: Call) -> BoxFuture<'static, Replied> {
+        let exchange = self.exchange.clone();
+        let call = Call {
+            headers: self.headers.clone(),
+            ..call
+        };
+        let arrival = Arrival {
+            call: Ok(call),
+            token: self.token.clone(),
+            base_url: self.base_url.clone(),
+        };
+        Box::pin(async move {
+            let reply = exchange.run(arrival).await;
+            let body = match reply.body {
+                ReplyBody::Once(result) => Answered::Once(result),
+                ReplyBody::Events(events) => {
+                    let next = |mut events: kgents_exchange::exchange::EventStream| async move {
+                        Some((events.next().await?, events))
+                    };
+                    Answered::Events(stream::unfold(events, next).boxed())
+                }
+            };
+            let head = reply.head;
+            Replied { head, body }
+        })
+    }
+
+    fn agents(&self, part: &str) -> Vec<Known> {
+        let directory = self.exchange.evidence.directory();
+        let known = |agent: &Arc<Agent>| {
+            let is_server = agent.card.is_server();
+            Known {
+                name: agent.name.clone(),
+                skills: agent
+                    .card
+                    .skills
+                    .iter()
+                    .map(|skill| skill.id.clone())
+                    .collect(),
+                streams: agent.card.streaming && !agent.is_own(),
+                is_server,
+                offer: is_server.then(|| self.exchange.dial.offer(agent)).flatten(),
+            }
+        };
+        match directory.agent(part) {
+            Some(agent) if agent_part(&agent.name) == part => vec![known(agent)],
+            // Only a long name is another one there.
+            _ => {
+                let named = directory
+                    .agents()
+                    .filter(|agent| agent.name.starts_with(part));
+                named
+                    .filter(|agent| agent_part(&agent.name) == part)
+                    .map(known)
+                    .collect()
+            }
+        }
+    }
+
+    fn release(&self, session: &str) {
+        self.exchange.dial.release(session);
+    }
+
+    fn revision(&self) -> Revision {
+        let cards = self.exchange.evidence.directory().revision;
+        let offers = self.exchange.dial.offers();
+        // All only grow, so their sum is another one after every change.
+        let found = cards
+            .wrapping_add(offers)
+            .wrapping_add(self.exchange.policy.generation());
+        let changes = self.exchange.control.changes();
+        Revision {
+            found,
+            health: changes.health,
+            pheromones: changes.pheromones,
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Durable state of the nucleus. [`store`] is the redb database. [`journal`] appends audit
+//! records and applies their effects on budgets and [`tasks`]; the audit log is the source of
+//! truth for both.
+
+pub mod journal;
+pub mod store;
+pub mod tasks;

@@ -1,0 +1,74 @@
+//! Whose tasks are: looked up by their caller, and by their id to tell who had one before.
+
+use super::{CALLERS, Error, Store, TASKS, decode, encode};
+use kgents_exchange::ownership::TaskOwner;
+use redb::{ReadableDatabase, ReadableTable, WriteTransaction};
+
+/// Writes owners, and gives those whose tasks are another caller's by that.
+pub(super) fn put(write: &WriteTransaction, owners: &[TaskOwner]) -> Result<Vec<TaskOwner>, Error> {
+    let mut displaced = Vec::new();
+    let mut tasks = write.open_table(TASKS)?;
+    let mut callers = write.open_table(CALLERS)?;
+    for owner in owners {
+        let task = format!("{}\0{}", owner.task, owner.agent);
+        let key = |caller: &str| format!("{caller}\0{task}");
+        tasks.insert(key(&owner.caller).as_str(), encode(owner).as_slice())?;
+        if owner.is_task()
+            && let Some(before) = callers.insert(task.as_str(), owner.caller.as_str())?
+            && before.value() != owner.caller
+        {
+            let caller = before.value().to_owned();
+            tasks.remove(key(&caller).as_str())?;
+            displaced.push(TaskOwner {
+                caller,
+                ..owner.clone()
+            });
+        }
+    }
+    Ok(displaced)
+}
+
+impl TaskStore for Store {
+    fn owners(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Error> {
+        let read = self.db.begin_read()?;
+        let table = read.open_table(TASKS)?;
+        owners_from(&table, &format!("{caller}\0{task}\0"))
+    }
+
+    fn owned(&self, caller: &str) -> Result<Vec<TaskOwner>, Error> {
+        let read = self.db.begin_read()?;
+        let table = read.open_table(TASKS)?;
+        owners_from(&table, &format!("{caller}\0"))
+    }
+}
+
+/// All whose key begins so.
+fn owners_from(
+    table: &impl ReadableTable<&'static str, &'static [u8]>,
+    prefix: &str,
+) -> Result<Vec<TaskOwner>, Error> {
+    let mut owners = Vec::new();
+    for row in table.range(prefix..)? {
+        let (key, value) = row?;
+        if !key.value().starts_with(prefix) {
+            break;
+        }
+        owners.push(decode(key.value(), value.value())?);
+    }
+    Ok(owners)
+}
+
+/// Finds owners that are no longer in memory.
+pub trait TaskStore: Send + Sync {
+    /// Owners of tasks with this id, for this caller, on any agent.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn owners(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, super::Error>;
+
+    /// All tasks of this caller.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn owned(&self, caller: &str) -> Result<Vec<TaskOwner>, super::Error>;
+}

@@ -1,0 +1,283 @@
+//! Who owns which task: the agent that runs it and the caller it belongs to. Whose a
+//! conversation with an agent is, is kept in the same way.
+//! Owners ride in outcome records, live in memory until they are brought into
+//! the store, and are looked up there afterwards. `page` puts what agents tell of a
+//! caller's tasks in order.
+
+use crate::store::TaskStore;
+use kgents_exchange::ownership::{Owned, TaskOwner};
+
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// How many owners that are in the store already are kept at hand.
+const AT_HAND: usize = 16_384;
+
+/// Task owners, in memory and beyond. What is fresh grows until the store takes
+/// it: the interactions of a few seconds, or of as long as the store fails.
+///
+/// INVARIANT: `at_hand` changes only under the lock of `fresh`, and what is put
+/// there was read from the store after it was last emptied of that key.
+///
+/// A task id is only ever looked up
+/// together with the caller who asks: another caller's task does not exist.
+pub struct Tasks {
+    fresh: Mutex<Fresh>,
+    at_hand: quick_cache::sync::Cache<Key, Arc<Vec<TaskOwner>>>,
+    store: Arc<dyn TaskStore>,
+}
+
+/// What is not in the store yet.
+#[derive(Default)]
+struct Fresh {
+    /// By the task's id; none displaces another.
+    owners: HashMap<String, Vec<TaskOwner>>,
+    /// Grows each time owners reach the store.
+    stored: u64,
+}
+
+impl Fresh {
+    fn of(&self, task: &str) -> &[TaskOwner] {
+        self.owners.get(task).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Caller and task id.
+type Key = (String, String);
+
+impl Tasks {
+    /// Owners on top of a store.
+    pub fn new(store: Arc<dyn TaskStore>) -> Self {
+        Self {
+            fresh: Mutex::new(Fresh::default()),
+            at_hand: quick_cache::sync::Cache::new(AT_HAND),
+            store,
+        }
+    }
+
+    /// Remembers an owner, in place of whose that task was before. True when it was not
+    /// known before.
+    pub fn remember(&self, owner: &TaskOwner) -> bool {
+        let key = (owner.caller.clone(), owner.task.clone());
+        let mut fresh = self.fresh.lock();
+        let known = fresh.of(&owner.task);
+        let is_stored = || {
+            let stored = self.at_hand.get(&key);
+            stored.is_some_and(|owners| owners.contains(owner))
+                && !known.iter().any(|later| later.displaces(owner))
+        };
+        if known.contains(owner) || is_stored() {
+            return false;
+        }
+        let owners = fresh.owners.entry(key.1).or_default();
+        owners.retain(|earlier| !owner.displaces(earlier));
+        owners.push(owner.clone());
+        true
+    }
+
+    /// Agents on which `caller` owns a task of this id.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn agents(&self, caller: &str, task: &str) -> Result<Vec<String>, crate::store::Error> {
+        let key = (caller.to_owned(), task.to_owned());
+        let (latest, before) = {
+            let fresh = self.fresh.lock();
+            (fresh.of(task).to_vec(), fresh.stored)
+        };
+        let stored = match self.at_hand.get(&key) {
+            Some(owners) => owners,
+            None => {
+                let owners = Arc::new(self.store.owners(caller, task)?);
+                let fresh = self.fresh.lock();
+                if !owners.is_empty() && fresh.stored == before {
+                    self.at_hand.insert(key, Arc::clone(&owners));
+                }
+                owners
+            }
+        };
+        let stands = |owner: &&TaskOwner| {
+            owner.caller == caller && !latest.iter().any(|later| later.displaces(owner))
+        };
+        let owners = stored.iter().chain(&latest).filter(stands);
+        let mut agents: Vec<String> = owners.map(|owner| owner.agent.clone()).collect();
+        agents.sort_unstable();
+        agents.dedup();
+        Ok(agents)
+    }
+
+    /// All tasks of `caller`, by their agents. Takes as long as there are tasks.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn owned(&self, caller: &str) -> Result<Owned, crate::store::Error> {
+        // Memory first: what goes from there to the store meanwhile is found twice, not never.
+        let latest = self.fresh.lock().owners.clone();
+        let stored = self.store.owned(caller)?;
+        let is_displaced = |owner: &&TaskOwner| {
+            let mut latest = latest.get(&owner.task).into_iter().flatten();
+            latest.any(|later| later.displaces(owner))
+        };
+        let fresh = latest
+            .values()
+            .flatten()
+            .filter(|owner| owner.caller == caller);
+        let mut owned = Owned::new();
+        for owner in stored
+            .iter()
+            .filter(|owner| !is_displaced(owner))
+            .chain(fresh)
+        {
+            let tasks = owned.entry(owner.agent.clone()).or_default();
+            tasks.insert(owner.task.clone());
+        }
+        Ok(owned)
+    }
+
+    /// A copy of what is not in the store yet.
+    pub fn fresh(&self) -> Vec<TaskOwner> {
+        self.fresh
+            .lock()
+            .owners
+            .values()
+            .flatten()
+            .cloned()
+            .collect()
+    }
+
+    /// Forgets owners that have reached the store, and those that they have `displaced` there.
+    pub fn stored(&self, owners: &[TaskOwner], displaced: &[TaskOwner]) {
+        let mut fresh = self.fresh.lock();
+        fresh.stored = fresh.stored.wrapping_add(1);
+        for owner in owners {
+            if let Some(left) = fresh.owners.get_mut(&owner.task) {
+                left.retain(|other| other != owner);
+                if left.is_empty() {
+                    fresh.owners.remove(&owner.task);
+                }
+            }
+        }
+        // What was looked up before is not true any more.
+        for owner in owners.iter().chain(displaced) {
+            self.at_hand
+                .remove(&(owner.caller.clone(), owner.task.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default)]
+    struct Stored(Mutex<Vec<TaskOwner>>);
+
+    impl TaskStore for Stored {
+        fn owners(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, crate::store::Error> {
+            let all = self.0.lock();
+            Ok(all
+                .iter()
+                .filter(|o| o.caller == caller && o.task == task)
+                .cloned()
+                .collect())
+        }
+
+        fn owned(&self, caller: &str) -> Result<Vec<TaskOwner>, crate::store::Error> {
+            let all = self.0.lock();
+            Ok(all.iter().filter(|o| o.caller == caller).cloned().collect())
+        }
+    }
+
+    fn owner(agent: &str, task: &str, caller: &str) -> TaskOwner {
+        TaskOwner {
+            agent: agent.into(),
+            task: task.into(),
+            caller: caller.into(),
+        }
+    }
+
+    #[test]
+    fn a_task_exists_only_for_the_caller_that_owns_it() {
+        let tasks = Tasks::new(Arc::new(Stored::default()));
+        assert!(tasks.remember(&owner("echo", "t1", "ada")));
+        assert!(!tasks.remember(&owner("echo", "t1", "ada")));
+        assert_eq!(tasks.agents("ada", "t1").unwrap(), ["echo"]);
+        assert!(tasks.agents("eve", "t1").unwrap().is_empty());
+    }
+
+    #[test]
+    fn two_agents_may_use_the_same_id() {
+        let tasks = Tasks::new(Arc::new(Stored::default()));
+        tasks.remember(&owner("a", "t1", "ada"));
+        tasks.remember(&owner("b", "t1", "ada"));
+        assert_eq!(tasks.agents("ada", "t1").unwrap(), ["a", "b"]);
+    }
+
+    #[test]
+    fn a_callers_tasks_are_found_in_memory_and_in_the_store() {
+        let store = Arc::new(Stored::default());
+        let tasks = Tasks::new(store.clone());
+        store
+            .0
+            .lock()
+            .extend([owner("a", "t1", "ada"), owner("a", "t9", "eve")]);
+        tasks.remember(&owner("a", "t2", "ada"));
+        tasks.remember(&owner("b", "t1", "ada"));
+        tasks.remember(&owner("b", "t8", "eve"));
+        let owned = tasks.owned("ada").unwrap();
+        let of = |agent: &str| owned[agent].iter().cloned().collect::<Vec<_>>();
+        assert_eq!(
+            (of("a"), of("b")),
+            (vec!["t1".into(), "t2".into()], vec!["t1".into()])
+        );
+        assert!(tasks.owned("eva").unwrap().is_empty());
+    }
+
+    #[test]
+    fn what_reached_the_store_is_found_there() {
+        let store = Arc::new(Stored::default());
+        let tasks = Tasks::new(store.clone());
+        tasks.remember(&owner("a", "t1", "ada"));
+        let fresh = tasks.fresh();
+        store.0.lock().extend(fresh.clone());
+        tasks.stored(&fresh, &[]);
+        assert!(tasks.fresh().is_empty());
+        assert_eq!(tasks.agents("ada", "t1").unwrap(), ["a"]);
+        assert!(
+            !tasks.remember(&owner("a", "t1", "ada")),
+            "it is at hand by now"
+        );
+    }
+
+    #[test]
+    fn an_id_that_an_agent_gives_again_is_the_later_callers_alone() {
+        use crate::store::{LedgerAt, Store};
+        // Whether the store has each owner by the time that the next comes, or is asked.
+        for is_stored in [
+            [false; 3],
+            [true; 3],
+            [true, false, false],
+            [true, true, false],
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
+            let tasks = Tasks::new(store.clone());
+            tasks.remember(&owner("b", "1", "eve"));
+            for (latest, is_stored) in ["eve", "ada", "eve"].into_iter().zip(is_stored) {
+                assert!(tasks.remember(&owner("a", "1", latest)));
+                if is_stored {
+                    let fresh = tasks.fresh();
+                    let displaced = store.bring_up(&LedgerAt::default(), &fresh).unwrap();
+                    tasks.stored(&fresh, &displaced);
+                }
+                for caller in ["ada", "eve"] {
+                    let agents = tasks.agents(caller, "1").unwrap();
+                    assert_eq!(agents.contains(&"a".to_owned()), caller == latest);
+                    assert_eq!(agents.contains(&"b".to_owned()), caller == "eve");
+                    assert!(tasks.owned(caller).unwrap().keys().eq(&agents));
+                }
+            }
+        }
+    }
+}

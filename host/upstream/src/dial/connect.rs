@@ -1,0 +1,128 @@
+//! Connections: names are resolved here, and only addresses that are allowed
+//! come out, so what is connected to is what was judged.
+
+use super::Allow;
+use super::allow::Unfit;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
+use hyper_util::rt::TokioIo;
+use kgents_tls::{Roots, client_config};
+use rustls::ClientConfig;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tower_service::Service;
+
+/// Opens connections, with TLS where the URL says https.
+pub(super) type Connector = HttpsConnector<HttpConnector<Judged>>;
+/// What it opens.
+pub(super) type Socket = MaybeHttpsStream<TokioIo<TcpStream>>;
+
+/// Resolves names and lets only allowed addresses through.
+#[derive(Clone)]
+pub(super) struct Judged {
+    resolver: GaiResolver,
+    allow: Arc<Allow>,
+}
+
+/// Which HTTP is to be spoken over a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Speaks {
+    Http1,
+    /// For gRPC.
+    Http2,
+}
+
+/// A connector that gives up on an address after `connect`. Where the system has no
+/// certificate roots, as in the smallest containers, nobody is trusted over TLS and
+/// the log says so; plain addresses need none.
+///
+/// # Errors
+/// When TLS cannot be set up at all.
+pub(super) fn connector(
+    allow: Arc<Allow>,
+    connect: Duration,
+    speaks: Speaks,
+) -> io::Result<Connector> {
+    connector_with_roots(allow, connect, speaks, None)
+}
+
+/// The same, trusting `roots` instead of the system's certificate authorities.
+pub(super) fn connector_with_roots(
+    allow: Arc<Allow>,
+    connect: Duration,
+    speaks: Speaks,
+    roots: Option<ClientConfig>,
+) -> io::Result<Connector> {
+    let mut http = HttpConnector::new_with_resolver(Judged {
+        resolver: GaiResolver::new(),
+        allow,
+    });
+    http.enforce_http(false);
+    http.set_nodelay(true);
+    http.set_connect_timeout(Some(connect));
+    let config = match roots {
+        Some(config) => config,
+        None => client_config(Roots::System).or_else(|error| {
+            tracing::warn!(%error, "no CA certificates found, so HTTPS agents cannot be called; install ca-certificates");
+            client_config(Roots::Empty)
+        })?,
+    };
+    let tls = HttpsConnectorBuilder::new()
+        .with_tls_config(config)
+        .https_or_http();
+    Ok(match speaks {
+        Speaks::Http1 => tls.enable_http1().wrap_connector(http),
+        Speaks::Http2 => tls.enable_http2().wrap_connector(http),
+    })
+}
+
+/// Checks that a connection does not lead to the mesh itself: such a call would come back
+/// for ever.
+///
+/// # Errors
+/// `Own` where it does.
+pub(super) fn check(socket: &Socket, allow: &Allow) -> Result<(), Unfit> {
+    let tcp = match socket {
+        MaybeHttpsStream::Http(tcp) => tcp.inner(),
+        MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner().inner(),
+    };
+    match (tcp.peer_addr(), tcp.local_addr()) {
+        (Ok(peer), Ok(local)) => allow.check_peer(peer, local),
+        // It is closed already, which whoever uses it finds out.
+        _ => Ok(()),
+    }
+}
+
+impl Service<Name> for Judged {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.resolver.poll_ready(cx)
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        let host = name.as_str().to_owned();
+        let resolving = self.resolver.call(name);
+        let allow = Arc::clone(&self.allow);
+        Box::pin(async move {
+            let found: Vec<SocketAddr> = resolving
+                .await?
+                .filter(|address| allow.permits(address.ip()))
+                .collect();
+            if found.is_empty() {
+                let text = format!("`{host}` has no address the mesh may call");
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+            }
+            Ok(found.into_iter())
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! Fetches agent cards and key sets, and finds a card from its agent's base URL.
+
+use super::json::{broken, read_body};
+use super::pool::{Error, Reply};
+use super::{Dialler, get, redirect, timed_out, unreachable};
+use crate::endpoint::{card_urls, is_card};
+use http::StatusCode;
+use kgents_directory::{Freshness, Newer};
+use kgents_exchange::ports::Dial as _;
+use kgents_gateway::call::{Failure, FailureKind, Payload};
+
+/// Largest card that is fetched.
+const CARD_BYTES_MAX: usize = 1024 * 1024;
+/// The fact of a failure that holds the HTTP status of the answer.
+const STATUS_FACT: &str = "status";
+
+impl Dialler {
+    /// The card at `url`, or at a well-known path below it.
+    pub(super) async fn discover(&self, url: &str, known: &Freshness) -> Newer {
+        self.admits(url)?;
+        let mut failures = Vec::new();
+        for candidate in card_urls(url) {
+            match self.document(&candidate, known).await {
+                Ok((Some(document), _)) if !is_card(&document) => {
+                    let message = format!("`url`: `{candidate}` answered JSON that is not a card");
+                    failures.push(Failure::new(FailureKind::Refused, message));
+                }
+                Err(failure) if failure.kind == FailureKind::Refused => failures.push(failure),
+                found => return found,
+            }
+        }
+        Err(not_found(failures))
+    }
+
+    /// The JSON at `url` and how long it is fresh; no JSON where it has not changed.
+    pub(super) async fn document(&self, url: &str, known: &Freshness) -> Newer {
+        self.admits(url)?;
+        let get = async {
+            let reply = self.get_document(url, known).await.map_err(|e| {
+                unreachable(url, &e).hint("is the agent running, and is that where its card is?")
+            })?;
+            if reply.status == StatusCode::NOT_MODIFIED {
+                reply.let_go();
+                return Ok((None, known.clone()));
+            }
+            if !reply.status.is_success() {
+                let failure = no_card(url, reply.status);
+                return Err(match redirect::target(&reply) {
+                    Some(to) => failure.hint(format!("it redirects to `{to}`; give that URL")),
+                    None => failure,
+                });
+            }
+            let freshness = Freshness::of(&reply.headers);
+            let body = read_body(reply, CARD_BYTES_MAX).await;
+            Ok((Some(body.map_err(|w| broken(url, &w))?), freshness))
+        };
+        let (body, freshness) = tokio::time::timeout(self.timeouts.answer, get)
+            .await
+            .map_err(|_| timed_out(url))??;
+        let parse = |body: bytes::Bytes| {
+            let bom = if body.starts_with(b"\xef\xbb\xbf") {
+                3
+            } else {
+                0
+            };
+            Payload::parse(body.slice(bom..))
+        };
+        let document = body.map(parse).transpose().map_err(|_| {
+            let message = format!("`url`: `{url}` did not answer JSON");
+            Failure::new(FailureKind::Refused, message)
+        })?;
+        Ok((document, freshness))
+    }
+
+    /// Asks in A2A 1.0, and without a version where that is refused: official servers take that
+    /// for 0.3.
+    async fn get_document(&self, url: &str, known: &Freshness) -> Result<Reply, Error> {
+        let mut plain = get();
+        plain.headers.extend(known.conditions());
+        let mut outgoing = plain.clone();
+        outgoing.headers.extend(self.always.clone());
+        let reply = self.pool.follow(url.to_owned(), outgoing).await?;
+        if reply.status != StatusCode::BAD_REQUEST {
+            return Ok(reply);
+        }
+        reply.let_go();
+        self.pool.follow(url.to_owned(), plain).await
+    }
+}
+
+/// One failure for all the URLs that were tried.
+fn not_found(failures: Vec<Failure>) -> Failure {
+    let has_status = |failure: &Failure, statuses: &[&str]| {
+        let mut facts = failure.metadata.iter();
+        facts.any(|(name, value)| name == STATUS_FACT && statuses.contains(&value.as_str()))
+    };
+    let telling = ["401", "403", "301", "302", "307", "308"];
+    if let Some(failure) = failures.iter().find(|one| has_status(one, &telling)) {
+        return failure.clone();
+    }
+    let tried = failures
+        .iter()
+        .map(|one| one.message.trim_start_matches("`url`: "));
+    let message = format!(
+        "`url`: no card was found: {}",
+        tried.collect::<Vec<_>>().join("; ")
+    );
+    Failure::new(FailureKind::Refused, message).hint(GIVE_THE_CARD)
+}
+
+const GIVE_THE_CARD: &str =
+    "give the address of the card, for example http://HOST/.well-known/agent-card.json";
+
+/// The failure for a URL that answered `status` instead of a card.
+pub(super) fn no_card(url: &str, status: StatusCode) -> Failure {
+    let message = format!("`url`: `{url}` answered {}", status.as_u16());
+    let hint = match status {
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+            "it needs credentials: give `kgents agents add` --bearer-file, --bearer-env or --header"
+        }
+        _ => GIVE_THE_CARD,
+    };
+    let failure = Failure::new(FailureKind::Refused, message);
+    failure
+        .hint(hint)
+        .fact(STATUS_FACT, status.as_str().to_owned())
+}

@@ -1,0 +1,232 @@
+//! Calls to agents that speak JSON, by JSON-RPC or as REST.
+
+use super::credentials::Whom;
+use super::pool::{Outgoing, Reply};
+use super::{ANSWER_BYTES_MAX, Dialler, EXTENSIONS, heed, not_asked, redirect, timed_out};
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use kgents_directory::Agent;
+use kgents_exchange::activity::Activity;
+use kgents_exchange::ports::{About, Answer};
+use kgents_gateway::call::{Failure, FailureKind, Operation, Payload};
+use kgents_gateway::head;
+use kgents_gateway::upstream::{self, Events, UpstreamRequest};
+use kgents_gateway::{Binding, Interface};
+use std::sync::atomic::Ordering;
+
+/// JSON-RPC's "method not found", and "invalid request", which early servers answer instead.
+const UNKNOWN_METHOD: [i64; 2] = [-32601, -32600];
+/// What an answer of events is said to be.
+const EVENT_STREAM: &str = "text/event-stream";
+
+impl Dialler {
+    /// Calls an agent. One whose card says A2A 1.0 but which does not know the method is called
+    /// again in 0.3, and in 0.3 from then on if that works.
+    pub(super) async fn call_json(
+        &self,
+        agent: &Agent,
+        interface: &Interface,
+        operation: &Operation,
+        about: &About<'_>,
+    ) -> Result<Answer, Failure> {
+        let old = || Interface {
+            version: head::A2A_VERSION_OLD.to_owned(),
+            ..interface.clone()
+        };
+        let may_be_old = interface.binding == Binding::JsonRpc && !interface.is_old();
+        let is_old = may_be_old && agent.speaks_old.load(Ordering::Relaxed);
+        let is_unknown = |outcome: &Result<Answer, Failure>| {
+            let error = outcome
+                .as_ref()
+                .err()
+                .and_then(|failure| failure.agent_error.as_ref());
+            error.is_some_and(|error| UNKNOWN_METHOD.contains(&error.code))
+        };
+        let remembered = is_old.then(old);
+        let outcome = self
+            .call_once(
+                agent,
+                remembered.as_ref().unwrap_or(interface),
+                operation,
+                about,
+            )
+            .await;
+        if !may_be_old || !is_unknown(&outcome) {
+            return outcome;
+        }
+        // The agent may have been upgraded since, so the retry goes both ways.
+        let other = if is_old { interface.clone() } else { old() };
+        let retried = Box::pin(self.call_once(agent, &other, operation, about)).await;
+        let is_unsupported =
+            matches!(&retried, Err(failure) if failure.kind == FailureKind::Unsupported);
+        if is_unknown(&retried) || is_unsupported {
+            return outcome;
+        }
+        if retried.is_ok() {
+            tracing::warn!(
+                agent = agent.name,
+                card = interface.version,
+                speaks = other.version,
+                "the agent rejected one A2A version and answered in the other"
+            );
+            agent.speaks_old.store(!is_old, Ordering::Relaxed);
+        }
+        retried
+    }
+
+    async fn call_once(
+        &self,
+        agent: &Agent,
+        interface: &Interface,
+        operation: &Operation,
+        about: &About<'_>,
+    ) -> Result<Answer, Failure> {
+        let named = interface.tenant.as_ref().map(|t| operation.for_tenant(t));
+        let operation = named.as_ref().unwrap_or(operation);
+        let request = upstream::request(interface, operation, 1)?;
+        let expect = request.expect.clone();
+        let streaming = operation.streams();
+        let answering = async {
+            let mut reply = self.send(agent, request, about).await?;
+            if let Some(to) = redirect::target(&reply) {
+                let message = format!(
+                    "the agent redirects to `{to}` (HTTP {}); only 307 and 308 within its origin are followed",
+                    reply.status.as_u16()
+                );
+                return Err(Failure::new(FailureKind::Unreachable, message)
+                    .hint("add it again with that endpoint: kgents agents add CARD --url URL"));
+            }
+            heed(about, &reply.headers);
+            let content_type = reply.headers.remove(header::CONTENT_TYPE);
+            let content_type = content_type.as_ref().and_then(|kind| kind.to_str().ok());
+            let status = reply.status;
+            if streaming && status.is_success() && content_type.is_some_and(is_stream) {
+                let (agent, reader) = (agent.name.clone(), Events::new(expect));
+                let activity = about.activity.cloned().unwrap_or_default();
+                return Ok(Answer::Events(events(agent, reply, reader, activity)));
+            }
+            let body = read_body(reply, ANSWER_BYTES_MAX)
+                .await
+                .map_err(|what| broken(&agent.name, &what))?;
+            upstream::answer(&expect, status, content_type, body).map(Answer::Once)
+        };
+        tokio::time::timeout_at(about.deadline, answering)
+            .await
+            .map_err(|_| timed_out(&agent.name))?
+    }
+
+    async fn send(
+        &self,
+        agent: &Agent,
+        request: UpstreamRequest,
+        about: &About<'_>,
+    ) -> Result<Reply, Failure> {
+        let kinds = (request.accept, request.content_type);
+        let mut headers = self.headers(agent, kinds, about).await?;
+        if request.old {
+            in_old_words(&mut headers);
+        }
+        let outgoing = Outgoing {
+            method: request.method,
+            headers,
+            body: request.body,
+        };
+        let whom = (Whom::agent(agent), self.clock.now_ms());
+        self.credentials
+            .ask(&self.pool, whom, request.url, outgoing)
+            .await
+            .map_err(|error| not_asked(agent, &error))
+    }
+}
+
+/// The events of an agent's stream. Who reads them decides how long to wait.
+fn events(
+    agent: String,
+    reply: Reply,
+    events: Events,
+    activity: Activity,
+) -> BoxStream<'static, Result<Payload, Failure>> {
+    let state = (reply, events, agent, false);
+    stream::unfold(state, move |(mut reply, mut events, agent, done)| {
+        let activity = activity.clone();
+        async move {
+            if done {
+                return None;
+            }
+            loop {
+                if let Some(event) = events.next() {
+                    let done = event.is_err();
+                    return Some((event, (reply, events, agent, done)));
+                }
+                match reply.data().await {
+                    None => {
+                        events.finish();
+                        let event = events.next()?;
+                        let done = event.is_err();
+                        return Some((event, (reply, events, agent, done)));
+                    }
+                    Some(Err(error)) => {
+                        tracing::debug!(%error, agent, "the agent's stream broke");
+                        let failure = broken(&agent, "a stream that broke off");
+                        return Some((Err(failure), (reply, events, agent, true)));
+                    }
+                    Some(Ok(data)) => {
+                        let before = events.keep_alives();
+                        events.feed(&data);
+                        if events.keep_alives() > before {
+                            activity.record();
+                        }
+                    }
+                }
+            }
+        }
+    })
+    .boxed()
+}
+
+/// All of an answer, or what is wrong with it.
+pub(super) async fn read_body(mut reply: Reply, max: usize) -> Result<Bytes, String> {
+    let mut whole: Option<Bytes> = None;
+    let mut more = BytesMut::new();
+    while let Some(data) = reply.data().await {
+        let data = data.map_err(|_| "an answer that broke off".to_owned())?;
+        if whole.as_ref().map_or(0, Bytes::len) + more.len() + data.len() > max {
+            return Err(format!("more than {max} bytes"));
+        }
+        // Most answers are one frame: that one is not copied.
+        match (&whole, more.is_empty()) {
+            (None, true) => whole = Some(data),
+            (Some(first), true) => {
+                more.extend_from_slice(first);
+                more.extend_from_slice(&data);
+                whole = None;
+            }
+            _ => more.extend_from_slice(&data),
+        }
+    }
+    Ok(whole.unwrap_or_else(|| more.freeze()))
+}
+
+fn is_stream(content_type: &str) -> bool {
+    content_type
+        .get(..EVENT_STREAM.len())
+        .is_some_and(|kind| kind.eq_ignore_ascii_case(EVENT_STREAM))
+}
+
+/// What a server of A2A 0.3 looks for.
+fn in_old_words(headers: &mut HeaderMap) {
+    let version = HeaderValue::from_static(head::A2A_VERSION_OLD);
+    headers.insert(HeaderName::from_static(head::VERSION_HEADER), version);
+    if let Some(extensions) = headers.get(&EXTENSIONS).cloned() {
+        let name = HeaderName::from_static(head::EXTENSIONS_HEADER_OLD);
+        headers.insert(name, extensions);
+    }
+}
+
+pub(super) fn broken(agent: &str, what: &str) -> Failure {
+    Failure::new(
+        FailureKind::InvalidAgentResponse,
+        format!("`{agent}` answered {what}"),
+    )
+}

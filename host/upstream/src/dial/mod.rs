@@ -1,0 +1,436 @@
+//! The dialler: the only place from which the mesh calls out, and only to
+//! interfaces that are registered and addresses that are allowed.
+//!
+//! Reading order: `allow` (where to), `connect`, `line` and `pool` (how),
+//! `credentials` with `oauth` (as whom), this file (what); `json` for agents that speak JSON,
+//! `channel` and `grpc` for those that speak gRPC, `servers` and their `child` processes
+//! (`desk`, `group`, `launch`) or HTTP transports (`mcp_http`, `mcp_sse`) for those of the Model
+//! Context Protocol; `discovery` fetches cards; `notify` and `post` call what is
+//! no agent.
+
+mod allow;
+mod channel;
+mod child;
+mod connect;
+mod credentials;
+mod desk;
+mod discovery;
+mod group;
+mod grpc;
+mod json;
+mod launch;
+mod line;
+mod mcp_http;
+mod mcp_sse;
+mod notify;
+mod oauth;
+mod pool;
+mod post;
+mod question;
+mod redirect;
+mod servers;
+pub mod variables;
+
+pub use allow::{Allow, Rule};
+pub use credentials::{secret_file, stored_header};
+pub use notify::Courier;
+pub use post::{PostError, Poster};
+
+use crate::probe::Probe;
+use channel::Channels;
+use connect::Speaks;
+use credentials::{Secrets, Whom};
+use futures_util::future::BoxFuture;
+use futures_util::stream::StreamExt;
+use http::header::InvalidHeaderValue;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use kgents_directory::{Agent, Freshness, Newer};
+use kgents_engine::deciders::health::Outcome;
+use kgents_exchange::ports::SvidIssuer;
+use kgents_exchange::ports::{About, Answer, Dial, ServerStatus};
+use kgents_gateway::Binding;
+use kgents_gateway::call::{Failure, FailureKind, Operation, Payload};
+use kgents_gateway::head;
+use kgents_gateway::interface::STARTED;
+use kgents_gateway::upstream;
+use pool::{Error, Keep, Outgoing, Pool};
+use servers::Servers;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Largest whole answer that is read.
+const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Room for the headers of a request, so that they need one allocation.
+const HEADERS_ROOM: usize = 8;
+
+static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+static EXTENSIONS: HeaderName = HeaderName::from_static(head::EXTENSIONS_HEADER);
+
+/// How long the dialler waits.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// For a connection.
+    pub connect: Duration,
+    /// For a whole answer, for the next event of a stream, for a card.
+    pub answer: Duration,
+    /// For the answer to a health probe.
+    pub probe: Duration,
+}
+
+/// Calls agents over HTTP.
+pub struct Dialler {
+    pool: Arc<Pool>,
+    channels: Channels,
+    servers: Servers,
+    allow: Arc<Allow>,
+    timeouts: Timeouts,
+    /// Headers of every request.
+    always: HeaderMap,
+    credentials: Arc<Secrets>,
+    clock: Arc<dyn kgents_exchange::clock::Clock>,
+}
+
+impl Dialler {
+    /// A dialler that reaches what `allow` says.
+    ///
+    /// # Errors
+    /// When TLS cannot be set up at all.
+    pub fn new(
+        allow: Allow,
+        timeouts: Timeouts,
+        authority: Arc<dyn SvidIssuer>,
+        clock: Arc<dyn kgents_exchange::clock::Clock>,
+    ) -> std::io::Result<Self> {
+        let allow = Arc::new(allow);
+        let connector = |speaks| connect::connector(Arc::clone(&allow), timeouts.connect, speaks);
+        let (http1, http2) = (connector(Speaks::Http1)?, connector(Speaks::Http2)?);
+        let pool = Arc::new(Pool::new(http1, Arc::clone(&allow), Keep::default()));
+        let credentials = Arc::new(Secrets::new(authority, Arc::clone(&pool)));
+        let (calls, shows) = (Arc::clone(&pool), Arc::clone(&credentials));
+        Ok(Self {
+            servers: Servers::new(calls, shows, Arc::clone(&clock)),
+            pool,
+            channels: Channels::new(http2, Arc::clone(&allow)),
+            allow,
+            timeouts,
+            always: always(),
+            credentials,
+            clock,
+        })
+    }
+
+    /// All headers of a request that accepts the first of these types and has a body of
+    /// the second.
+    async fn headers(
+        &self,
+        agent: &Agent,
+        (accept, content_type): (&'static str, Option<&'static str>),
+        about: &About<'_>,
+    ) -> Result<HeaderMap, Failure> {
+        let odd = |error: InvalidHeaderValue| {
+            tracing::error!(%error, agent = agent.name, "the upstream request cannot be built");
+            let message = format!("agent `{}` cannot be asked that", agent.name);
+            Failure::new(FailureKind::Unreachable, message)
+        };
+        let mut headers = HeaderMap::with_capacity(HEADERS_ROOM);
+        headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
+        let trace = HeaderValue::try_from(about.trace.traceparent()).map_err(odd)?;
+        headers.insert(&TRACEPARENT, trace);
+        for (name, value) in &about.trace.propagated {
+            if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), value.try_into()) {
+                headers.insert(name, value);
+            }
+        }
+        if let Some(extensions) = about.extensions {
+            let extensions = HeaderValue::try_from(extensions).map_err(odd)?;
+            headers.insert(&EXTENSIONS, extensions);
+        }
+        for (name, value) in &self.always {
+            headers.insert(name, value.clone());
+        }
+        if let Some(content_type) = content_type {
+            let content_type = HeaderValue::from_static(content_type);
+            headers.insert(header::CONTENT_TYPE, content_type);
+        }
+        let (whom, now_ms) = (Whom::agent(agent), self.clock.now_ms());
+        self.credentials.add(&mut headers, whom, now_ms).await?;
+        Ok(headers)
+    }
+
+    async fn call(
+        &self,
+        agent: &Agent,
+        operation: &Operation,
+        about: &About<'_>,
+    ) -> Result<Answer, Failure> {
+        let Some(interface) = agent.card.interface_for(upstream::dialect(operation)) else {
+            let message = format!("agent `{}` has no interface", agent.name);
+            return Err(Failure::new(FailureKind::Unreachable, message));
+        };
+        match interface.binding {
+            Binding::Grpc => self.call_grpc(agent, interface, operation, about).await,
+            Binding::Mcp => self.call_mcp(agent, operation, about).await,
+            Binding::JsonRpc | Binding::HttpJson => {
+                self.call_json(agent, interface, operation, about).await
+            }
+        }
+    }
+}
+
+impl Dial for Dialler {
+    fn dial<'a>(
+        &'a self,
+        agent: &'a Agent,
+        operation: &'a Operation,
+        about: &'a About<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>> {
+        Box::pin(async move {
+            match self.call(agent, operation, about).await {
+                Ok(Answer::Events(events)) => {
+                    let name = agent.name.clone();
+                    let events =
+                        events.map(move |event| event.map_err(|failure| named(&name, failure)));
+                    Ok(Answer::Events(events.boxed()))
+                }
+                answered => answered.map_err(|failure| {
+                    // It may have moved: then its card says where to.
+                    if failure.kind == FailureKind::Unreachable {
+                        agent.renewal.doubt();
+                    }
+                    named(&agent.name, failure)
+                }),
+            }
+        })
+    }
+
+    fn admits(&self, url: &str) -> Result<(), Failure> {
+        // Cards and their sources are shown to whoever may see the agent.
+        if names_user(url) {
+            let message = "`url`: it holds a user or password, which would be shown";
+            return Err(Failure::new(FailureKind::Refused, message).hint(
+                "leave it out; name the secret under `credentials` in a card file in agents/",
+            ));
+        }
+        // Who may have one started is judged where cards come from.
+        if url.starts_with(STARTED) {
+            return Ok(());
+        }
+        self.allow.check_url(url).map_err(|reason| {
+            Failure::new(FailureKind::Refused, format!("`url`: {reason}")).hint(reason.hint())
+        })
+    }
+
+    fn fetch_card<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
+        Box::pin(async move {
+            let (card, _) = self.document(url, &Freshness::default()).await?;
+            card.ok_or_else(|| discovery::no_card(url, StatusCode::NOT_MODIFIED))
+        })
+    }
+
+    fn fetch_newer<'a>(&'a self, url: &'a str, known: &'a Freshness) -> BoxFuture<'a, Newer> {
+        Box::pin(self.discover(url, known))
+    }
+
+    fn fetch_server<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
+        Box::pin(async move {
+            if url.starts_with(STARTED) {
+                let message = "`mcp`: that is a program which the mesh starts itself";
+                return Err(Failure::new(FailureKind::Refused, message)
+                    .hint("name it under `mcp` in mesh.yaml"));
+            }
+            self.admits(url)?;
+            let reading = tokio::time::timeout(self.timeouts.answer, self.servers.card(url));
+            reading.await.map_err(|_| timed_out(url))?
+        })
+    }
+
+    fn offer(&self, agent: &Agent) -> Option<Payload> {
+        self.servers.offer(agent)
+    }
+
+    fn server_status(&self, agent: &Agent) -> ServerStatus {
+        self.servers.status(agent)
+    }
+
+    fn offers(&self) -> u64 {
+        self.servers.offers()
+    }
+
+    fn offer_changed<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let remote = self.servers.of(agent);
+            // It may not say so to the mesh, which listens in a session of its own.
+            tokio::select! {
+                () = self.servers.changed(agent) => {}
+                () = remote.lists_changed() => {}
+            }
+        })
+    }
+
+    fn keep_servers(&self, agents: &[Arc<Agent>]) {
+        let is_known = |name: &str| agents.iter().any(|agent| agent.name == name);
+        self.servers.keep(is_known);
+    }
+
+    fn release(&self, session: &str) {
+        self.servers.release(session);
+    }
+
+    fn close_servers(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.servers.close())
+    }
+
+    fn read_offer<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Result<Payload, Failure>> {
+        Box::pin(async move {
+            let reading = tokio::time::timeout(self.timeouts.answer, self.servers.read(agent));
+            reading.await.map_err(|_| timed_out(&agent.name))?
+        })
+    }
+}
+
+/// Whether a URL has something before an `@` in its authority.
+fn names_user(url: &str) -> bool {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    authority.contains('@')
+}
+
+impl Probe for Dialler {
+    fn probe<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            let Some(interface) = agent.card.interface() else {
+                return Outcome::Unreachable;
+            };
+            if interface.binding == Binding::Grpc {
+                return self.probe_grpc(&interface.url).await;
+            }
+            let budget = self.timeouts.probe;
+            let asked = tokio::time::Instant::now();
+            if agent.card.program.is_some() {
+                let answering = self.servers.is_there(agent);
+                return match tokio::time::timeout(budget, answering).await {
+                    Err(_) => Outcome::TimedOut(millis(budget)),
+                    Ok(false) => Outcome::Unreachable,
+                    Ok(true) => Outcome::Answered(millis(asked.elapsed())),
+                };
+            }
+            // Something answers there, but never as an MCP server.
+            let status = agent.card.is_server().then(|| self.servers.status(agent));
+            if status.is_some_and(|status| status.tools.is_none() && status.error.is_some()) {
+                return Outcome::Unreachable;
+            }
+            let asking = self.pool.ask(interface.url.clone(), get());
+            match tokio::time::timeout(budget, asking).await {
+                Err(_) => Outcome::TimedOut(millis(budget)),
+                Ok(Err(_)) => Outcome::Unreachable,
+                Ok(Ok(reply)) => {
+                    let (status, elapsed) = (reply.status, asked.elapsed());
+                    reply.let_go();
+                    if status.is_server_error() {
+                        Outcome::Status(status.as_u16())
+                    } else {
+                        Outcome::Answered(millis(elapsed))
+                    }
+                }
+            }
+        })
+    }
+}
+
+fn millis(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
+
+/// Notes which extensions an answer says were used.
+fn heed(about: &About<'_>, headers: &HeaderMap) {
+    if let Some(activated) = about.activated
+        && let Some(said) = head::extensions(headers)
+    {
+        let _ = activated.set(said);
+    }
+}
+
+fn always() -> HeaderMap {
+    upstream::HEADERS
+        .into_iter()
+        .map(|(name, value)| {
+            let name = HeaderName::from_static(name);
+            (name, HeaderValue::from_static(value))
+        })
+        .collect()
+}
+
+/// What a card or a key set may be served as. Kubernetes answers 406 without the second.
+pub const ACCEPT_DOCUMENT: &str = "application/json, application/jwk-set+json";
+
+/// A plain question for JSON.
+fn get() -> Outgoing {
+    let json = HeaderValue::from_static(ACCEPT_DOCUMENT);
+    Outgoing {
+        headers: HeaderMap::from_iter([(header::ACCEPT, json)]),
+        ..Outgoing::default()
+    }
+}
+
+/// Why an agent got no request, or gave no answer to it.
+fn not_asked(agent: &Agent, error: &Error) -> Failure {
+    match error {
+        Error::Unfit(reason) => {
+            let message = format!("agent `{}`: {reason}", agent.name);
+            Failure::new(FailureKind::Unreachable, message).hint(reason.hint())
+        }
+        error => unreachable(&agent.name, error),
+    }
+}
+
+fn unreachable(agent: &str, error: &Error) -> Failure {
+    tracing::debug!(agent, ?error, "unreachable");
+    let why = match error {
+        Error::Broken(_) => "broke the connection",
+        _ => "cannot be reached",
+    };
+    Failure::new(FailureKind::Unreachable, format!("`{agent}` {why}"))
+        .hint("is it running where its card says? kgents agents show NAME")
+}
+
+fn timed_out(agent: &str) -> Failure {
+    Failure::new(
+        FailureKind::TimedOut,
+        format!("`{agent}` did not answer in time"),
+    )
+    .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
+}
+
+/// Says which agent failed where a codec, which knows no names, could not. What an agent
+/// said itself stays as it is.
+fn named(agent: &str, mut failure: Failure) -> Failure {
+    if failure.kind != FailureKind::Agent {
+        let name = format!("`{agent}`");
+        failure.message = failure.message.replacen("the agent", &name, 1);
+    }
+    failure
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_with_a_user_is_known_by_its_authority() {
+        for url in [
+            "http://u:p@agent.example/",
+            "https://u@agent.example",
+            "http://u:p@[::1]:80?x",
+        ] {
+            assert!(names_user(url), "{url}");
+        }
+        for url in [
+            "http://agent.example/@u",
+            "http://agent.example?mail=u@x",
+            "https://[::1]:8/.well-known/agent-card.json",
+            "/x@y",
+        ] {
+            assert!(!names_user(url), "{url}");
+        }
+    }
+}
