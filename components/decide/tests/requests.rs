@@ -7,10 +7,10 @@ mod native;
 
 use std::path::Path;
 
+use kgents_a2a::reply::{ReplyBinding, ReplyShape};
 use kgents_decide::{Answer, Body, handle, has_body, schemas};
 use kgents_decide_wire::BODY_BYTES_MAX;
-use kgents_gateway::call::{Failure, FailureKind};
-use kgents_gateway::reply::{ReplyBinding, ReplyShape};
+use kgents_types::{Failure, FailureKind};
 use native::table::{Bad, DECIDERS, Good, read};
 use native::{Native, schema};
 use serde_json::Value;

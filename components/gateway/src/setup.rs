@@ -2,8 +2,7 @@
 
 use http::uri::{Authority, Scheme, Uri};
 use http::{HeaderValue, header};
-
-use crate::door::Fault;
+use kgents_a2a::ingress::NucleusError;
 
 /// Where the nucleus is: `http://host:port`.
 pub const NUCLEUS_URL: &str = "nucleus_url";
@@ -44,7 +43,7 @@ impl Setup {
     /// repeat the value.
     pub fn read(
         get: impl Fn(&'static str) -> Result<Option<String>, String>,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, NucleusError> {
         let text = |variable| match get(variable) {
             Ok(value) => Ok(value.unwrap_or_default()),
             Err(why) => Err(fault(variable, format!("cannot be read: {why}"))),
@@ -60,12 +59,12 @@ impl Setup {
     }
 }
 
-fn fault(variable: &'static str, why: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
+fn fault(variable: &'static str, why: impl Into<std::borrow::Cow<'static, str>>) -> NucleusError {
     let why = why.into();
-    Fault::Variable { variable, why }
+    NucleusError::Variable { variable, why }
 }
 
-fn nucleus(text: &str) -> Result<(Scheme, Authority), Fault> {
+fn nucleus(text: &str) -> Result<(Scheme, Authority), NucleusError> {
     let wrong = || {
         fault(
             NUCLEUS_URL,
@@ -87,7 +86,7 @@ fn nucleus(text: &str) -> Result<(Scheme, Authority), Fault> {
     }
 }
 
-fn authorization(token: &str) -> Result<HeaderValue, Fault> {
+fn authorization(token: &str) -> Result<HeaderValue, NucleusError> {
     let wrong = || {
         fault(
             GATEWAY_TOKEN,
@@ -102,7 +101,7 @@ fn authorization(token: &str) -> Result<HeaderValue, Fault> {
     Ok(value)
 }
 
-fn body_max(text: &str) -> Result<usize, Fault> {
+fn body_max(text: &str) -> Result<usize, NucleusError> {
     if text.is_empty() {
         return Ok(BODY_BYTES_DEFAULT);
     }
@@ -112,7 +111,7 @@ fn body_max(text: &str) -> Result<usize, Fault> {
         .ok_or_else(|| fault(BODY_MAX, "has to be a number of bytes, 1024 to 67108864"))
 }
 
-fn public_url(text: &str) -> Result<Option<String>, Fault> {
+fn public_url(text: &str) -> Result<Option<String>, NucleusError> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -136,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    fn read(url: &str, token: &str, max: &str, public: &str) -> Result<Setup, Fault> {
+    fn read(url: &str, token: &str, max: &str, public: &str) -> Result<Setup, NucleusError> {
         let values = [url, token, max, public].map(str::to_owned);
         Setup::read(|name| {
             let names = [NUCLEUS_URL, GATEWAY_TOKEN, BODY_MAX, PUBLIC_URL];
@@ -145,9 +144,9 @@ mod tests {
         })
     }
 
-    fn refused(read: Result<Setup, Fault>) -> &'static str {
+    fn refused(read: Result<Setup, NucleusError>) -> &'static str {
         match read.err() {
-            Some(Fault::Variable { variable, why }) => {
+            Some(NucleusError::Variable { variable, why }) => {
                 assert!(!why.contains("secret"), "{why}");
                 variable
             }

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use kgents_a2a::head::RequestHead;
+use kgents_a2a::{ingress, passthrough};
+use kgents_types::Failure;
 use spin_sdk::http::{Fields, IncomingRequest};
 
 use super::wait::{Broke, Reader, within};
-use crate::call::Failure;
-use crate::head::RequestHead;
 use crate::setup::Setup;
-use crate::{door, pass};
 
 /// Everything of a request but its body.
 pub struct Head {
@@ -40,7 +40,7 @@ impl Head {
     /// Whether it is for the nucleus alone to read. An answer to HEAD tells the length of a
     /// body that is not there, and no runtime takes that from a component.
     pub fn is_passed(&self) -> bool {
-        self.method != Method::HEAD && pass::is_passed(self.path())
+        self.method != Method::HEAD && passthrough::is_passed(self.path())
     }
 
     pub fn borrow(&self) -> RequestHead<'_> {
@@ -53,7 +53,7 @@ impl Head {
     }
 
     pub fn base_url(&self, setup: &Setup, otherwise: &str) -> String {
-        door::base_url(setup.public_url.as_deref(), self.host.as_deref(), otherwise)
+        ingress::base_url(setup.public_url.as_deref(), self.host.as_deref(), otherwise)
     }
 }
 
@@ -76,16 +76,16 @@ pub fn headers(fields: &Fields) -> HeaderMap {
 pub async fn body(request: IncomingRequest, max: usize) -> Result<Bytes, Failure> {
     let reader = request.consume().ok().and_then(Reader::new);
     let Some(mut reader) = reader else {
-        return Err(door::broke_off());
+        return Err(ingress::body_truncated());
     };
-    match within(door::BODY_TIMEOUT, whole(&mut reader, max)).await {
+    match within(ingress::BODY_TIMEOUT, whole(&mut reader, max)).await {
         Some(Ok(body)) => Ok(Bytes::from(body)),
         Some(Err(Unread::TooLong)) => {
-            within(door::DRAIN_TIMEOUT, drain(&mut reader)).await;
-            Err(door::too_large(max))
+            within(ingress::DRAIN_TIMEOUT, drain(&mut reader)).await;
+            Err(ingress::too_large(max))
         }
-        Some(Err(Unread::Broken)) => Err(door::broke_off()),
-        None => Err(door::too_slow()),
+        Some(Err(Unread::Broken)) => Err(ingress::body_truncated()),
+        None => Err(ingress::body_timed_out()),
     }
 }
 
@@ -112,7 +112,7 @@ async fn whole(reader: &mut Reader, max: usize) -> Result<Vec<u8>, Unread> {
 
 /// Reads on and throws away.
 async fn drain(reader: &mut Reader) {
-    let mut left = door::DRAIN_BYTES_MAX;
+    let mut left = ingress::DRAIN_BYTES_MAX;
     while let Ok(Some(bytes)) = reader.next().await {
         left = match left.checked_sub(bytes.len()) {
             Some(left) => left,

@@ -24,13 +24,13 @@ use spin_sdk::http::{IncomingRequest, ResponseOutparam};
 use self::incoming::Head;
 use self::nucleus::Answer;
 use self::outgoing::Events;
-use crate::call::{Call, Failure, Operation, Payload, ReplyHead, Target};
-use crate::carry::{Broken, Carried};
-use crate::door::{self, Fault, Once};
-use crate::path::accepts;
-use crate::reading::Step;
-use crate::reply::ReplyShape;
 use crate::setup::Setup;
+use kgents_a2a::exchange_reader::Step;
+use kgents_a2a::exchange_wire::{ExchangeRequest, WireError};
+use kgents_a2a::ingress::{self, NucleusError, UnaryReply};
+use kgents_a2a::path::accepts;
+use kgents_a2a::reply::ReplyShape;
+use kgents_types::{Call, Failure, Operation, Payload, ReplyHead, Target};
 
 /// How callers reach a gateway that is told no host; only cards tell it on.
 const NOWHERE: &str = "http://localhost";
@@ -38,11 +38,11 @@ const NOWHERE: &str = "http://localhost";
 #[spin_sdk::http_component]
 async fn handle(request: IncomingRequest, out: ResponseOutparam) {
     let head = Head::of(&request);
-    if head.path() == door::HEALTH_PATH {
+    if head.path() == ingress::HEALTH_PATH {
         return outgoing::plain(out, StatusCode::OK, "ok\n").await;
     }
     match Setup::read(variable) {
-        Ok(setup) if head.path() == door::READY_PATH => ready(&setup, &head, out).await,
+        Ok(setup) if head.path() == ingress::READY_PATH => ready(&setup, &head, out).await,
         Ok(setup) if head.is_passed() => unread::pass(&setup, &head, request, out).await,
         Ok(setup) => serve(&setup, &head, request, out).await,
         Err(fault) => {
@@ -77,7 +77,7 @@ async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
         extensions: None,
         headers: Vec::new(),
     };
-    let asked = Carried::new(None, head.base_url(setup, NOWHERE), call);
+    let asked = ExchangeRequest::new(None, head.base_url(setup, NOWHERE), call);
     match card(setup, asked).await {
         Ok(_) => outgoing::plain(out, StatusCode::OK, "ready\n").await,
         Err(failure) => {
@@ -88,19 +88,22 @@ async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
     }
 }
 
-async fn card(setup: &Setup, asked: Carried) -> Result<Payload, Failure> {
+async fn card(setup: &Setup, asked: ExchangeRequest) -> Result<Payload, Failure> {
     match nucleus::ask(setup, asked).await {
         Ok((_, Step::Answer(_, result))) => result,
-        Ok(_) => Err(told(setup, &Fault::Broken(Broken::OutOfOrder))),
+        Ok(_) => Err(told(
+            setup,
+            &NucleusError::BadResponse(WireError::OutOfOrder),
+        )),
         Err(fault) => Err(told(setup, &fault)),
     }
 }
 
 /// Answers one request.
 async fn serve(setup: &Setup, head: &Head, request: IncomingRequest, out: ResponseOutparam) {
-    let token = door::bearer(&head.headers);
-    let max = door::body_bytes(setup.body_max, token.is_some());
-    let arriving = door::arrive(head.borrow(), || incoming::body(request, max));
+    let token = ingress::bearer(&head.headers);
+    let max = ingress::body_bytes(setup.body_max, token.is_some());
+    let arriving = ingress::read_request(head.borrow(), || incoming::body(request, max));
     let (call, shape) = arriving.await;
     let call = match call {
         Ok(call) => call,
@@ -108,17 +111,17 @@ async fn serve(setup: &Setup, head: &Head, request: IncomingRequest, out: Respon
             // Who is nobody here learns nothing of what was wrong.
             let failure = match token {
                 Some(_) => failure,
-                None => door::no_identity(),
+                None => ingress::no_identity(),
             };
             return once(out, &ReplyHead::default(), &shape, Err(failure)).await;
         }
     };
-    let carried = Carried::new(token, head.base_url(setup, NOWHERE), call);
+    let carried = ExchangeRequest::new(token, head.base_url(setup, NOWHERE), call);
     match nucleus::ask(setup, carried).await {
         Ok((_, Step::Answer(head, result))) => once(out, &head, &shape, result).await,
         Ok((answer, Step::Begin(head))) => pass(setup, out, &head, &shape, answer).await,
         Ok(_) => {
-            let failure = told(setup, &Fault::Broken(Broken::OutOfOrder));
+            let failure = told(setup, &NucleusError::BadResponse(WireError::OutOfOrder));
             once(out, &ReplyHead::default(), &shape, Err(failure)).await;
         }
         Err(fault) => {
@@ -135,8 +138,8 @@ async fn once(
     result: Result<Payload, Failure>,
 ) {
     match shape.once(result.as_ref()) {
-        Once::Whole(encoded) => outgoing::whole(out, head, encoded).await,
-        Once::Event(event) => outgoing::one_event(out, head, &event).await,
+        UnaryReply::Whole(encoded) => outgoing::whole(out, head, encoded).await,
+        UnaryReply::Event(event) => outgoing::one_event(out, head, &event).await,
     }
 }
 
@@ -157,7 +160,7 @@ async fn pass(
             Ok(Step::Heartbeat) => events.send(&shape.heartbeat()).await,
             Ok(Step::End) => return events.finish(),
             Ok(Step::Begin(_) | Step::Answer(..)) => {
-                let failure = told(setup, &Fault::Broken(Broken::OutOfOrder));
+                let failure = told(setup, &NucleusError::BadResponse(WireError::OutOfOrder));
                 return events.fail(&shape.event(Err(&failure))).await;
             }
             Err(fault) => {
@@ -173,12 +176,12 @@ async fn pass(
 }
 
 /// Logs a fault, and gives what the caller is told of it.
-fn told(setup: &Setup, fault: &Fault) -> Failure {
+fn told(setup: &Setup, fault: &NucleusError) -> Failure {
     log(fault);
     fault.failure(setup.body_max)
 }
 
 /// One line for the operator. Unlike `eprintln!` it cannot panic.
-fn log(fault: &Fault) {
+fn log(fault: &NucleusError) {
     let _ = writeln!(std::io::stderr(), "gateway: {fault}");
 }

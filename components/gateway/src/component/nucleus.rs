@@ -5,16 +5,16 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use kgents_a2a::exchange_reader::{ExchangeReader, Step};
+use kgents_a2a::exchange_wire::{self, ExchangeRequest, WireError};
+use kgents_a2a::ingress::{HEARTBEAT_AFTER, NucleusError};
+use kgents_a2a::reply::JSON;
 use spin_sdk::http::{ErrorCode, IncomingResponse, Method, OutgoingRequest, Scheme};
 use spin_sdk::wit::wasi::http0_2_0::outgoing_handler;
 use spin_sdk::wit::wasi::http0_2_0::types::{FutureIncomingResponse, RequestOptions};
 
 use super::outgoing::fields;
 use super::wait::{Broke, Reader, Writer, wake};
-use crate::carry::{self, Broken, Carried};
-use crate::door::{Fault, HEARTBEAT_AFTER};
-use crate::reading::{Reading, Step};
-use crate::reply::JSON;
 use crate::setup::{AUTHORIZATION, Setup};
 
 /// How long a connection to the nucleus may take, in nanoseconds; it is near.
@@ -27,18 +27,18 @@ const SILENT_NS: u64 = 3 * HEARTBEAT_AFTER.as_secs() * 1_000_000_000;
 pub struct Answer {
     reader: Reader,
     _response: IncomingResponse,
-    reading: Reading,
+    reading: ExchangeReader,
 }
 
 impl Answer {
     /// The next step; after `Answer`, `End` or a fault there is none.
-    pub async fn step(&mut self) -> Result<Step, Fault> {
+    pub async fn step(&mut self) -> Result<Step, NucleusError> {
         loop {
-            if let Some(step) = self.reading.step().map_err(Fault::Broken)? {
+            if let Some(step) = self.reading.step().map_err(NucleusError::BadResponse)? {
                 return Ok(step);
             }
             if self.reading.is_over() {
-                return Err(Fault::Broken(Broken::OutOfOrder));
+                return Err(NucleusError::BadResponse(WireError::OutOfOrder));
             }
             match self.reader.next().await {
                 Ok(Some(bytes)) => self.reading.feed(&bytes),
@@ -49,20 +49,20 @@ impl Answer {
 }
 
 /// Asks the nucleus, and waits for the first step of its answer.
-pub async fn ask(setup: &Setup, carried: Carried) -> Result<(Answer, Step), Fault> {
+pub async fn ask(setup: &Setup, carried: ExchangeRequest) -> Result<(Answer, Step), NucleusError> {
     let mut answer = call(setup, &carried).await?;
     drop(carried);
     let step = answer.step().await?;
     Ok((answer, step))
 }
 
-async fn call(setup: &Setup, carried: &Carried) -> Result<Answer, Fault> {
+async fn call(setup: &Setup, carried: &ExchangeRequest) -> Result<Answer, NucleusError> {
     let body = carried.to_bytes();
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));
     headers.insert(AUTHORIZATION, setup.authorization.clone());
-    let request = request(setup, &Method::Post, carry::PATH, &headers)?;
+    let request = request(setup, &Method::Post, exchange_wire::PATH, &headers)?;
     let writer = request.body().ok().and_then(Writer::new);
     let mut writer = writer.ok_or_else(|| unreachable("the runtime takes no body for it"))?;
     // What fits is there before the call goes out, and leaves in one piece.
@@ -83,13 +83,13 @@ async fn call(setup: &Setup, carried: &Carried) -> Result<Answer, Fault> {
     let status = response.status();
     if status != StatusCode::OK.as_u16() {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
-        return Err(Fault::Refused(status));
+        return Err(NucleusError::Refused(status));
     }
     let reader = response.consume().ok().and_then(Reader::new);
     Ok(Answer {
         reader: reader.ok_or_else(|| unreachable("its answer has no body"))?,
         _response: response,
-        reading: Reading::new(carry::LINE_BYTES_MAX),
+        reading: ExchangeReader::new(exchange_wire::LINE_BYTES_MAX),
     })
 }
 
@@ -99,7 +99,7 @@ pub fn request(
     method: &Method,
     target: &str,
     headers: &HeaderMap,
-) -> Result<OutgoingRequest, Fault> {
+) -> Result<OutgoingRequest, NucleusError> {
     let request = OutgoingRequest::new(fields(headers));
     let scheme = if setup.scheme == http::uri::Scheme::HTTPS {
         Scheme::Https
@@ -120,7 +120,7 @@ pub fn request(
 }
 
 /// Sends it off; what is written to its body from now on follows.
-pub fn send(request: OutgoingRequest) -> Result<FutureIncomingResponse, Fault> {
+pub fn send(request: OutgoingRequest) -> Result<FutureIncomingResponse, NucleusError> {
     let options = RequestOptions::new();
     // A runtime that does not know them has limits of its own.
     let _ = options.set_connect_timeout(Some(CONNECT_NS));
@@ -131,7 +131,7 @@ pub fn send(request: OutgoingRequest) -> Result<FutureIncomingResponse, Fault> {
 }
 
 /// Waits for the head of the answer.
-pub async fn answered(pending: FutureIncomingResponse) -> Result<IncomingResponse, Fault> {
+pub async fn answered(pending: FutureIncomingResponse) -> Result<IncomingResponse, NucleusError> {
     let mut _token = None;
     poll_fn(|context| match pending.get() {
         Some(Ok(answered)) => Poll::Ready(answered.map_err(|code| failed(&code))),
@@ -145,7 +145,7 @@ pub async fn answered(pending: FutureIncomingResponse) -> Result<IncomingRespons
 }
 
 /// Which errors tell that nothing was asked; after any other it may have been.
-fn failed(code: &ErrorCode) -> Fault {
+fn failed(code: &ErrorCode) -> NucleusError {
     let why = format!("{code:?}");
     match code {
         ErrorCode::ConnectionRefused
@@ -157,11 +157,11 @@ fn failed(code: &ErrorCode) -> Fault {
         | ErrorCode::DestinationIpProhibited
         | ErrorCode::DestinationIpUnroutable
         | ErrorCode::HttpRequestDenied
-        | ErrorCode::HttpRequestUriInvalid => Fault::Unreachable(why),
-        _ => Fault::Lost(why),
+        | ErrorCode::HttpRequestUriInvalid => NucleusError::Unreachable(why),
+        _ => NucleusError::Lost(why),
     }
 }
 
-pub fn unreachable(why: &str) -> Fault {
-    Fault::Unreachable(why.to_owned())
+pub fn unreachable(why: &str) -> NucleusError {
+    NucleusError::Unreachable(why.to_owned())
 }

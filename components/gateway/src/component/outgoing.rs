@@ -7,12 +7,12 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use kgents_a2a::ingress;
+use kgents_a2a::reply::{EVENT_STREAM, Encoded};
+use kgents_types::ReplyHead;
 use spin_sdk::http::{Fields, OutgoingResponse, ResponseOutparam};
 
 use super::wait::{Closed, Writer};
-use crate::call::ReplyHead;
-use crate::door;
-use crate::reply::{EVENT_STREAM, Encoded};
 
 /// Headers as the runtime takes them.
 pub fn fields(headers: &HeaderMap) -> Fields {
@@ -25,12 +25,12 @@ pub fn fields(headers: &HeaderMap) -> Fields {
 
 /// A short answer in words.
 pub async fn plain(out: ResponseOutparam, status: StatusCode, words: &str) {
-    whole(out, &ReplyHead::default(), door::plain(status, words)).await;
+    whole(out, &ReplyHead::default(), ingress::plain(status, words)).await;
 }
 
 /// An answer that is there.
 pub async fn whole(out: ResponseOutparam, head: &ReplyHead, encoded: Encoded) {
-    let mut headers = door::whole_headers(head, &encoded);
+    let mut headers = ingress::whole_headers(head, &encoded);
     let length = HeaderValue::from(encoded.body.len());
     headers.insert(header::CONTENT_LENGTH, length);
     write(out, encoded.status, &headers, &encoded.body).await;
@@ -38,7 +38,7 @@ pub async fn whole(out: ResponseOutparam, head: &ReplyHead, encoded: Encoded) {
 
 /// A stream of one event.
 pub async fn one_event(out: ResponseOutparam, head: &ReplyHead, event: &Bytes) {
-    let headers = door::stream_headers(head, EVENT_STREAM);
+    let headers = ingress::stream_headers(head, EVENT_STREAM);
     write(out, StatusCode::OK, &headers, event).await;
 }
 
@@ -74,7 +74,7 @@ pub struct Events(Writer);
 impl Events {
     /// Sends the head; `None` when the runtime takes no body.
     pub fn begin(out: ResponseOutparam, head: &ReplyHead) -> Option<Self> {
-        let headers = door::stream_headers(head, EVENT_STREAM);
+        let headers = ingress::stream_headers(head, EVENT_STREAM);
         Self::with(out, StatusCode::OK, &headers)
     }
 

@@ -3,6 +3,11 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode, header};
+use kgents_a2a::headers::strip_hop;
+use kgents_a2a::ingress::{self, NucleusError};
+use kgents_a2a::passthrough;
+use kgents_a2a::reply::{ReplyBinding, ReplyShape};
+use kgents_types::{Failure, ReplyHead};
 use spin_sdk::http::{IncomingRequest, IncomingResponse, OutgoingRequest, ResponseOutparam};
 use spin_sdk::wit::wasi::http0_2_0::types::FutureIncomingResponse;
 
@@ -10,11 +15,6 @@ use super::incoming::{Head, headers};
 use super::outgoing::{self, Events};
 use super::wait::{Broke, Reader, Writer, within};
 use super::{nucleus, once, told};
-use crate::call::{Failure, ReplyHead};
-use crate::door::{self, Fault};
-use crate::headers::strip_hop;
-use crate::pass;
-use crate::reply::{ReplyBinding, ReplyShape};
 use crate::setup::Setup;
 
 /// Passes one request on, and its answer back.
@@ -36,9 +36,9 @@ async fn ask(
     head: &Head,
     request: &IncomingRequest,
 ) -> Result<IncomingResponse, Failure> {
-    let told = |fault: Fault| told(setup, &fault);
+    let told = |fault: NucleusError| told(setup, &fault);
     let host = head.host.as_deref();
-    let mut headers = pass::toward_nucleus(&head.headers, host, &setup.authorization);
+    let mut headers = passthrough::toward_nucleus(&head.headers, host, &setup.authorization);
     let has_body = head.method == Method::POST;
     if !has_body {
         headers.remove(header::CONTENT_LENGTH);
@@ -60,24 +60,24 @@ async fn send_with_body(
     outgoing: OutgoingRequest,
     request: &IncomingRequest,
 ) -> Result<FutureIncomingResponse, Failure> {
-    let told = |fault: Fault| told(setup, &fault);
+    let told = |fault: NucleusError| told(setup, &fault);
     let reader = request.consume().ok().and_then(Reader::new);
     let writer = outgoing.body().ok().and_then(Writer::new);
     let (Some(mut reader), Some(mut writer)) = (reader, writer) else {
         let fault = nucleus::unreachable("the runtime passes no body on");
         return Err(told(fault));
     };
-    let first = match within(door::BODY_TIMEOUT, reader.next()).await {
+    let first = match within(ingress::BODY_TIMEOUT, reader.next()).await {
         Some(Ok(first)) => first.unwrap_or_default(),
-        Some(Err(Broke)) => return Err(door::broke_off()),
-        None => return Err(door::too_slow()),
+        Some(Err(Broke)) => return Err(ingress::body_truncated()),
+        None => return Err(ingress::body_timed_out()),
     };
     let written = writer.begin(&first).unwrap_or_default();
     let pending = nucleus::send(outgoing).map_err(told)?;
     let rest = first.get(written..).unwrap_or_default();
     let carrying = carry(&mut reader, &mut writer, rest);
     // Else the nucleus did not want it all, or sees that it was cut off.
-    if within(door::BODY_TIMEOUT, carrying).await == Some(true) {
+    if within(ingress::BODY_TIMEOUT, carrying).await == Some(true) {
         writer.finish();
     }
     Ok(pending)
@@ -101,8 +101,8 @@ async fn carry(reader: &mut Reader, writer: &mut Writer, first: &[u8]) -> bool {
 fn headed(setup: &Setup, response: &IncomingResponse) -> Result<(StatusCode, HeaderMap), Failure> {
     let status = StatusCode::from_u16(response.status()).unwrap_or(StatusCode::BAD_GATEWAY);
     let mut headers = headers(&response.headers());
-    if headers.contains_key(pass::GATEWAY) {
-        return Err(told(setup, &Fault::Refused(status)));
+    if headers.contains_key(passthrough::GATEWAY) {
+        return Err(told(setup, &NucleusError::Refused(status)));
     }
     strip_hop(&mut headers);
     Ok((status, headers))

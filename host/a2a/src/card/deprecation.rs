@@ -1,0 +1,74 @@
+//! Deprecation of an agent: an A2A extension by which a card says so, and which
+//! agent takes over. Source: our decision; A2A 1.0.1 §4.4.3 leaves room for extensions.
+
+use kgents_types::json::clip;
+use kgents_types::{Failure, is_label};
+
+use crate::card::fields::{Fields, LINES, ONE_LINE, refused};
+use crate::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX};
+
+/// URI of the extension, in `capabilities.extensions`.
+pub const DEPRECATED_URI: &str = "https://kgents.dev/ext/deprecated/v1";
+/// Extensions of one agent, at most.
+const EXTENSIONS_MAX: usize = 128;
+
+/// What a card says of its own end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Deprecation {
+    /// The agent that takes over, by its name in the mesh: an RFC 1123 label.
+    pub successor: Option<String>,
+    /// Why, for people.
+    pub reason: Option<String>,
+}
+
+/// The deprecation among a card's extensions.
+///
+/// # Errors
+/// `Refused`, naming the field: given twice, with a successor that is no name, or
+/// with a member that is not known.
+pub(crate) fn read(capabilities: &Fields<'_>) -> Result<Option<Deprecation>, Failure> {
+    let mut found = None;
+    let extensions = capabilities.array("extensions", EXTENSIONS_MAX)?;
+    for (index, raw) in extensions.into_iter().enumerate() {
+        let at = format!("capabilities.extensions[{index}]");
+        let fields = Fields::read(&at, raw.get())?;
+        fields.strict(&["uri", "params"])?;
+        // A URI that is no text is another extension's matter.
+        if fields
+            .get("uri")
+            .and_then(kgents_types::json::string)
+            .as_deref()
+            != Some(DEPRECATED_URI)
+        {
+            continue;
+        }
+        if found.is_some() {
+            return Err(refused(
+                &format!("`{at}`"),
+                "says again that the agent is deprecated",
+            ));
+        }
+        found = Some(params(&at, &fields)?);
+    }
+    Ok(found)
+}
+
+fn params(at: &str, fields: &Fields<'_>) -> Result<Deprecation, Failure> {
+    let at = format!("{at}.params");
+    let Some(raw) = fields.get("params") else {
+        return Ok(Deprecation::default());
+    };
+    let params = Fields::read(&at, raw.get())?;
+    params.only(&["successor", "reason"])?;
+    let successor = params.text("successor", NAME_CHARS_MAX, ONE_LINE)?;
+    if !successor.is_empty() && !is_label(&successor) {
+        let what = format!("is no name of an agent: `{}`", clip(&successor, 64));
+        return Err(refused(&format!("`{at}.successor`"), &what)
+            .hint("1 to 63 lower-case letters, digits and `-`, as `kgents agents list` shows it"));
+    }
+    let reason = params.text("reason", DESCRIPTION_CHARS_MAX, LINES)?;
+    Ok(Deprecation {
+        successor: (!successor.is_empty()).then_some(successor),
+        reason: (!reason.is_empty()).then_some(reason),
+    })
+}

@@ -1,0 +1,377 @@
+//! Where an agent listens, and in which binding: read from its card, and written into the
+//! one that callers get.
+
+use std::borrow::Cow;
+
+use http::Uri;
+use kgents_types::json::clip;
+use kgents_types::{A2A_VERSION, A2A_VERSION_OLD, Binding, Dialect, Failure};
+use serde::Serialize;
+
+use crate::card::address::Address;
+use crate::card::fields::{Fields, ONE_LINE, refused};
+use crate::card::legacy;
+use crate::card::{INTERFACES_MAX, NAME_CHARS_MAX};
+use crate::head::Version;
+
+/// Bytes of an interface's URL, at most.
+pub const URL_BYTES_MAX: usize = 2048;
+
+/// What URLs of servers of tools begin with that the mesh starts itself.
+pub const STDIO_SCHEME: &str = "stdio://";
+
+/// The hint for a card that does not say where its agent listens.
+pub(crate) const NO_ENDPOINT: &str =
+    "add the agent's endpoint to the card, or give it with `kgents agents add FILE --url URL`";
+
+/// One way to reach an agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Interface {
+    /// Absolute http or https URL without user, fragment, or (HTTP+JSON) query. gRPC
+    /// has no paths of its own: there only scheme, host and port count.
+    pub url: String,
+    /// Its binding.
+    pub binding: Binding,
+    /// `Major.Minor` of A2A as its card says it: major 1, or 0.3.
+    pub version: String,
+    /// The tenant there that the agent is; part of its address, like a path.
+    pub tenant: Option<String>,
+}
+
+impl Interface {
+    /// Whether it speaks A2A 0.3.
+    #[must_use]
+    pub fn is_old(&self) -> bool {
+        Version::of_name(&self.version) == Some(Version::Old)
+    }
+
+    /// In which bytes it has its objects.
+    #[must_use]
+    pub fn dialect(&self) -> Dialect {
+        match self.binding {
+            Binding::Grpc => Dialect::Protobuf,
+            Binding::Mcp => Dialect::Json,
+            _ if !self.is_old() => Dialect::Json,
+            Binding::JsonRpc => Dialect::Json03,
+            Binding::HttpJson => Dialect::Rest03,
+        }
+    }
+}
+
+/// One interface as a card tells it.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CardInterface<'a> {
+    pub url: Cow<'a, str>,
+    pub protocol_binding: &'static str,
+    pub protocol_version: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub tenant: &'a str,
+}
+
+/// The mesh's interfaces at `address`: every binding, of both versions but for gRPC, which
+/// the mesh speaks in 1.0 alone.
+pub(crate) fn mesh_interfaces<'a>(
+    address: &'a Address,
+    bindings: &[Binding],
+) -> Vec<CardInterface<'a>> {
+    let interface = |version, binding: &Binding| {
+        let (url, tenant) = match binding {
+            Binding::Grpc if version != A2A_VERSION => return None,
+            Binding::Grpc => {
+                let (url, tenant) = address.grpc()?;
+                (Cow::Owned(url), tenant)
+            }
+            _ => (Cow::Borrowed(address.trim_end_matches('/')), ""),
+        };
+        Some(CardInterface {
+            url,
+            protocol_binding: binding.name(),
+            protocol_version: version,
+            tenant,
+        })
+    };
+    // Who knows no versions takes the first that fits.
+    let versions = [A2A_VERSION, A2A_VERSION_OLD].into_iter();
+    versions
+        .flat_map(|version| {
+            bindings
+                .iter()
+                .filter_map(move |binding| interface(version, binding))
+        })
+        .collect()
+}
+
+/// The interfaces of a card that the mesh speaks, at least one.
+pub(crate) fn interfaces(fields: &Fields<'_>) -> Result<Vec<Interface>, Failure> {
+    const AT: &str = "supportedInterfaces";
+    let elements = fields.array(AT, INTERFACES_MAX)?;
+    let mut told = Vec::new();
+    for (index, raw) in elements.into_iter().enumerate() {
+        let at = format!("{AT}[{index}]");
+        let fields = Fields::read(&at, raw.get())?;
+        fields.strict(&["url", "protocolBinding", "protocolVersion", "tenant"])?;
+        told.push(Told {
+            binding: fields.required("protocolBinding", NAME_CHARS_MAX, ONE_LINE)?,
+            version: fields.required("protocolVersion", NAME_CHARS_MAX, ONE_LINE)?,
+            tenant: fields.text("tenant", NAME_CHARS_MAX, ONE_LINE)?,
+            url: fields.required("url", usize::MAX, ONE_LINE)?,
+            at,
+        });
+    }
+    if told.is_empty() {
+        told = legacy::interfaces(fields, INTERFACES_MAX)?;
+    }
+    if told.is_empty() {
+        let is_old = fields.get(AT).is_none() && fields.get("protocolVersion").is_some();
+        let field = if is_old { "url" } else { AT };
+        return Err(refused(&format!("`{field}`"), "is missing or empty").hint(NO_ENDPOINT));
+    }
+    usable(told)
+}
+
+/// Those of the interfaces that the mesh speaks, in the agent's order but for those of
+/// A2A 0.3, which come last.
+fn usable(told: Vec<Told>) -> Result<Vec<Interface>, Failure> {
+    let mut usable = Vec::new();
+    let mut unusable = Vec::new();
+    // A card of A2A 0.3 has its preferred interface at the top level.
+    let mut top_level = None;
+    for Told {
+        at,
+        binding,
+        version,
+        tenant,
+        url,
+    } in told
+    {
+        let Some(binding) = Binding::of_name(&binding) else {
+            let what = format!("is {}", clip(&binding, 32));
+            match at.is_empty() {
+                true => top_level = Some(("`preferredTransport`", what)),
+                false => unusable.push(format!("{at} {what}")),
+            }
+            continue;
+        };
+        let is_old = Version::of_name(&version) == Some(Version::Old);
+        let is_spoken = match binding {
+            Binding::Mcp => true,
+            Binding::Grpc => speaks(&version) && !is_old,
+            _ => speaks(&version),
+        };
+        if !is_spoken {
+            let version = clip(&version, 16);
+            match at.is_empty() {
+                true => {
+                    top_level = Some((
+                        "`protocolVersion`",
+                        format!("is {version} with {}", binding.name()),
+                    ))
+                }
+                false => unusable.push(format!("{at} is of version {version}")),
+            }
+            continue;
+        }
+        if tenant.contains(['/', '\\']) || matches!(tenant.as_str(), "." | "..") {
+            return Err(refused(&format!("`{at}.tenant`"), "cannot stand in a path"));
+        }
+        let url = absolute(url, binding);
+        let field = format!("`{}url`", if at.is_empty() { at } else { at + "." });
+        match check_url(&url, binding) {
+            Ok(()) => {}
+            // gRPC has names for servers that are no URLs, such as `dns:///agent:50051`.
+            Err(what) if binding == Binding::Grpc => {
+                unusable.push(format!("{field} {what}"));
+                continue;
+            }
+            Err(what) => return Err(refused(&field, &what)),
+        }
+        usable.push(Interface {
+            url,
+            binding,
+            version,
+            tenant: Some(tenant).filter(|tenant| !tenant.is_empty()),
+        });
+    }
+    if usable.is_empty() {
+        return Err(none_usable(top_level, &unusable));
+    }
+    usable.sort_by_key(Interface::is_old);
+    Ok(usable)
+}
+
+/// The refusal of a card without a usable interface; `top_level` is the field at fault in a card
+/// of A2A 0.3, and what it says.
+fn none_usable(top_level: Option<(&str, String)>, unusable: &[String]) -> Failure {
+    let failure = match top_level {
+        Some((field, what)) => refused(field, &format!("{what}, which the mesh does not speak")),
+        None => {
+            let what = format!("has none that the mesh speaks: {}", unusable.join(", "));
+            refused("`supportedInterfaces`", &what)
+        }
+    };
+    failure.hint(
+        "the mesh speaks JSONRPC, HTTP+JSON and GRPC of A2A 1.x, the first two also of 0.2 and 0.3",
+    )
+}
+
+/// An interface as a card tells it, whatever of that the mesh speaks.
+pub(crate) struct Told {
+    /// Where in the card; empty for the top of it.
+    pub at: String,
+    pub binding: String,
+    pub version: String,
+    pub tenant: String,
+    pub url: String,
+}
+
+/// Minor versions of A2A 1 are compatible; the agent says if it will not do 1.0.
+fn speaks(version: &str) -> bool {
+    let is_current = version.strip_prefix("1.").is_some_and(|minor| {
+        !minor.is_empty()
+            && minor
+                .bytes()
+                .all(|byte| byte.is_ascii_digit() || byte == b'.')
+    });
+    is_current || Version::of_name(version) == Some(Version::Old)
+}
+
+/// The URL that a card means. For gRPC most cards name host and port alone, as its
+/// clients want it; 443 is then the port of TLS, any other is not.
+fn absolute(url: String, binding: Binding) -> String {
+    if binding != Binding::Grpc || url.contains("://") {
+        return url;
+    }
+    let scheme = if url.ends_with(":443") {
+        "https"
+    } else {
+        "http"
+    };
+    format!("{scheme}://{url}")
+}
+
+/// Checks a URL that the mesh would dial. Which networks may be dialled is the
+/// dialler's to say; this only refuses what parsers disagree about.
+///
+/// # Errors
+/// A phrase that completes "`field` …".
+pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
+    if url.len() > URL_BYTES_MAX {
+        return Err(format!("is longer than {URL_BYTES_MAX} bytes"));
+    }
+    if url
+        .bytes()
+        .any(|byte| !byte.is_ascii_graphic() || matches!(byte, b'\\' | b'"' | b'<' | b'>'))
+    {
+        return Err("holds a character that no URL has".to_owned());
+    }
+    if url.contains('#') {
+        return Err("has a fragment".to_owned());
+    }
+    let started = url
+        .strip_prefix(STDIO_SCHEME)
+        .filter(|_| binding == Binding::Mcp);
+    if started.is_some_and(kgents_types::is_label) {
+        return Ok(());
+    }
+    let uri: Uri = url
+        .parse()
+        .map_err(|_| format!("is no URL: `{}`", clip(url, 128)))?;
+    if !matches!(uri.scheme_str(), Some("http" | "https")) {
+        return Err("must begin with http:// or https://".to_owned());
+    }
+    let authority = uri
+        .authority()
+        .map(http::uri::Authority::as_str)
+        .unwrap_or_default();
+    if authority.contains('@') {
+        return Err("names a user; use credentials instead".to_owned());
+    }
+    let host = uri.host().unwrap_or_default();
+    let inner = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'));
+    let fits = match inner {
+        Some(inner) => inner.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => {
+            !host.is_empty()
+                && host
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        }
+    };
+    let port = authority.strip_prefix(host).unwrap_or_default();
+    let port_fits = port.is_empty()
+        || port
+            .strip_prefix(':')
+            .is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
+    if !fits || !port_fits {
+        return Err(format!("has no usable host: `{}`", clip(authority, 128)));
+    }
+    if binding == Binding::HttpJson && uri.query().is_some() {
+        return Err("has a query, to which no path can be added".to_owned());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_of_grpc_becomes_a_url() {
+        for (address, url) in [
+            ("a:50051", "http://a:50051"),
+            ("a:443", "https://a:443"),
+            ("https://a", "https://a"),
+        ] {
+            assert_eq!(absolute(address.to_owned(), Binding::Grpc), url);
+            assert_eq!(check_url(url, Binding::Grpc), Ok(()));
+        }
+        assert_eq!(absolute("a:80".to_owned(), Binding::JsonRpc), "a:80");
+    }
+
+    #[test]
+    fn a_url_that_parsers_could_read_in_two_ways_is_refused() {
+        let refused = [
+            "",
+            "agent.example",
+            "ftp://a/",
+            "file:///etc/passwd",
+            "http://",
+            "http:///x",
+            "http://user@host/",
+            "http://a:b@host/",
+            "http://host\\@evil/",
+            "http://host/#f",
+            "http://ho st/",
+            "http://host/\n",
+            "http://host:0/",
+            "http://host:/",
+            "http://host:99999/",
+            "http://[::1/",
+            "http://[zz]/",
+            "http://h%6fst/",
+            "//host/",
+        ];
+        for url in refused {
+            assert!(check_url(url, Binding::JsonRpc).is_err(), "{url}");
+        }
+        for url in [
+            "http://127.0.0.1:9999",
+            "https://agent.example/a2a/v1/",
+            "http://[::1]:80/",
+            "http://svc_a.ns.svc.cluster.local:8080/rpc?key=1",
+        ] {
+            assert_eq!(check_url(url, Binding::JsonRpc), Ok(()), "{url}");
+        }
+        assert!(check_url("http://host/?a=1", Binding::HttpJson).is_err());
+        assert!(
+            check_url(
+                &format!("http://host/{}", "a".repeat(2048)),
+                Binding::JsonRpc
+            )
+            .is_err()
+        );
+    }
+}

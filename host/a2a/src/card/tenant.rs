@@ -1,0 +1,41 @@
+//! Tenants: several agents at one URL, told apart by a name in each request. Which one an
+//! agent of the mesh is belongs to its address; callers cannot choose another.
+//! Source: A2A 1.0.1, AgentInterface.tenant.
+
+use kgents_types::validate::invalid;
+use kgents_types::{Binding, Dialect, Failure, json};
+
+use crate::card::Card;
+use crate::card::interface::Interface;
+use crate::query;
+
+impl Card {
+    /// Whether calls of gRPC reach this agent at that tenant.
+    ///
+    /// # Errors
+    /// `InvalidParams` where its card has another, or none.
+    pub fn check_tenant(&self, tenant: &str) -> Result<(), Failure> {
+        let interface = self.interface_for(Dialect::Protobuf);
+        if interface.is_some_and(|interface| interface.tenant.as_deref() == Some(tenant)) {
+            return Ok(());
+        }
+        let tenant = json::clip(tenant, 64);
+        let message = format!("`tenant`: the agent's card does not lead to a tenant `{tenant}`");
+        Err(invalid(message)
+            .hint("name the agent alone; another tenant has to be registered by a card of its own"))
+    }
+}
+
+impl Interface {
+    /// Where requests go: with HTTP+JSON the tenant stands in the path.
+    #[must_use]
+    pub fn address(&self) -> String {
+        let mut url = self.url.clone();
+        if let (Binding::HttpJson, Some(tenant)) = (self.binding, &self.tenant) {
+            url.truncate(url.trim_end_matches('/').len());
+            url.push('/');
+            query::encode_into(&mut url, tenant);
+        }
+        url
+    }
+}

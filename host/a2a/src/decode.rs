@@ -1,0 +1,341 @@
+//! A request's bytes to a [`Call`], or to a refusal in the binding's own words.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use kgents_types::{
+    Call, Dialect, Failure, FailureKind, Operation, Payload, PushCall, PushVerb, Target, TaskCall,
+    json,
+};
+
+use crate::head::{RequestHead, Version};
+use crate::path::{Endpoint, Refusal, Route, accepts};
+use crate::reply::{ReplyBinding, ReplyShape};
+use crate::translate::{self, Object};
+use crate::{jsonrpc, message, push, query, rest, task};
+
+/// A request that was understood.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Decoded {
+    /// What it wants.
+    pub call: Call,
+    /// How to answer it.
+    pub reply: ReplyShape,
+}
+
+/// Reads a whole request.
+///
+/// A refusal says nothing about whether the caller may ask; the listener
+/// verifies identity before it sends one.
+///
+/// # Errors
+/// Any kind from `Malformed` to `VersionNotSupported`, and `UnknownAgent` for a
+/// name no agent can have, in the words of the binding.
+pub fn decode(head: &RequestHead<'_>, body: Bytes) -> Result<Decoded, Refusal> {
+    let route = accepts(head.method, head.path)?;
+    if matches!(route.what, Endpoint::JsonRpc) {
+        let (operation, reply) = jsonrpc::decode(head, &body)?;
+        return arrived(head, route.target, operation, reply);
+    }
+    let mut reply = route.reply();
+    if let ReplyBinding::Card { known } = &mut reply.binding {
+        let header = head.headers.get(http::header::IF_NONE_MATCH);
+        *known = header.and_then(|value| value.to_str().ok().map(str::to_owned));
+    }
+    let understood = match route.version {
+        Version::Current => operation(head, &route, &body),
+        Version::Old => old(head, &route, &body),
+    };
+    match understood {
+        Ok(operation) => {
+            if let ReplyBinding::HttpJson03 { object } = &mut reply.binding {
+                *object = translate::objects(&operation).1;
+                reply.stream = operation.streams();
+            }
+            arrived(head, route.target, operation, reply)
+        }
+        Err(failure) => Err(Refusal::new(failure, reply)),
+    }
+}
+
+fn arrived(
+    head: &RequestHead<'_>,
+    target: Target,
+    operation: Operation,
+    reply: ReplyShape,
+) -> Result<Decoded, Refusal> {
+    let headers = match head.kept() {
+        Ok(headers) => headers,
+        Err(failure) => return Err(Refusal::new(failure, reply)),
+    };
+    let (traceparent, extensions) = (head.traceparent(), head.extensions());
+    Ok(Decoded {
+        call: Call {
+            target,
+            tenant: None,
+            operation,
+            traceparent,
+            propagated: head.propagated(),
+            extensions,
+            headers,
+        },
+        reply,
+    })
+}
+
+/// A request by a path of A2A 0.3: what its body is in 1.0, and the bytes that it came in.
+fn old(head: &RequestHead<'_>, route: &Route<'_>, body: &Bytes) -> Result<Operation, Failure> {
+    if head.version()? != Version::Old {
+        let message = "this path is of A2A 0.3, and 1.0 is asked for";
+        return Err(Failure::new(FailureKind::VersionNotSupported, message)
+            .hint("leave `/v1` out of the path, or send the header A2A-Version: 0.3"));
+    }
+    let object = match &route.what {
+        Endpoint::Send | Endpoint::Stream => Object::Send,
+        Endpoint::Push {
+            verb: PushVerb::Create,
+            ..
+        } => Object::PushCreate,
+        // What else there is to say stands in path and query.
+        _ => {
+            let mut operation = operation(head, route, &Bytes::new())?;
+            // In 0.3 that is all of it, which in 1.0 is to name no length.
+            if let Operation::GetTask(task) = &mut operation
+                && translate::wants_no_history(Object::TaskQuery, &task.params)
+            {
+                task.params = task.params.amended(&[("historyLength", None)]);
+            }
+            return Ok(operation);
+        }
+    };
+    head.check_content_type()?;
+    let text = json::text(body).map_err(message::failure)?.trim_ascii();
+    let whole = translate::read(Dialect::Rest03, object, body, text).map_err(jsonrpc::ambiguous)?;
+    let mut operation = operation(head, route, whole.as_bytes())?;
+    operation.came_as(whole);
+    Ok(operation)
+}
+
+/// A request by its path, its body as in A2A 1.0.
+fn operation(
+    head: &RequestHead<'_>,
+    route: &Route<'_>,
+    body: &Bytes,
+) -> Result<Operation, Failure> {
+    if route.version == Version::Current && is_a2a(&route.what) {
+        head.check_version(head.path)?;
+    }
+    match &route.what {
+        Endpoint::Card => Ok(Operation::Card),
+        Endpoint::CardKeys => Ok(Operation::CardKeys),
+        Endpoint::NotificationKeys => Ok(Operation::NotificationKeys),
+        Endpoint::SvidKeys => Ok(Operation::SvidKeys),
+        Endpoint::OpenApi => Ok(Operation::OpenApi),
+        Endpoint::OriginalCard => Ok(Operation::OriginalCard),
+        Endpoint::Send => http_json_message(head, body).map(Operation::SendMessage),
+        Endpoint::Stream => http_json_message(head, body).map(Operation::StreamMessage),
+        Endpoint::GetTask(id) => {
+            kgents_types::validate::check_id("id", id)?;
+            let params = params_of_query(&[("id", id)], head.query.unwrap_or_default())?;
+            let task_id = id.clone().into_owned();
+            Ok(Operation::GetTask(TaskCall { task_id, params }))
+        }
+        Endpoint::CancelTask(id) => named(head, id, body).map(Operation::CancelTask),
+        Endpoint::Subscribe(id) => named(head, id, body).map(Operation::SubscribeToTask),
+        Endpoint::ListTasks => {
+            let params = params_of_query(&[], head.query.unwrap_or_default())?;
+            task::task_list(params).map(Operation::ListTasks)
+        }
+        Endpoint::Push { verb, task, id } => {
+            push(head, (*verb, task, id.as_deref()), body).map(Operation::PushConfig)
+        }
+        Endpoint::ExtendedCard => Ok(Operation::ExtendedCard),
+        Endpoint::Notify(secret) => {
+            head.check_content_type()?;
+            let body = Payload::parse(body.clone())
+                .map_err(|error| message::malformed(&error.to_string()))?;
+            push::notification(secret, body).map(Operation::Notify)
+        }
+        Endpoint::JsonRpc => Err(Failure::new(
+            FailureKind::Internal,
+            "a JSON-RPC request got lost",
+        )),
+        _ => rest::operation(head, route, body),
+    }
+}
+
+/// Whether a path is one of A2A's that has a version.
+const fn is_a2a(what: &Endpoint<'_>) -> bool {
+    matches!(
+        what,
+        Endpoint::Send
+            | Endpoint::Stream
+            | Endpoint::GetTask(_)
+            | Endpoint::CancelTask(_)
+            | Endpoint::Subscribe(_)
+            | Endpoint::ListTasks
+            | Endpoint::Push { .. }
+            | Endpoint::ExtendedCard
+    )
+}
+
+fn http_json_message(
+    head: &RequestHead<'_>,
+    body: &Bytes,
+) -> Result<kgents_types::Message, Failure> {
+    head.check_content_type()?;
+    let text = json::text(body).map_err(message::failure)?;
+    message::message(body, text)
+}
+
+/// A task that the path names. The body may be empty, or repeat the id, but not name
+/// another.
+fn named(head: &RequestHead<'_>, id: &str, body: &Bytes) -> Result<TaskCall, Failure> {
+    kgents_types::validate::check_id("id", id)?;
+    let text = json::text(body).map_err(message::failure)?.trim_ascii();
+    if text.is_empty() {
+        return Ok(TaskCall {
+            task_id: id.to_owned(),
+            params: with("id", id, "{}"),
+        });
+    }
+    head.check_content_type()?;
+    match task::task_id(text)? {
+        None => Ok(TaskCall {
+            task_id: id.to_owned(),
+            params: with("id", id, text),
+        }),
+        Some(other) if other == id => {
+            let params = Payload::trusted(body.slice_ref(text.as_bytes()));
+            Ok(TaskCall {
+                task_id: other,
+                params,
+            })
+        }
+        Some(_) => Err(kgents_types::validate::invalid(
+            "`id` in the body is not the one in the path",
+        )
+        .hint("leave `id` out of the body")),
+    }
+}
+
+/// A call about push configurations: all is in path and query, but for a new one.
+fn push(
+    head: &RequestHead<'_>,
+    (verb, task, id): (PushVerb, &str, Option<&str>),
+    body: &Bytes,
+) -> Result<PushCall, Failure> {
+    kgents_types::validate::check_id("taskId", task)?;
+    if verb != PushVerb::Create {
+        let mut path = vec![("taskId", task)];
+        path.extend(id.map(|id| ("id", id)));
+        let params = params_of_query(&path, head.query.unwrap_or_default())?;
+        return task::push_call(verb, params);
+    }
+    head.check_content_type()?;
+    let text = json::text(body).map_err(message::failure)?.trim_ascii();
+    let params = match task::push_task(text)? {
+        None => with("taskId", task, text),
+        Some(same) if same == task => Payload::trusted(body.slice_ref(text.as_bytes())),
+        Some(_) => {
+            let message = "`taskId` in the body is not the one in the path";
+            return Err(
+                kgents_types::validate::invalid(message).hint("leave `taskId` out of the body")
+            );
+        }
+    };
+    task::push_call(verb, params)
+}
+
+/// A request object with a member of the path in front of those it has.
+fn with(name: &str, value: &str, object: &str) -> Payload {
+    let object = Payload::trusted(Bytes::copy_from_slice(object.as_bytes()));
+    object.amended(&[(name, Some(Payload::of(&value)))])
+}
+
+/// Parameters of A2A's requests that are whole numbers, and what says yes or no.
+const NUMBERS: [&str; 2] = ["historyLength", "pageSize"];
+const FLAGS: [&str; 1] = ["includeArtifacts"];
+
+/// A request object from path and query. Everything but the numbers and flags that A2A
+/// names is a string, as ProtoJSON allows.
+fn params_of_query(path: &[(&str, &str)], query: &str) -> Result<Payload, Failure> {
+    let known: Vec<&str> = path
+        .iter()
+        .map(|(name, _)| *name)
+        .chain([
+            "id",
+            "tenant",
+            "contextId",
+            "pageToken",
+            "status",
+            "statusTimestampAfter",
+        ])
+        .chain(NUMBERS)
+        .chain(FLAGS)
+        .collect();
+    let in_path = path
+        .iter()
+        .map(|(name, value)| member(name, &quoted(value)));
+    let mut members: Vec<String> = in_path.collect();
+    let mut seen: Vec<Cow<'_, str>> = Vec::new();
+    for pair in query::pairs(query) {
+        let (name, value) = pair.ok_or_else(|| {
+            kgents_types::validate::invalid("the query holds a broken percent-escape")
+        })?;
+        if name.eq_ignore_ascii_case(crate::head::VERSION_HEADER) {
+            continue;
+        }
+        let twice = seen.contains(&name);
+        for known in &known {
+            if (*known != name && json::looks_like(&name, known)) || (*known == name && twice) {
+                let found = json::clip(&name, 64);
+                return Err(kgents_types::validate::invalid(format!(
+                    "`{found}` in the query is ambiguous"
+                ))
+                .hint(format!("give `{known}` once, by that name")));
+            }
+        }
+        if path.iter().any(|(known, _)| *known == name) {
+            let message = format!("`{name}` belongs in the path, not the query");
+            return Err(kgents_types::validate::invalid(message));
+        }
+        match name.as_ref() {
+            "tenant" if value.is_empty() => continue,
+            "tenant" => {
+                return Err(kgents_types::validate::invalid(
+                    "`tenant` is not offered by this mesh",
+                ));
+            }
+            number if NUMBERS.contains(&number) => {
+                let whole: i32 = value.parse().map_err(|_| {
+                    kgents_types::validate::invalid(format!(
+                        "`{number}` must be a 32-bit whole number"
+                    ))
+                })?;
+                members.push(member(&name, &whole.to_string()));
+            }
+            flag if FLAGS.contains(&flag) => {
+                let yes: bool = value.parse().map_err(|_| {
+                    kgents_types::validate::invalid(format!("`{flag}` must be `true` or `false`"))
+                })?;
+                members.push(member(&name, &yes.to_string()));
+            }
+            _ => members.push(member(&name, &quoted(&value))),
+        }
+        seen.push(name);
+    }
+    Ok(object_of(&members))
+}
+
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+fn member(name: &str, value: &str) -> String {
+    format!("{}:{value}", quoted(name))
+}
+
+fn object_of(members: &[String]) -> Payload {
+    Payload::trusted(Bytes::from(format!("{{{}}}", members.join(","))))
+}

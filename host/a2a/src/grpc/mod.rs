@@ -1,0 +1,232 @@
+//! A2A over gRPC, towards callers: the head and the one message of a request to a
+//! [`Call`], payloads to messages. The messages themselves are `protobuf`'s.
+//! Source: A2A 1.0.1 §10, gRPC over HTTP/2.
+//!
+//! The agent is named by `tenant`, since gRPC has no paths of ours; without it the
+//! mesh routes.
+//!
+//! Reading order: `frames`, `status`, this file; `agent` (towards agents).
+
+pub mod agent;
+mod frames;
+mod status;
+
+pub use frames::{FrameError, Frames, PREFIX, frame};
+pub use status::{DETAILS, MESSAGE, STATUS, ended, trailers};
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Method as Verb};
+use kgents_types::json::{self, clip};
+use kgents_types::{Call, Dialect, Failure, FailureKind, Operation, Payload, Target, is_label};
+
+use crate::head::{RequestHead, VERSION_HEADER};
+use crate::message;
+use crate::protobuf::{CodecError, Method, method, pack, unpack, with_text};
+
+/// What stands before a method's name in a path. The version of A2A is in it.
+pub const PATH: &str = "/lf.a2a.v1.A2AService/";
+/// What bodies are.
+pub const CONTENT: &str = "application/grpc+proto";
+/// How messages may be compressed.
+pub const ENCODING: &str = "grpc-encoding";
+/// How the messages of the other side may be.
+pub const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
+/// Nothing is compressed: most messages are smaller than what it would save, and a
+/// compressed one can be a thousand times larger than it looks.
+pub const IDENTITY: &str = "identity";
+/// How long the caller waits.
+const TIMEOUT: &str = "grpc-timeout";
+
+/// Whether a request or an answer is one of gRPC, as its headers say.
+#[must_use]
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE);
+    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// The method that a request asks for.
+///
+/// # Errors
+/// `UnknownMethod`, `MethodNotAllowed`, `MediaType` or `VersionNotSupported`.
+pub fn requested_method(head: &RequestHead<'_>) -> Result<&'static Method, Failure> {
+    if head.method != Verb::POST {
+        return Err(Failure::new(
+            FailureKind::MethodNotAllowed,
+            "gRPC is asked by POST",
+        ));
+    }
+    let found = head.path.strip_prefix(PATH).and_then(method);
+    let found = found.ok_or_else(|| {
+        let message = format!("no such method: `{}`", clip(head.path, 128));
+        Failure::new(FailureKind::UnknownMethod, message)
+            .hint("the mesh speaks lf.a2a.v1.A2AService")
+    })?;
+    let kind = head
+        .headers
+        .get(CONTENT_TYPE)
+        .and_then(|kind| kind.to_str().ok());
+    let kind = kind.unwrap_or_default();
+    let essence = kind.split(';').next().unwrap_or_default().trim();
+    if !["application/grpc", CONTENT].contains(&essence) {
+        let message = format!(
+            "content type `{}` is not gRPC with protobuf",
+            clip(kind, 64)
+        );
+        return Err(Failure::new(FailureKind::MediaType, message));
+    }
+    let encoding = head.headers.get(ENCODING).map(http::HeaderValue::as_bytes);
+    if encoding.is_some_and(|encoding| encoding != IDENTITY.as_bytes()) {
+        return Err(unread(FrameError::Compressed));
+    }
+    // None given is no A2A 0.3 here: that has a service of another name.
+    if head.headers.contains_key(VERSION_HEADER) {
+        head.check_version(head.path)?;
+    }
+    Ok(found)
+}
+
+/// The one message that a body holds.
+///
+/// # Errors
+/// `Malformed`, `TooLarge` or, for what is compressed, `Unsupported`.
+pub fn only_message(body: &[u8], bytes_max: usize) -> Result<Bytes, Failure> {
+    let mut frames = Frames::new(bytes_max);
+    frames.feed(body);
+    let message = frames.step().map_err(unread)?;
+    match message {
+        Some(message) if !frames.is_inside() => Ok(message),
+        Some(_) => Err(malformed("the body holds more than one message")),
+        None => Err(malformed("the body ends before its message")),
+    }
+}
+
+fn malformed(what: &str) -> Failure {
+    Failure::new(FailureKind::Malformed, what).hint("send one frame of gRPC with one message")
+}
+
+fn unread(why: FrameError) -> Failure {
+    match why {
+        FrameError::Compressed => {
+            Failure::new(FailureKind::MediaType, "compressed messages are not read")
+                .hint("send them without compression")
+        }
+        FrameError::NoFrame => malformed("the body is no frame of gRPC"),
+        FrameError::TooLarge(max) => crate::ingress::too_large(max),
+    }
+}
+
+/// Reads a request's message.
+///
+/// # Errors
+/// `Malformed` or `InvalidParams` naming the field, `UnknownAgent` for a tenant that
+/// is no agent's name, `TooLarge` for headers beyond what is kept of them.
+pub fn decode(head: &RequestHead<'_>, method: &Method, message: &Bytes) -> Result<Call, Failure> {
+    let request = crate::protobuf::message(method.request)
+        .ok_or_else(|| Failure::new(FailureKind::Internal, "a method without a request"))?;
+    let tenant = request
+        .by_name("tenant")
+        .map_or(0, |(_, field)| field.number);
+    let (message, named) = with_text(message, tenant, "").map_err(invalid)?;
+    let (target, tenant) = target(&named)?;
+    let params = unpack(request, &message).map_err(invalid)?;
+    let text = json::text(params.as_bytes()).map_err(message::failure)?;
+    let mut operation = crate::jsonrpc::by_method(method.name, params.as_bytes(), Some(text))?;
+    if let Some(params) = params_of(&mut operation) {
+        *params = params.clone().translated_from(Dialect::Protobuf, message);
+    }
+    Ok(Call {
+        target,
+        tenant,
+        operation,
+        traceparent: head.traceparent(),
+        propagated: head.propagated(),
+        extensions: head.extensions(),
+        headers: head.kept()?,
+    })
+}
+
+/// The request object within an operation, to note how it came.
+fn params_of(operation: &mut Operation) -> Option<&mut Payload> {
+    match operation {
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+            Some(&mut message.params)
+        }
+        Operation::GetTask(task)
+        | Operation::CancelTask(task)
+        | Operation::SubscribeToTask(task) => Some(&mut task.params),
+        Operation::ListTasks(list) => Some(&mut list.params),
+        Operation::PushConfig(push) => Some(&mut push.params),
+        _ => None,
+    }
+}
+
+/// Bytes that are no message of that kind.
+fn invalid(broken: CodecError) -> Failure {
+    kgents_types::validate::invalid(broken.to_string())
+}
+
+/// Whom `tenant` names, and the agent's own tenant if it follows a `~`.
+fn target(tenant: &str) -> Result<(Target, Option<String>), Failure> {
+    if tenant.is_empty() {
+        return Ok((Target::Mesh, None));
+    }
+    let (name, own) = match tenant.split_once('~') {
+        Some((name, own)) => (name, Some(own.to_owned())),
+        None => (tenant, None),
+    };
+    if is_label(name) {
+        return Ok((Target::Agent(name.to_owned()), own));
+    }
+    let message = format!("no agent is named `{}`", clip(tenant, 64));
+    Err(Failure::new(FailureKind::UnknownAgent, message)
+        .hint("`tenant` is an agent's name in this mesh"))
+}
+
+/// The answer to `method` that a payload is, in its frame.
+///
+/// # Errors
+/// `InvalidAgentResponse` where it is none of that kind.
+pub fn answer(method: &Method, payload: &Payload) -> Result<Bytes, Failure> {
+    let odd = |what: String| {
+        Failure::new(
+            FailureKind::InvalidAgentResponse,
+            format!("in the answer, {what}"),
+        )
+    };
+    let framed =
+        |message: &[u8]| frame(message).ok_or_else(|| odd("there is too much of it".to_owned()));
+    if let Some(message) = payload.in_dialect(Dialect::Protobuf) {
+        return framed(message);
+    }
+    match crate::protobuf::message(method.response) {
+        Some(response) => {
+            let message = pack(response, payload.as_bytes());
+            framed(&message.map_err(|broken| odd(broken.to_string()))?)
+        }
+        // google.protobuf.Empty.
+        None => framed(&[]),
+    }
+}
+
+/// How long the caller waits, if it says. Source: gRPC over HTTP/2, "Timeout".
+#[must_use]
+pub fn timeout(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(TIMEOUT)?.to_str().ok()?;
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    if digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let count: u64 = digits.parse().ok()?;
+    Some(match unit {
+        "H" => Duration::from_secs(count * 3600),
+        "M" => Duration::from_secs(count * 60),
+        "S" => Duration::from_secs(count),
+        "m" => Duration::from_millis(count),
+        "u" => Duration::from_micros(count),
+        "n" => Duration::from_nanos(count),
+        _ => return None,
+    })
+}

@@ -1,0 +1,196 @@
+//! How a call ended, as headers at its end. Source: gRPC over HTTP/2, "Responses";
+//! the codes are those of the one table of failures.
+
+use std::fmt::Write;
+
+use base64::Engine;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use kgents_types::json::clip;
+use kgents_types::{Failure, FailureKind, Payload};
+
+use crate::error_body;
+use crate::protobuf::{Status, code_of_name};
+
+/// The number of the code; 0 is success.
+pub const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+/// What went wrong, for people.
+pub const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+/// A google.rpc.Status.
+pub const DETAILS: HeaderName = HeaderName::from_static("grpc-status-details-bin");
+
+/// Bytes of a google.rpc.Status, at most: clients take 8 KiB of headers in all.
+const DETAILS_BYTES_MAX: usize = 4096;
+/// Characters of a message, at most, for the same reason.
+const MESSAGE_CHARS_MAX: usize = 500;
+
+/// Values of binary headers: without padding, and read with and without.
+const BINARY: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new()
+        .with_encode_padding(false)
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// The headers that end a call.
+#[must_use]
+pub fn trailers(result: Result<(), &Failure>) -> HeaderMap {
+    let mut trailers = HeaderMap::with_capacity(3);
+    let Err(failure) = result else {
+        trailers.insert(STATUS, HeaderValue::from_static("0"));
+        return trailers;
+    };
+    let status = status(failure);
+    trailers.insert(STATUS, HeaderValue::from(status.code));
+    if let Ok(message) = HeaderValue::try_from(escaped(&status.message)) {
+        trailers.insert(MESSAGE, message);
+    }
+    let mut packed = status.pack();
+    if packed.len() > DETAILS_BYTES_MAX {
+        // What the agent added is too much; what kind of failure it is matters more.
+        let mut plain = failure.clone();
+        plain
+            .agent_error
+            .iter_mut()
+            .for_each(|error| error.data = None);
+        plain.hint = None;
+        plain.metadata.clear();
+        packed = self::status(&plain).pack();
+    }
+    if let Ok(details) = HeaderValue::try_from(BINARY.encode(packed)) {
+        trailers.insert(DETAILS, details);
+    }
+    trailers
+}
+
+fn status(failure: &Failure) -> Status {
+    let code = match failure.kind {
+        // What gRPC itself says of a method, a type or a compression that is not there.
+        FailureKind::UnknownMethod | FailureKind::MediaType => code_of_name("UNIMPLEMENTED"),
+        _ => code_of_name(failure.codes().rpc_name),
+    };
+    Status {
+        code,
+        message: clip(&failure.message, MESSAGE_CHARS_MAX),
+        details: error_body::details(failure),
+    }
+}
+
+/// How a call ended, as `headers` tell; `None` where they do not. Details that
+/// cannot be read are none.
+#[must_use]
+pub fn ended(headers: &HeaderMap) -> Option<Status> {
+    let code = headers
+        .get(STATUS)?
+        .to_str()
+        .ok()?
+        .trim()
+        .parse()
+        .unwrap_or(2);
+    let details = headers
+        .get(DETAILS)
+        .and_then(|value| BINARY.decode(value.as_bytes()).ok())
+        .and_then(|bytes| Status::unpack(&bytes).ok());
+    let message = headers
+        .get(MESSAGE)
+        .map(|value| unescaped(value.as_bytes()));
+    Some(Status {
+        code,
+        message: message.unwrap_or_default(),
+        details: details.map_or_else(|| Payload::of::<[u8; 0]>(&[]), |status| status.details),
+    })
+}
+
+/// Percent-encoded, but for what is printable.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if matches!(byte, b' '..=b'~') && byte != b'%' {
+            escaped.push(char::from(byte));
+        } else {
+            let _ = write!(escaped, "%{byte:02X}");
+        }
+    }
+    escaped
+}
+
+/// What is no escape stays as it is: the text is better than none.
+fn unescaped(mut text: &[u8]) -> String {
+    let mut bytes = Vec::with_capacity(text.len());
+    while let Some((first, rest)) = text.split_first() {
+        text = rest;
+        let digits = rest
+            .get(..2)
+            .and_then(|digits| std::str::from_utf8(digits).ok());
+        let escape = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        match escape.filter(|_| *first == b'%') {
+            Some(byte) => {
+                bytes.push(byte);
+                text = rest.get(2..).unwrap_or_default();
+            }
+            None => bytes.push(*first),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_is_told_by_the_table() {
+        let failure = Failure::new(FailureKind::TaskNotFound, "no task `ä` is\nhere").hint("look");
+        let trailers = trailers(Err(&failure));
+        assert_eq!(trailers[STATUS], "5");
+        assert_eq!(trailers[MESSAGE], "no task `%C3%A4` is%EF%BF%BDhere");
+        let status = ended(&trailers).unwrap();
+        let details = std::str::from_utf8(status.details.as_bytes()).unwrap();
+        assert!(
+            details.contains(r#""reason":"TASK_NOT_FOUND","domain":"a2a-protocol.org""#),
+            "{details}"
+        );
+        assert!(details.contains(r#""hint":"look""#), "{details}");
+        let unknown = Failure::new(FailureKind::UnknownMethod, "x");
+        assert_eq!(super::trailers(Err(&unknown))[STATUS], "12");
+    }
+
+    #[test]
+    fn details_that_no_client_would_take_are_left_out() {
+        let mut failure = Failure::new(FailureKind::Agent, "x".repeat(9000)).hint("y".repeat(9000));
+        let data = Payload::of(&[serde_json::json!({ "@type": "a", "b": "z".repeat(9000) })]);
+        failure.agent_error = Some(Box::new(kgents_types::AgentError {
+            code: -32001,
+            data: Some(data),
+        }));
+        let trailers = trailers(Err(&failure));
+        let bytes: usize = trailers.values().map(HeaderValue::len).sum();
+        assert!(bytes < 7000, "{bytes}");
+        let status = ended(&trailers).unwrap();
+        let details = std::str::from_utf8(status.details.as_bytes()).unwrap();
+        assert!(details.contains("TASK_NOT_FOUND"), "{details}");
+    }
+
+    #[test]
+    fn an_end_is_told_by_its_status_alone() {
+        assert_eq!(ended(&HeaderMap::new()), None);
+        let odd = HeaderMap::from_iter([
+            (STATUS, HeaderValue::from_static("x")),
+            (DETAILS, HeaderValue::from_static("?")),
+            (MESSAGE, HeaderValue::from_static("100% of %zz%41")),
+        ]);
+        let status = ended(&odd).unwrap();
+        assert_eq!((status.code, status.message.as_str()), (2, "100% of %zzA"));
+        assert_eq!(status.details.as_bytes().as_ref(), b"[]");
+    }
+
+    proptest! {
+        #[test]
+        fn every_message_comes_back(text in "\\PC{0,40}") {
+            prop_assert_eq!(unescaped(escaped(&text).as_bytes()), text);
+        }
+    }
+}

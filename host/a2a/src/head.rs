@@ -1,0 +1,295 @@
+//! What the codecs read of a request's head.
+
+use std::borrow::Cow;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Method};
+use kgents_types::json::clip;
+use kgents_types::{A2A_VERSION, A2A_VERSION_OLD, Failure, FailureKind};
+
+use crate::query;
+
+/// The header, and query parameter, that names the version. Source: A2A 1.0.1 §3.6.
+pub const VERSION_HEADER: &str = "a2a-version";
+/// The header that lists wanted extensions. Source: A2A 1.0.1 §3.2.6.
+pub const EXTENSIONS_HEADER: &str = "a2a-extensions";
+/// What A2A 0.3 calls it.
+pub const EXTENSIONS_HEADER_OLD: &str = "x-a2a-extensions";
+
+/// Headers that are passed on to the agent beside `traceparent`.
+pub const PROPAGATED: [&str; 2] = ["tracestate", "baggage"];
+/// Bytes of one of them, at most; a longer one is dropped. Source: W3C Baggage §3.3.2.
+pub const PROPAGATED_BYTES_MAX: usize = 8192;
+/// Bytes of `traceparent` kept, at most; version 00 has 55.
+const TRACEPARENT_BYTES_MAX: usize = 128;
+/// Bytes of `A2A-Extensions` kept, at most: some twenty URIs.
+const EXTENSIONS_BYTES_MAX: usize = 2048;
+
+/// Bytes of the headers that rules may go by, at most: as many as a whole head has over
+/// HTTP/2, so that proxies have room for what they add.
+const KEPT_BYTES_MAX: usize = 16 * 1024;
+/// What each of them counts beside its name and value. Source: RFC 9113 §6.5.2.
+const HEADER_BYTES: usize = 32;
+/// What the name of a header has in it that may hold a secret, or what a proxy has proved a
+/// caller by: `x-goog-iap-jwt-assertion`, `x-amzn-oidc-data`, `x-forwarded-client-cert`.
+const SECRETIVE: [&str; 16] = [
+    "-otp",
+    "assertion",
+    "auth",
+    "bearer",
+    "cert",
+    "cookie",
+    "credential",
+    "hmac",
+    "jwt",
+    "key",
+    "oidc-data",
+    "pass",
+    "secret",
+    "session",
+    "signature",
+    "token",
+];
+/// How the name of a header ends that may hold a session's ID: `x-sid`, `x-connect-sid`.
+/// Elsewhere in a name it says nothing: `x-sidecar`.
+const SESSION_ID: &str = "-sid";
+
+/// The versions of A2A that are spoken here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Version {
+    /// 0.3.
+    Old,
+    /// 1.0.
+    Current,
+}
+
+impl Version {
+    /// As `Major.Minor`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Old => A2A_VERSION_OLD,
+            Self::Current => A2A_VERSION,
+        }
+    }
+
+    /// The version of that name, with or without a patch number, which A2A tells us to
+    /// ignore.
+    #[must_use]
+    pub fn of_name(name: &str) -> Option<Self> {
+        let fits = |version: &Self| {
+            name.strip_prefix(version.name()).is_some_and(|rest| {
+                let patch = rest.strip_prefix('.');
+                let is_number = |patch: &str| {
+                    !patch.is_empty() && patch.bytes().all(|byte| byte.is_ascii_digit())
+                };
+                rest.is_empty() || patch.is_some_and(is_number)
+            })
+        };
+        [Self::Current, Self::Old].into_iter().find(fits)
+    }
+}
+
+/// The head of an HTTP request, borrowed from the listener.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestHead<'a> {
+    /// The method.
+    pub method: &'a Method,
+    /// The path as received, still percent-encoded, beginning with `/`.
+    pub path: &'a str,
+    /// The query without `?`, still percent-encoded.
+    pub query: Option<&'a str>,
+    /// The headers.
+    pub headers: &'a HeaderMap,
+}
+
+impl RequestHead<'_> {
+    /// The version of A2A that is asked for, by header or query parameter; 0.3 where none
+    /// is named. Source: A2A 1.0.1 §3.6.
+    ///
+    /// # Errors
+    /// `VersionNotSupported` for another one, and for two at once.
+    pub(crate) fn version(&self) -> Result<Version, Failure> {
+        let mut named = None;
+        for value in self.headers.get_all(VERSION_HEADER) {
+            // Whoever stands between may have joined two headers. Source: RFC 9110 §5.2.
+            for text in String::from_utf8_lossy(value.as_bytes()).split(',') {
+                also(&mut named, text)?;
+            }
+        }
+        for (name, value) in query::pairs(self.query.unwrap_or_default()).flatten() {
+            if name.eq_ignore_ascii_case(VERSION_HEADER) {
+                also(&mut named, &value)?;
+            }
+        }
+        Ok(named.unwrap_or(Version::Old))
+    }
+
+    /// Checks that `what`, which is of A2A 1.0, is asked for in 1.0.
+    pub(crate) fn check_version(&self, what: &str) -> Result<(), Failure> {
+        if self.version()? == Version::Current {
+            return Ok(());
+        }
+        let what = clip(what, 64);
+        let message =
+            format!("`{what}` is of A2A 1.0, and 0.3 is asked for, or no version, which means 0.3");
+        Err(not_spoken(message, "send the header A2A-Version: 1.0"))
+    }
+
+    /// Checks that the body is said to be JSON. A browser sends other types to
+    /// foreign origins without asking, JSON only after a preflight that we do
+    /// not grant; so this also keeps web pages from driving a local mesh.
+    pub(crate) fn check_content_type(&self) -> Result<(), Failure> {
+        let given = self
+            .headers
+            .get(CONTENT_TYPE)
+            .map(|value| value.to_str().unwrap_or("?"));
+        let essence = given
+            .unwrap_or_default()
+            .split(';')
+            .next()
+            .unwrap_or_default()
+            .trim();
+        let (kind, sub) = essence.split_once('/').unwrap_or_default();
+        let json = sub.eq_ignore_ascii_case("json")
+            || sub
+                .rsplit_once('+')
+                .is_some_and(|(_, suffix)| suffix.eq_ignore_ascii_case("json"));
+        if kind.eq_ignore_ascii_case("application") && json {
+            return Ok(());
+        }
+        let message = match given {
+            None => "the Content-Type header is missing".to_owned(),
+            Some(given) => format!("content type `{}` is not JSON", clip(given, 64)),
+        };
+        Err(Failure::new(FailureKind::MediaType, message)
+            .hint("send the header Content-Type: application/json"))
+    }
+
+    pub(crate) fn traceparent(&self) -> Option<String> {
+        self.short_header("traceparent", TRACEPARENT_BYTES_MAX)
+    }
+
+    /// The [`PROPAGATED`] headers; repeated ones are joined by commas.
+    pub(crate) fn propagated(&self) -> Vec<(String, String)> {
+        let header = |name: &str| {
+            let values = self.headers.get_all(name).iter();
+            let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();
+            let value = values.join(",");
+            (1..=PROPAGATED_BYTES_MAX)
+                .contains(&value.len())
+                .then(|| (name.to_owned(), value))
+        };
+        PROPAGATED.into_iter().filter_map(header).collect()
+    }
+
+    pub(crate) fn extensions(&self) -> Option<String> {
+        extensions(self.headers)
+    }
+
+    /// The headers that rules may go by: `user-agent` and those that begin with `x-`,
+    /// but for what may be a credential. Those of one name are joined as RFC 9110 §5.2
+    /// allows; sorted by name. What is no UTF-8 in a value is replaced: a header that is
+    /// left out for a stray byte would pass the rules that look for it.
+    ///
+    /// # Errors
+    /// `TooLarge` for more than there is room for: with some left out a caller could hide
+    /// what a proxy says of it.
+    pub fn kept(&self) -> Result<Vec<(String, String)>, Failure> {
+        let mut kept: Vec<(&str, Cow<'_, str>)> = self
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value))
+            .filter(|(name, _)| may_be_kept(name))
+            .map(|(name, value)| (name, String::from_utf8_lossy(value.as_bytes())))
+            .collect();
+        let bytes = |(name, value): &(&str, Cow<'_, str>)| name.len() + value.len() + HEADER_BYTES;
+        if kept.iter().map(bytes).sum::<usize>() > KEPT_BYTES_MAX {
+            let message =
+                format!("headers that begin with `x-` take more than {KEPT_BYTES_MAX} bytes");
+            return Err(
+                Failure::new(FailureKind::TooLarge, message).hint("send fewer or shorter ones")
+            );
+        }
+        // Stable, so that values keep their order.
+        kept.sort_by_key(|(name, _)| *name);
+        let mut joined: Vec<(String, String)> = Vec::with_capacity(kept.len());
+        for (name, value) in kept {
+            if let Some((last, values)) = joined.last_mut()
+                && last == name
+            {
+                values.push_str(", ");
+                values.push_str(&value);
+            } else {
+                joined.push((name.to_owned(), value.into_owned()));
+            }
+        }
+        Ok(joined)
+    }
+
+    fn short_header(&self, name: &str, bytes_max: usize) -> Option<String> {
+        let text = self.headers.get(name)?.to_str().ok()?;
+        (text.len() <= bytes_max).then(|| text.to_owned())
+    }
+}
+
+/// The extensions that a request wants, or that an answer says were used: URIs with commas
+/// between them. Several headers of one name are joined as RFC 9110 §5.2 allows.
+#[must_use]
+pub fn extensions(headers: &HeaderMap) -> Option<String> {
+    let name = match headers.contains_key(EXTENSIONS_HEADER) {
+        true => EXTENSIONS_HEADER,
+        false => EXTENSIONS_HEADER_OLD,
+    };
+    let mut values = headers.get_all(name).iter().filter_map(|value| {
+        value
+            .to_str()
+            .ok()
+            .map(str::trim)
+            .filter(|text| !text.is_empty())
+    });
+    let mut joined = values.next()?.to_owned();
+    for value in values {
+        joined.push(',');
+        joined.push_str(value);
+    }
+    (joined.len() <= EXTENSIONS_BYTES_MAX).then_some(joined)
+}
+
+/// Whether rules may go by the headers of this name, which is in lower case: `user-agent` and
+/// those that begin with `x-`, but for what may hold a secret.
+#[must_use]
+pub fn may_be_kept(name: &str) -> bool {
+    name == "user-agent" || (name.starts_with("x-") && !is_secretive(name))
+}
+
+fn is_secretive(name: &str) -> bool {
+    name.ends_with(SESSION_ID) || SECRETIVE.iter().any(|secret| name.contains(secret))
+}
+
+/// Notes one more version that is named.
+fn also(named: &mut Option<Version>, text: &str) -> Result<(), Failure> {
+    let text = text.trim();
+    if text.is_empty() {
+        return Ok(());
+    }
+    let hint = "send the header A2A-Version: 1.0";
+    let Some(version) = Version::of_name(text) else {
+        let message = format!("A2A version `{}` is not spoken here", clip(text, 16));
+        return Err(not_spoken(message, hint));
+    };
+    match named.replace(version) {
+        Some(other) if other != version => {
+            let message = "two versions of A2A are asked for at once".to_owned();
+            Err(not_spoken(message, "name one, in the header A2A-Version"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn not_spoken(message: String, hint: &str) -> Failure {
+    let spoken = format!("{A2A_VERSION}, {A2A_VERSION_OLD}");
+    Failure::new(FailureKind::VersionNotSupported, message)
+        .hint(hint)
+        .fact("supportedVersions", spoken)
+}

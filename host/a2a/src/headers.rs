@@ -1,0 +1,154 @@
+//! The `kgents-*` headers, and what must not travel through the mesh.
+
+use http::header::{
+    CONNECTION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use kgents_types::ReplyHead;
+
+use crate::head::{EXTENSIONS_HEADER, EXTENSIONS_HEADER_OLD};
+
+/// Beginning of the header names that only the mesh sets.
+pub const PREFIX: &str = "kgents-";
+
+/// The headers that tell about an answer. What cannot stand in a header is
+/// left out.
+#[must_use]
+pub fn of_reply(head: &ReplyHead) -> Vec<(HeaderName, HeaderValue)> {
+    let confidence = head.confidence.filter(|value| value.is_finite());
+    let confidence = confidence.map(|value| format!("{value:.4}"));
+    let missing = Some(head.missing.join(", ")).filter(|names| !names.is_empty());
+    let texts = [
+        (
+            "kgents-event",
+            Some(head.event.as_str()).filter(|event| !event.is_empty()),
+        ),
+        ("kgents-agent", head.agent.as_deref()),
+        ("kgents-cluster", head.cluster.as_deref()),
+        ("kgents-method", head.method.as_deref()),
+        ("kgents-confidence", confidence.as_deref()),
+        (
+            "kgents-fallback",
+            Some(if head.fallback { "true" } else { "false" }),
+        ),
+        ("kgents-encoder", head.encoder.as_deref()),
+        ("kgents-degraded", head.degraded.as_deref()),
+        ("kgents-deprecated", head.deprecated.as_deref()),
+        ("kgents-missing", missing.as_deref()),
+        (EXTENSIONS_HEADER, head.extensions.as_deref()),
+        // Callers of either version look for their own.
+        (EXTENSIONS_HEADER_OLD, head.extensions.as_deref()),
+    ];
+    texts
+        .into_iter()
+        .filter_map(|(name, text)| {
+            let value = HeaderValue::from_str(text?).ok()?;
+            Some((HeaderName::from_static(name), value))
+        })
+        .collect()
+}
+
+/// Takes out what belongs to one hop. Source: RFC 9110 §7.6.1.
+pub fn strip_hop(headers: &mut HeaderMap) {
+    let named: Vec<HeaderName> = headers
+        .get_all(CONNECTION)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|list| list.split(','))
+        .filter_map(|name| name.trim().parse().ok())
+        .collect();
+    let hop = [
+        CONNECTION,
+        PROXY_AUTHENTICATE,
+        PROXY_AUTHORIZATION,
+        TE,
+        TRAILER,
+        TRANSFER_ENCODING,
+        UPGRADE,
+        HeaderName::from_static("http2-settings"),
+        HeaderName::from_static("keep-alive"),
+        HeaderName::from_static("proxy-connection"),
+    ];
+    for name in named.into_iter().chain(hop) {
+        headers.remove(name);
+    }
+}
+
+/// Takes out what only the mesh may say.
+pub fn strip_ours(headers: &mut HeaderMap) {
+    let ours = headers
+        .keys()
+        .filter(|name| name.as_str().starts_with(PREFIX));
+    let ours: Vec<HeaderName> = ours.cloned().collect();
+    for name in ours {
+        headers.remove(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_tells_what_it_knows() {
+        let head = ReplyHead {
+            event: "evt-1".into(),
+            agent: Some("b-gent".into()),
+            cluster: Some("bad\nvalue".into()),
+            method: Some("search".into()),
+            confidence: Some(0.87),
+            fallback: false,
+            encoder: Some("static".into()),
+            degraded: Some("it is late".into()),
+            deprecated: Some("a-gent".into()),
+            missing: vec!["planner".into(), "other".into()],
+            extensions: Some("https://e.example/1".into()),
+        };
+        let told: Vec<_> = of_reply(&head)
+            .into_iter()
+            .map(|(n, v)| format!("{n}: {}", v.to_str().unwrap()))
+            .collect();
+        assert_eq!(
+            told,
+            [
+                "kgents-event: evt-1",
+                "kgents-agent: b-gent",
+                "kgents-method: search",
+                "kgents-confidence: 0.8700",
+                "kgents-fallback: false",
+                "kgents-encoder: static",
+                "kgents-degraded: it is late",
+                "kgents-deprecated: a-gent",
+                "kgents-missing: planner, other",
+                "a2a-extensions: https://e.example/1",
+                "x-a2a-extensions: https://e.example/1",
+            ]
+        );
+        let nan = ReplyHead {
+            confidence: Some(f32::NAN),
+            ..ReplyHead::default()
+        };
+        assert_eq!(of_reply(&nan).len(), 1);
+    }
+
+    #[test]
+    fn what_belongs_to_a_hop_and_what_is_ours_stays_behind() {
+        let mut headers: HeaderMap = [
+            ("kgents-agent", "x"),
+            ("connection", "close, X-Hop"),
+            ("x-hop", "1"),
+            ("keep-alive", "5"),
+            ("te", "trailers"),
+            ("authorization", "Bearer a"),
+            ("a2a-version", "1.0"),
+        ]
+        .into_iter()
+        .map(|(n, v)| (HeaderName::from_static(n), HeaderValue::from_static(v)))
+        .collect();
+        strip_hop(&mut headers);
+        strip_ours(&mut headers);
+        let mut names: Vec<_> = headers.keys().map(|n| n.to_string()).collect();
+        names.sort();
+        assert_eq!(names, ["a2a-version", "authorization"]);
+    }
+}

@@ -1,0 +1,55 @@
+//! The A2A codecs: requests in JSON-RPC, HTTP+JSON, gRPC and the mesh's REST API are decoded
+//! to a `Call`, and payloads are encoded as responses. Also agent cards, and the wire format
+//! between a gateway and its nucleus. No I/O, no clock, no randomness. Builds for WebAssembly,
+//! without `protobuf` and `grpc`: a Spin component cannot send trailers.
+//!
+//! Reading order: `path`, `decode`, `jsonrpc`, `rest`, `message`, `task` and `push` (requests);
+//! `reply` and `error_body` (responses); `upstream`, `response`, `sse` and `agent_error` (calls to
+//! agents); `translate` (A2A 0.3); `card`; `ingress` (shared by all HTTP listeners);
+//! `exchange_wire`, `exchange_reader` and `passthrough` (gateway to nucleus); `protobuf` and `grpc`.
+//!
+//! Invariants: no input causes a panic. A field that the mesh bases a decision on has exactly one
+//! meaning in the bytes that it forwards. The bytes forwarded are the bytes received.
+
+mod agent_error;
+pub mod card;
+pub mod decode;
+mod error_body;
+pub mod exchange_reader;
+pub mod exchange_wire;
+#[cfg(not(target_family = "wasm"))]
+pub mod grpc;
+pub mod head;
+pub mod headers;
+pub mod ingress;
+pub mod jsonrpc;
+pub mod message;
+mod missing_zones;
+mod params;
+pub mod passthrough;
+pub mod path;
+#[cfg(not(target_family = "wasm"))]
+pub mod protobuf;
+pub mod push;
+mod query;
+pub mod reply;
+mod response;
+pub mod rest;
+pub mod sse;
+mod task;
+pub mod timestamp;
+pub mod translate;
+pub mod upstream;
+
+pub use card::address::Address;
+pub use card::builtin::{BuiltinAgentInfo, builtin_card, mesh_card};
+pub use card::deprecation::Deprecation;
+pub use card::interface::Interface;
+pub use card::legacy::without_legacy;
+pub use card::{Card, Skill};
+pub use decode::{Decoded, decode};
+pub use error_body::ErrorBody;
+pub use head::{RequestHead, Version};
+pub use path::{Refusal, accepts, needs_body};
+pub use reply::{Encoded, ReplyBinding, ReplyShape};
+pub use timestamp::Timestamp;

@@ -1,0 +1,343 @@
+//! Which request a method and path are, before any byte of the body is read.
+
+mod route;
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use http::Method;
+use kgents_types::json::clip;
+use kgents_types::{Failure, FailureKind, Payload, PushVerb, Target, is_label};
+
+use crate::head::Version;
+use crate::query;
+use crate::reply::{ALLOW_FACT, Encoded, ReplyBinding, ReplyShape};
+
+pub use route::{Endpoint, Route};
+
+/// A request that was not decoded, and how to say so.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Refusal {
+    /// Why.
+    pub failure: Box<Failure>,
+    /// In whose words.
+    pub reply: ReplyShape,
+}
+
+/// Finds the request by method and path. One trailing slash is ignored. HEAD is
+/// GET whose answer leaves without its body, which is the server's business.
+///
+/// # Errors
+/// `UnknownMethod` (404) for a path that does not exist, `MethodNotAllowed`
+/// (405) with `Allow`, `UnknownAgent` for a name no agent can have.
+pub fn accepts<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, Refusal> {
+    let inner = path.strip_prefix('/').unwrap_or(path);
+    let inner = inner.strip_suffix('/').unwrap_or(inner);
+    match inner.strip_prefix("v1/") {
+        Some(rest) if !is_old(rest) => return own(method, path, rest),
+        _ => {}
+    }
+    let Some(rest) = inner.strip_prefix("agents/") else {
+        let keys = match inner {
+            ".well-known/jwks.json" => Endpoint::CardKeys,
+            ".well-known/notifications-jwks.json" => Endpoint::NotificationKeys,
+            ".well-known/svid-jwks.json" => Endpoint::SvidKeys,
+            _ => return versioned(method, path, inner, Target::Mesh),
+        };
+        let shape = || ReplyShape::new(ReplyBinding::Card { known: None });
+        return Ok(Route {
+            target: Target::Mesh,
+            what: only(&Method::GET, method, keys, shape)?,
+            version: Version::Current,
+        });
+    };
+    let (name, rest) = rest.split_once('/').unwrap_or((rest, ""));
+    let mut route = versioned(method, path, rest, Target::Mesh)?;
+    match agent(name) {
+        Ok(target) => {
+            route.target = target;
+            Ok(route)
+        }
+        Err(failure) => Err(Refusal::new(failure, route.reply())),
+    }
+}
+
+/// Whether a path below `/v1/` is one of A2A 0.3; the others there are the mesh's own.
+fn is_old(rest: &str) -> bool {
+    matches!(rest, "message:send" | "message:stream" | "card") || rest.starts_with("tasks/")
+}
+
+/// One of A2A's paths, of 1.0 or, below `v1/`, of 0.3.
+fn versioned<'a>(
+    method: &Method,
+    path: &str,
+    rest: &'a str,
+    target: Target,
+) -> Result<Route<'a>, Refusal> {
+    let (version, rest) = match rest.strip_prefix("v1/").filter(|rest| is_old(rest)) {
+        Some("card") => (Version::Old, "extendedAgentCard"),
+        Some(rest) => (Version::Old, rest),
+        None => (Version::Current, rest),
+    };
+    let what = a2a(method, path, rest)?;
+    Ok(Route {
+        target,
+        what,
+        version,
+    })
+}
+
+/// Whether the body of this request has to be read; false for what is refused.
+#[must_use]
+pub fn needs_body(method: &Method, path: &str) -> bool {
+    accepts(method, path).is_ok_and(|route| route.needs_body())
+}
+
+/// A2A's paths, below the mesh's root or an agent's; `path` is the whole.
+fn a2a<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Endpoint<'a>, Refusal> {
+    let http = || ReplyShape::new(ReplyBinding::HttpJson);
+    match rest {
+        "" => only(
+            &Method::POST,
+            method,
+            Endpoint::JsonRpc,
+            ReplyShape::rpc_without_id,
+        ),
+        // Clients of A2A 0.2 ask for the second.
+        ".well-known/agent-card.json" | ".well-known/agent.json" => {
+            only(&Method::GET, method, Endpoint::Card, || {
+                ReplyShape::new(ReplyBinding::Card { known: None })
+            })
+        }
+        "message:send" => only(&Method::POST, method, Endpoint::Send, http),
+        "message:stream" => only(&Method::POST, method, Endpoint::Stream, http),
+        "extendedAgentCard" => only(&Method::GET, method, Endpoint::ExtendedCard, http),
+        "tasks" => only(&Method::GET, method, Endpoint::ListTasks, http),
+        _ => match rest.strip_prefix("tasks/") {
+            Some(task) => tasks(method, path, task),
+            None => Err(unknown(path, rest, http())),
+        },
+    }
+}
+
+fn tasks<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Endpoint<'a>, Refusal> {
+    let http = || ReplyShape::new(ReplyBinding::HttpJson);
+    let mut segments = rest.split('/');
+    let first = segments.next().unwrap_or_default();
+    match (segments.next(), segments.next(), segments.next()) {
+        (None, ..) => {}
+        (Some("pushNotificationConfigs"), id, None) => return push(method, first, id),
+        _ => return Err(unknown(path, rest, http())),
+    }
+    // The verb is looked for in the raw segment: an escaped colon is the id's.
+    let (id, verb) = match first.rsplit_once(':') {
+        Some((id, verb @ ("cancel" | "subscribe"))) => (id, verb),
+        _ => (first, ""),
+    };
+    let id = task_id(id)?;
+    match verb {
+        "cancel" => only(&Method::POST, method, Endpoint::CancelTask(id), http),
+        // The proto says GET, the prose says POST.
+        "subscribe" if [Method::GET, Method::POST].contains(as_get(method)) => {
+            Ok(Endpoint::Subscribe(id))
+        }
+        "subscribe" => Err(not_allowed(method, "GET, POST", http())),
+        _ => only(&Method::GET, method, Endpoint::GetTask(id), http),
+    }
+}
+
+fn task_id(raw: &str) -> Result<Cow<'_, str>, Refusal> {
+    query::segment(raw).ok_or_else(|| {
+        let failure = Failure::new(
+            FailureKind::TaskNotFound,
+            "the path holds no usable task id",
+        )
+        .hint("percent-encode the id; `/`, `\\`, `.` and `..` cannot be part of a path");
+        Refusal::new(failure, ReplyShape::new(ReplyBinding::HttpJson))
+    })
+}
+
+/// Below `/tasks/{task}/pushNotificationConfigs`.
+fn push<'a>(method: &Method, task: &'a str, id: Option<&'a str>) -> Result<Endpoint<'a>, Refusal> {
+    let verb = match (as_get(method), id) {
+        (&Method::GET, None) => PushVerb::List,
+        (&Method::POST, None) => PushVerb::Create,
+        (&Method::GET, Some(_)) => PushVerb::Get,
+        (&Method::DELETE, Some(_)) => PushVerb::Delete,
+        _ => {
+            let allow = id.map_or("GET, POST", |_| "GET, DELETE");
+            let reply = ReplyShape::new(ReplyBinding::HttpJson);
+            return Err(not_allowed(method, allow, reply));
+        }
+    };
+    let task = task_id(task)?;
+    let id = id.map(task_id).transpose()?;
+    Ok(Endpoint::Push { verb, task, id })
+}
+
+/// The mesh's own REST, below `/v1/`.
+fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refusal> {
+    let rest_shape = || ReplyShape::new(ReplyBinding::Rest);
+    let route = |what| {
+        Ok(Route {
+            target: Target::Mesh,
+            what,
+            version: Version::Current,
+        })
+    };
+    match (rest, as_get(method)) {
+        ("route", &Method::POST) => route(Endpoint::Ask),
+        ("route", _) => Err(not_allowed(method, "POST", rest_shape())),
+        ("agents", &Method::GET) => route(Endpoint::ListAgents),
+        ("agents", &Method::POST) => route(Endpoint::RegisterAgent),
+        ("pheromones", &Method::GET) => route(Endpoint::Sense),
+        ("pheromones", &Method::POST) => route(Endpoint::Emit),
+        ("router/feedback", &Method::GET) => route(Endpoint::ListFeedback),
+        ("router/feedback", &Method::POST) => route(Endpoint::GiveFeedback),
+        ("reflexes", &Method::GET) => route(Endpoint::ListReflexes),
+        ("openapi.json", &Method::GET) => route(Endpoint::OpenApi),
+        ("reflexes" | "openapi.json", _) => Err(not_allowed(method, "GET", rest_shape())),
+        ("agents" | "pheromones" | "router/feedback", _) => {
+            Err(not_allowed(method, "GET, POST", rest_shape()))
+        }
+        _ => {
+            if let Some(id) = rest.strip_prefix("router/feedback/") {
+                let id = query::segment(id).ok_or_else(|| unknown(path, rest, rest_shape()))?;
+                return match *method {
+                    Method::DELETE => route(Endpoint::UndoFeedback(id)),
+                    _ => Err(not_allowed(method, "DELETE", rest_shape())),
+                };
+            }
+            if let Some(secret) = rest.strip_prefix("notifications/") {
+                let secret = query::segment(secret);
+                return match (*method == Method::POST, secret) {
+                    (true, Some(secret)) => route(Endpoint::Notify(secret)),
+                    (true, None) => Err(unknown("/v1/notifications/…", rest, rest_shape())),
+                    _ => Err(not_allowed(method, "POST", rest_shape())),
+                };
+            }
+            if let Some(below) = rest.strip_prefix("reflexes/") {
+                let of_memory = below.strip_suffix("/memory");
+                let name = query::segment(of_memory.unwrap_or(below))
+                    .ok_or_else(|| unknown(path, rest, rest_shape()))?;
+                return match (of_memory, as_get(method)) {
+                    (None, &Method::GET) => route(Endpoint::DescribeReflex(name)),
+                    (None, _) => Err(not_allowed(method, "GET", rest_shape())),
+                    (Some(_), &Method::DELETE) => route(Endpoint::ForgetReflex(name)),
+                    (Some(_), _) => Err(not_allowed(method, "DELETE", rest_shape())),
+                };
+            }
+            let Some(name) = rest.strip_prefix("agents/") else {
+                return Err(unknown(path, rest, rest_shape()));
+            };
+            let (name, below) = match name.split_once('/') {
+                Some((name, below)) => (name, Some(below)),
+                None => (name, None),
+            };
+            let what = match (below, as_get(method)) {
+                (None, &Method::GET) => Endpoint::DescribeAgent,
+                (None, &Method::DELETE) => Endpoint::RemoveAgent,
+                (None, _) => return Err(not_allowed(method, "GET, DELETE", rest_shape())),
+                (Some("card"), &Method::GET) => Endpoint::OriginalCard,
+                (Some("card"), _) => return Err(not_allowed(method, "GET", rest_shape())),
+                _ => return Err(unknown(path, rest, rest_shape())),
+            };
+            let target = agent(name).map_err(|failure| Refusal::new(failure, rest_shape()))?;
+            Ok(Route {
+                target,
+                what,
+                version: Version::Current,
+            })
+        }
+    }
+}
+
+fn agent(raw: &str) -> Result<Target, Failure> {
+    match query::segment(raw) {
+        Some(name) if is_label(&name) => Ok(Target::Agent(name.into_owned())),
+        _ => Err(Failure::new(
+            FailureKind::UnknownAgent,
+            format!("no agent is named `{}`", clip(raw, 64)),
+        )
+        .hint("names are lower-case letters, digits and `-`, at most 63")),
+    }
+}
+
+/// The method that decides what is asked for.
+fn as_get(method: &Method) -> &Method {
+    if method == Method::HEAD {
+        &Method::GET
+    } else {
+        method
+    }
+}
+
+fn only<'a>(
+    wanted: &Method,
+    method: &Method,
+    what: Endpoint<'a>,
+    reply: impl FnOnce() -> ReplyShape,
+) -> Result<Endpoint<'a>, Refusal> {
+    if as_get(method) == wanted {
+        Ok(what)
+    } else {
+        Err(not_allowed(method, wanted.as_str(), reply()))
+    }
+}
+
+fn not_allowed(method: &Method, allow: &str, reply: ReplyShape) -> Refusal {
+    let message = format!("this path does not take `{}`", clip(method.as_str(), 16));
+    let failure = Failure::new(FailureKind::MethodNotAllowed, message)
+        .hint(format!("use {allow}"))
+        .fact(ALLOW_FACT, allow);
+    Refusal::new(failure, reply)
+}
+
+/// `rest` is what is left of `path` where it was not known further.
+fn unknown(path: &str, rest: &str, reply: ReplyShape) -> Refusal {
+    let failure = Failure::new(
+        FailureKind::UnknownMethod,
+        format!("no such path: `{}`", clip(path, 128)),
+    );
+    let failure = if has_tenant(rest) {
+        failure.hint("this mesh has no tenants; leave the tenant out of the path")
+    } else {
+        failure.hint("see the agent card for the paths of A2A, and /v1/agents for the mesh's own")
+    };
+    Refusal::new(failure, reply)
+}
+
+/// Whether the path would be one of A2A's without its first segment.
+fn has_tenant(rest: &str) -> bool {
+    let Some((_, inner)) = rest.split_once('/') else {
+        return false;
+    };
+    matches!(
+        inner,
+        "message:send" | "message:stream" | "tasks" | "extendedAgentCard"
+    ) || inner.starts_with("tasks/")
+}
+
+impl Refusal {
+    pub(crate) fn new(failure: Failure, reply: ReplyShape) -> Self {
+        Self {
+            failure: Box::new(failure),
+            reply,
+        }
+    }
+
+    /// The whole answer.
+    #[must_use]
+    pub fn encode(&self) -> Encoded {
+        self.reply.unary(Err(&self.failure))
+    }
+
+    /// A refusal of a JSON-RPC request whose id is known.
+    pub(crate) fn rpc(failure: Failure, id: Option<Bytes>) -> Self {
+        let id = id.unwrap_or_else(|| Bytes::from_static(b"null"));
+        let binding = ReplyBinding::JsonRpc {
+            id: Payload::trusted(id),
+        };
+        Self::new(failure, ReplyShape::new(binding))
+    }
+}

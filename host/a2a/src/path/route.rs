@@ -1,0 +1,157 @@
+//! What a request can be by its method and path; `path` finds out which one is.
+
+use std::borrow::Cow;
+
+use kgents_types::{PushVerb, Target};
+
+use crate::head::Version;
+use crate::reply::{ReplyBinding, ReplyShape};
+use crate::translate::Object;
+
+/// A request by its method and path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route<'a> {
+    /// Whom it is addressed to.
+    pub target: Target,
+    /// What it asks for.
+    pub what: Endpoint<'a>,
+    /// Of which version of A2A the path is, where it is one of A2A's.
+    pub version: Version,
+}
+
+/// What a path asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Endpoint<'a> {
+    /// `GET /.well-known/agent-card.json`.
+    Card,
+    /// `GET /.well-known/jwks.json`, of the mesh itself.
+    CardKeys,
+    /// `GET /.well-known/notifications-jwks.json`, of the mesh itself.
+    NotificationKeys,
+    /// `GET /.well-known/svid-jwks.json`, of the mesh itself.
+    SvidKeys,
+    /// JSON-RPC: `POST /`.
+    JsonRpc,
+    /// `POST /message:send`.
+    Send,
+    /// `POST /message:stream`.
+    Stream,
+    /// `GET /tasks/{id}`.
+    GetTask(Cow<'a, str>),
+    /// `POST /tasks/{id}:cancel`.
+    CancelTask(Cow<'a, str>),
+    /// `GET` or `POST /tasks/{id}:subscribe`.
+    Subscribe(Cow<'a, str>),
+    /// `GET /tasks`.
+    ListTasks,
+    /// `/tasks/{task}/pushNotificationConfigs[/{id}]`.
+    Push {
+        /// What is done.
+        verb: PushVerb,
+        /// The task.
+        task: Cow<'a, str>,
+        /// The configuration, where one is named.
+        id: Option<Cow<'a, str>>,
+    },
+    /// `GET /extendedAgentCard`.
+    ExtendedCard,
+    /// `POST /v1/route`.
+    Ask,
+    /// `GET /v1/agents`.
+    ListAgents,
+    /// `POST /v1/agents`.
+    RegisterAgent,
+    /// `GET /v1/agents/{name}`.
+    DescribeAgent,
+    /// `GET /v1/agents/{name}/card`.
+    OriginalCard,
+    /// `DELETE /v1/agents/{name}`.
+    RemoveAgent,
+    /// `GET /v1/pheromones`.
+    Sense,
+    /// `POST /v1/pheromones`.
+    Emit,
+    /// `POST /v1/notifications/{secret}`: an agent tells of a task.
+    Notify(Cow<'a, str>),
+    /// `GET /v1/router/feedback`.
+    ListFeedback,
+    /// `POST /v1/router/feedback`.
+    GiveFeedback,
+    /// `DELETE /v1/router/feedback/{id}`.
+    UndoFeedback(Cow<'a, str>),
+    /// `GET /v1/reflexes`.
+    ListReflexes,
+    /// `GET /v1/reflexes/{name}`.
+    DescribeReflex(Cow<'a, str>),
+    /// `DELETE /v1/reflexes/{name}/memory`.
+    ForgetReflex(Cow<'a, str>),
+    /// `GET /v1/openapi.json`.
+    OpenApi,
+}
+
+impl Route<'_> {
+    /// Whether the body matters to this request.
+    #[must_use]
+    pub fn needs_body(&self) -> bool {
+        matches!(
+            self.what,
+            Endpoint::JsonRpc
+                | Endpoint::Send
+                | Endpoint::Stream
+                | Endpoint::CancelTask(_)
+                | Endpoint::Subscribe(_)
+                | Endpoint::Push {
+                    verb: PushVerb::Create,
+                    ..
+                }
+                | Endpoint::Ask
+                | Endpoint::Notify(_)
+                | Endpoint::RegisterAgent
+                | Endpoint::Emit
+                | Endpoint::GiveFeedback
+        )
+    }
+
+    /// How a failure before decoding (no identity, too large a body) is answered.
+    #[must_use]
+    pub fn reply(&self) -> ReplyShape {
+        if self.version == Version::Old {
+            return ReplyShape::new(ReplyBinding::HttpJson03 {
+                object: Object::Same,
+            });
+        }
+        match self.what {
+            Endpoint::Card
+            | Endpoint::CardKeys
+            | Endpoint::NotificationKeys
+            | Endpoint::SvidKeys
+            | Endpoint::OpenApi => ReplyShape::new(ReplyBinding::Card { known: None }),
+            Endpoint::JsonRpc => ReplyShape::rpc_without_id(),
+            Endpoint::Stream | Endpoint::Subscribe(_) => ReplyShape {
+                binding: ReplyBinding::HttpJson,
+                stream: true,
+            },
+            Endpoint::Send
+            | Endpoint::GetTask(_)
+            | Endpoint::CancelTask(_)
+            | Endpoint::ListTasks
+            | Endpoint::Push { .. }
+            | Endpoint::ExtendedCard => ReplyShape::new(ReplyBinding::HttpJson),
+            Endpoint::Ask
+            | Endpoint::ListAgents
+            | Endpoint::RegisterAgent
+            | Endpoint::DescribeAgent
+            | Endpoint::OriginalCard
+            | Endpoint::RemoveAgent
+            | Endpoint::Sense
+            | Endpoint::Emit
+            | Endpoint::Notify(_)
+            | Endpoint::ListFeedback
+            | Endpoint::GiveFeedback
+            | Endpoint::UndoFeedback(_)
+            | Endpoint::ListReflexes
+            | Endpoint::DescribeReflex(_)
+            | Endpoint::ForgetReflex(_) => ReplyShape::new(ReplyBinding::Rest),
+        }
+    }
+}

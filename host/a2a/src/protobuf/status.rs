@@ -1,0 +1,210 @@
+//! google.rpc.Status: what a failure is in gRPC. Its details are messages of any
+//! kind; of two kinds the members are known, others are carried whole.
+//! Source: google/rpc/status.proto, code.proto; ProtoJSON for Any.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use kgents_types::Payload;
+use kgents_types::json::{Entries, string};
+use serde_json::value::RawValue;
+
+use super::schema::message;
+use super::unpack::{self, Object, json};
+use super::value::{pack_struct, unpack_struct};
+use super::wire::{Records, Wire, Writer, no_message};
+use super::{CodecError, Place};
+
+/// What stands before the name of every known type.
+const GOOGLE: &str = "type.googleapis.com/";
+/// A detail that no protobuf type is known for.
+const STRUCT: &str = "google.protobuf.Struct";
+
+/// The codes by their numbers.
+const CODES: [&str; 17] = [
+    "OK",
+    "CANCELLED",
+    "UNKNOWN",
+    "INVALID_ARGUMENT",
+    "DEADLINE_EXCEEDED",
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "PERMISSION_DENIED",
+    "RESOURCE_EXHAUSTED",
+    "FAILED_PRECONDITION",
+    "ABORTED",
+    "OUT_OF_RANGE",
+    "UNIMPLEMENTED",
+    "INTERNAL",
+    "UNAVAILABLE",
+    "DATA_LOSS",
+    "UNAUTHENTICATED",
+];
+
+/// The number of a google.rpc name; UNKNOWN for one that is none.
+#[must_use]
+pub fn code_of_name(name: &str) -> u32 {
+    let found = CODES.iter().position(|known| *known == name);
+    found.and_then(|code| u32::try_from(code).ok()).unwrap_or(2)
+}
+
+/// The google.rpc name of a number; `UNKNOWN` for one that has none.
+#[must_use]
+pub fn name_of_code(code: u32) -> &'static str {
+    let found = usize::try_from(code).ok().and_then(|code| CODES.get(code));
+    found.copied().unwrap_or("UNKNOWN")
+}
+
+/// A failure as gRPC tells it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Status {
+    /// Number of a google.rpc code.
+    pub code: u32,
+    /// For people.
+    pub message: String,
+    /// An array of objects with `@type`.
+    pub details: Payload,
+}
+
+impl Status {
+    /// Reads a google.rpc.Status.
+    ///
+    /// # Errors
+    /// When the bytes are none.
+    pub fn unpack(bytes: &[u8]) -> Result<Self, CodecError> {
+        let at = &Place::TOP;
+        let (mut code, mut text, mut details) = (0, "", vec![b'[']);
+        for record in Records::new(bytes) {
+            let record = record.map_err(|()| no_message(at))?;
+            match (record.number, record.value) {
+                (1, Wire::Varint(value)) => code = u32::try_from(value).unwrap_or(2),
+                (2, Wire::Long(value)) => {
+                    text = std::str::from_utf8(value).map_err(|_| at.broken("has no text"))?;
+                }
+                (3, Wire::Long(any)) => {
+                    if details.len() > 1 {
+                        details.push(b',');
+                    }
+                    unpack_any(any, &mut details, at)?;
+                }
+                _ => {}
+            }
+        }
+        details.push(b']');
+        Ok(Self {
+            code,
+            message: text.to_owned(),
+            details: Payload::trusted(Bytes::from(details)),
+        })
+    }
+
+    /// Writes it. A detail that is no object is left out.
+    #[must_use]
+    pub fn pack(&self) -> Vec<u8> {
+        let mut writer = Writer::default();
+        writer.varint(1, self.code.into());
+        writer.long(2, self.message.as_bytes());
+        let details: Vec<&RawValue> =
+            serde_json::from_slice(self.details.as_bytes()).unwrap_or_default();
+        for detail in details {
+            if let Some((kind, value)) = pack_any(detail) {
+                let any = writer.begin(3);
+                writer.long(1, kind.as_bytes());
+                writer.long(2, &value);
+                writer.end(any);
+            }
+        }
+        writer.finish()
+    }
+}
+
+fn unpack_any(any: &[u8], out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), CodecError> {
+    let (mut kind, mut value): (&[u8], &[u8]) = (&[], &[]);
+    for record in Records::new(any) {
+        match record.map_err(|()| no_message(at))? {
+            record if record.number == 1 => kind = long(record.value),
+            record if record.number == 2 => value = long(record.value),
+            _ => {}
+        }
+    }
+    let kind = std::str::from_utf8(kind).map_err(|_| at.broken("has a detail without a type"))?;
+    let name = kind.rsplit('/').next().unwrap_or_default();
+    let known = name.strip_prefix("google.rpc.").and_then(message);
+    if name == STRUCT {
+        let mut object = Vec::new();
+        unpack_struct(value, &mut object, at)?;
+        // One of ours says itself what it is.
+        if kind_of(&object).is_some() {
+            out.extend_from_slice(&object);
+            return Ok(());
+        }
+    }
+    let mut object = Object::begin(out);
+    json(kind, object.member("@type"));
+    match known.map(|message| unpack::unpack(message, value)) {
+        Some(Ok(payload)) => {
+            let entries: Entries<'_> =
+                serde_json::from_slice(payload.as_bytes()).map_err(|_| no_message(at))?;
+            for (name, value) in &entries.0 {
+                object
+                    .member(name)
+                    .extend_from_slice(value.get().as_bytes());
+            }
+        }
+        _ if name == STRUCT => unpack_struct(value, object.member("value"), at)?,
+        _ => json(&STANDARD.encode(value), object.member("value")),
+    }
+    object.end();
+    Ok(())
+}
+
+fn long<'a>(value: Wire<'a>) -> &'a [u8] {
+    match value {
+        Wire::Long(bytes) => bytes,
+        _ => &[],
+    }
+}
+
+/// The `@type` of a detail.
+fn kind_of(detail: &[u8]) -> Option<String> {
+    let entries: Entries<'_> = serde_json::from_slice(detail).ok()?;
+    let (_, kind) = entries.0.iter().find(|(name, _)| name == "@type")?;
+    string(kind).map(std::borrow::Cow::into_owned)
+}
+
+/// Type and value of a detail as `google.protobuf.Any` has them.
+fn pack_any(detail: &RawValue) -> Option<(String, Vec<u8>)> {
+    let entries: Entries<'_> = serde_json::from_str(detail.get()).ok()?;
+    let kind = kind_of(detail.get().as_bytes()).unwrap_or_default();
+    let name = kind.rsplit('/').next().unwrap_or_default();
+    let members: Vec<_> = entries
+        .0
+        .iter()
+        .filter(|(name, _)| name != "@type")
+        .collect();
+    if let Some(message) = name.strip_prefix("google.rpc.").and_then(message) {
+        let mut object = Vec::new();
+        let mut written = Object::begin(&mut object);
+        for (name, value) in &members {
+            written
+                .member(name)
+                .extend_from_slice(value.get().as_bytes());
+        }
+        written.end();
+        if let Ok(value) = super::pack(message, &object) {
+            return Some((kind, value));
+        }
+    }
+    if let [(name, value)] = members.as_slice()
+        && name == "value"
+        && let Some(Ok(value)) = string(value).map(|text| STANDARD.decode(text.as_bytes()))
+    {
+        return Some((kind, value));
+    }
+    // As a Struct within a message, whose field is then taken off.
+    let mut writer = Writer::default();
+    pack_struct(detail, 1, &mut writer, &Place::TOP).ok()?;
+    let written = writer.finish();
+    let record = Records::new(&written).next()?.ok()?;
+    Some((format!("{GOOGLE}{STRUCT}"), long(record.value).to_vec()))
+}

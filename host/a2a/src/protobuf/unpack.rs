@@ -1,0 +1,277 @@
+//! Protobuf to JSON. A field that is there twice, or of another type than the
+//! schema has, is refused: parsers differ in what they make of it, and the agent
+//! gets the bytes that came.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use kgents_types::Payload;
+use kgents_types::json::{self, Entries};
+use serde::Serialize;
+
+use super::schema::{Field, Kind, Message, Shape, name_of, nested};
+use super::value::{entry_of, unpack_struct, unpack_value};
+use super::wire::{Record, Records, Wire, no_message};
+use super::{CodecError, FIELDS_MEMBER, MEMBERS_FIELD, Place};
+use crate::timestamp::Timestamp;
+
+/// A message's JSON, as ProtoJSON has it; required members are there even when
+/// they are empty, as A2A wants them.
+///
+/// # Errors
+/// What is no message of this kind, with the field named.
+pub fn unpack(message: &Message, bytes: &[u8]) -> Result<Payload, CodecError> {
+    let mut out = Vec::with_capacity(bytes.len() * 2);
+    object(message, bytes, &mut out, &Place::TOP)?;
+    Ok(Payload::trusted(Bytes::from(out)))
+}
+
+/// An object on its way out.
+pub(super) struct Object<'o> {
+    out: &'o mut Vec<u8>,
+    is_empty: bool,
+}
+
+impl<'o> Object<'o> {
+    pub(super) fn begin(out: &'o mut Vec<u8>) -> Self {
+        out.push(b'{');
+        Self {
+            out,
+            is_empty: true,
+        }
+    }
+
+    /// Begins a member; its value is to be written next.
+    pub(super) fn member(&mut self, name: &str) -> &mut Vec<u8> {
+        if !std::mem::take(&mut self.is_empty) {
+            self.out.push(b',');
+        }
+        json(name, self.out);
+        self.out.push(b':');
+        self.out
+    }
+
+    pub(super) fn end(self) {
+        self.out.push(b'}');
+    }
+}
+
+/// Writes what serde makes of a value. Writing to memory cannot fail, and texts,
+/// numbers and truth values are all JSON.
+pub(super) fn json<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) {
+    let _ = serde_json::to_writer(out, value);
+}
+
+pub(super) fn text(bytes: &[u8], out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), CodecError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| at.broken("is not UTF-8"))?;
+    json(text, out);
+    Ok(())
+}
+
+/// What the schema does not know of a message.
+#[derive(Default)]
+struct Foreign<'a> {
+    fields: Vec<u8>,
+    members: Option<&'a [u8]>,
+}
+
+fn object(
+    message: &Message,
+    bytes: &[u8],
+    out: &mut Vec<u8>,
+    at: &Place<'_>,
+) -> Result<(), CodecError> {
+    let foreign = check(message, bytes, at)?;
+    let mut object = Object::begin(out);
+    for field in &message.fields {
+        member(field, bytes, &mut object, &at.field(&field.json))?;
+    }
+    if let Some(members) = foreign.members {
+        returned(message, bytes, members, &mut object, at)?;
+    }
+    if !foreign.fields.is_empty() {
+        let fields = STANDARD.encode(foreign.fields);
+        json(&fields, object.member(FIELDS_MEMBER));
+    }
+    object.end();
+    Ok(())
+}
+
+/// Looks at every record once, so that those who look for one find it good.
+fn check<'a>(
+    message: &Message,
+    bytes: &'a [u8],
+    at: &Place<'_>,
+) -> Result<Foreign<'a>, CodecError> {
+    let mut foreign = Foreign::default();
+    let mut seen = vec![false; message.fields.len()];
+    let mut groups: Vec<usize> = Vec::new();
+    for record in Records::new(bytes) {
+        let record = record.map_err(|()| no_message(at))?;
+        let Some((index, field)) = message.by_number(record.number) else {
+            match (record.number, record.value) {
+                (MEMBERS_FIELD, Wire::Long(members)) if foreign.members.is_none() => {
+                    foreign.members = Some(members);
+                }
+                _ => foreign.fields.extend_from_slice(record.raw),
+            }
+            continue;
+        };
+        let here = at.field(&field.json);
+        let is_long = !matches!(field.kind, Kind::Bool | Kind::Int32 | Kind::Enum(_))
+            || field.shape != Shape::One;
+        if !matches!(
+            (is_long, record.value),
+            (true, Wire::Long(_)) | (false, Wire::Varint(_))
+        ) {
+            return Err(here.broken("is of another type than A2A has it"));
+        }
+        let is_seen = seen
+            .get_mut(index)
+            .is_some_and(|seen| std::mem::replace(seen, true));
+        if is_seen && field.shape == Shape::One {
+            return Err(here.broken("is there twice"));
+        }
+        if let Some(group) = field.group {
+            if groups.contains(&group) {
+                return Err(here.broken("is there beside another of which only one may be"));
+            }
+            groups.push(group);
+        }
+    }
+    Ok(foreign)
+}
+
+fn records<'a>(bytes: &'a [u8], field: &Field) -> impl Iterator<Item = Record<'a>> + use<'a> {
+    let number = field.number;
+    Records::new(bytes)
+        .flatten()
+        .filter(move |record| record.number == number)
+}
+
+fn member(
+    field: &Field,
+    bytes: &[u8],
+    object: &mut Object<'_>,
+    at: &Place<'_>,
+) -> Result<(), CodecError> {
+    let mut found = records(bytes, field).peekable();
+    match field.shape {
+        Shape::One => match found
+            .next()
+            .filter(|record| field.presence || !is_default(record.value))
+        {
+            Some(record) => one(field.kind, record.value, object.member(&field.json), at)?,
+            None if field.required => match field.kind {
+                Kind::Text => json("", object.member(&field.json)),
+                Kind::Int32 => json(&0, object.member(&field.json)),
+                // None is not one of its values.
+                _ => {}
+            },
+            None => {}
+        },
+        _ if found.peek().is_none() && !field.required => {}
+        Shape::Many => {
+            let out = object.member(&field.json);
+            out.push(b'[');
+            for (index, record) in found.enumerate() {
+                if index > 0 {
+                    out.push(b',');
+                }
+                one(field.kind, record.value, out, at)?;
+            }
+            out.push(b']');
+        }
+        Shape::Map => {
+            let mut map = Object::begin(object.member(&field.json));
+            for record in found {
+                let Wire::Long(entry) = record.value else {
+                    continue;
+                };
+                let (name, value) = entry_of(entry, at)?;
+                let value = value.unwrap_or(Wire::Long(&[]));
+                one(
+                    field.kind,
+                    value,
+                    map.member(name),
+                    &at.field(name).deeper()?,
+                )?;
+            }
+            map.end();
+        }
+    }
+    Ok(())
+}
+
+fn is_default(value: Wire<'_>) -> bool {
+    matches!(value, Wire::Varint(0) | Wire::Long([]))
+}
+
+fn one(kind: Kind, value: Wire<'_>, out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), CodecError> {
+    match (kind, value) {
+        (Kind::Text, Wire::Long(bytes)) => text(bytes, out, at)?,
+        (Kind::Bytes, Wire::Long(bytes)) => json(&STANDARD.encode(bytes), out),
+        (Kind::Bool, Wire::Varint(value)) => json(&(value != 0), out),
+        // Negative ones are ten bytes long, and cut to 32 bits.
+        (Kind::Int32, Wire::Varint(value)) => json(&(value as i32), out),
+        (Kind::Enum(index), Wire::Varint(value)) => match name_of(index, value as i32) {
+            Some(name) => json(name, out),
+            None => json(&(value as i32), out),
+        },
+        (Kind::Message(index), Wire::Long(bytes)) => {
+            let message = nested(index).ok_or_else(|| at.broken("is unknown"))?;
+            object(message, bytes, out, &at.deeper()?)?;
+        }
+        (Kind::Struct, Wire::Long(bytes)) => unpack_struct(bytes, out, &at.deeper()?)?,
+        (Kind::Value, Wire::Long(bytes)) => unpack_value(bytes, out, &at.deeper()?)?,
+        (Kind::Timestamp, Wire::Long(bytes)) => json(&timestamp(bytes, at)?, out),
+        _ => return Err(at.broken("is of another type than A2A has it")),
+    }
+    Ok(())
+}
+
+fn timestamp(bytes: &[u8], at: &Place<'_>) -> Result<String, CodecError> {
+    let mut moment = Timestamp::default();
+    for record in Records::new(bytes) {
+        let record = record.map_err(|()| no_message(at))?;
+        match (record.number, record.value) {
+            (1, Wire::Varint(value)) => moment.seconds = value as i64,
+            (2, Wire::Varint(value)) => moment.nanos = value as i32,
+            _ => return Err(at.broken("is no moment")),
+        }
+    }
+    moment
+        .text()
+        .ok_or_else(|| at.broken("is no moment of the years 1 to 9999"))
+}
+
+/// Members that came from JSON once. One that the schema knows is taken only where
+/// protobuf could not hold its value: everything else has its own field.
+fn returned(
+    message: &Message,
+    bytes: &[u8],
+    members: &[u8],
+    object: &mut Object<'_>,
+    at: &Place<'_>,
+) -> Result<(), CodecError> {
+    let odd = || at.broken(format!("has no members of JSON in field {MEMBERS_FIELD}"));
+    let text = [b"{", members, b"}"].concat();
+    let text = json::text(&text).map_err(|_| odd())?;
+    let entries: Entries<'_> = serde_json::from_str(text).map_err(|_| odd())?;
+    for (name, value) in &entries.0 {
+        let fits = match message.by_name(name) {
+            None => name != FIELDS_MEMBER,
+            Some((_, field)) => {
+                matches!(field.kind, Kind::Enum(_) | Kind::Timestamp)
+                    && value.get().starts_with('"')
+                    && records(bytes, field).next().is_none()
+            }
+        };
+        if fits {
+            object
+                .member(name)
+                .extend_from_slice(value.get().as_bytes());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! Decodes the push notifications that agents send, and encodes them for receivers of
+//! A2A 0.3. Source: A2A 1.0.1 §4.3.
+
+use kgents_types::push::body_of_task;
+use kgents_types::result_metadata::{self, Shape};
+use kgents_types::validate::{check_id, invalid};
+use kgents_types::{Dialect, Failure, Payload, PushNotification, json};
+
+use crate::jsonrpc::ambiguous;
+use crate::message::failure;
+use crate::translate::{self, Object};
+
+/// Reads what an agent posts: a `StreamResponse`, a bare task, or what A2A 0.3 has.
+pub(crate) fn notification(secret: &str, body: Payload) -> Result<PushNotification, Failure> {
+    check_id("the path", secret)?;
+    let text = json::text(body.as_bytes()).map_err(failure)?;
+    let event = match result_metadata::check(text, Shape::Stream) {
+        Ok(()) => body,
+        Err(_) if body.member("kind").is_some() => old(&body, text)?,
+        Err(_) if result_metadata::check(text, Shape::Task).is_ok() => body_of_task(&body),
+        Err(what) => return Err(invalid(what)),
+    };
+    Ok(PushNotification {
+        secret: secret.to_owned(),
+        event,
+    })
+}
+
+/// What an agent of A2A 0.3 posts: a task, which says itself that it is one.
+fn old(body: &Payload, text: &str) -> Result<Payload, Failure> {
+    let json = body.as_bytes();
+    let event = translate::read(Dialect::Json03, Object::Outcome, json, text).map_err(ambiguous)?;
+    let text = json::text(event.as_bytes()).map_err(failure)?;
+    result_metadata::check(text, Shape::Stream).map_err(invalid)?;
+    Ok(event)
+}
+
+/// An event as A2A 0.3 tells it: the task by itself, as far as the event knows it. None for
+/// what tells no state, without which there is no task. Source: A2A 0.3.0 §9.5.
+#[must_use]
+pub fn task_of_old(event: &Payload) -> Option<Payload> {
+    let task = match event.member("statusUpdate") {
+        None => event.member("task")?,
+        Some(update) => Payload::of(&serde_json::Map::new()).amended(&[
+            ("id", update.member("taskId")),
+            ("contextId", update.member("contextId")),
+            ("status", Some(update.member("status")?)),
+        ]),
+    };
+    let task = translate::answer(Dialect::Json03, Object::Task, &task);
+    Some(Payload::trusted(task))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn of(json: &str) -> Payload {
+        Payload::parse(Bytes::copy_from_slice(json.as_bytes())).unwrap()
+    }
+
+    #[test]
+    fn an_agent_is_not_told_whom_its_caller_wants_notified() {
+        let body = r#"{"message":{"messageId":"m","role":"ROLE_USER","parts":[{"text":"a"}]},
+            "configuration":{"historyLength":2,"taskPushNotificationConfig":{"url":"https://a/","token":"s3cret"}}}"#;
+        let body = Bytes::copy_from_slice(body.as_bytes());
+        let text = std::str::from_utf8(&body).unwrap();
+        let message = crate::message::message(&body, text).unwrap();
+        assert!(message.push.is_some());
+        let sent = message.without_push();
+        let text = String::from_utf8_lossy(sent.params.as_bytes()).into_owned();
+        assert!(
+            !text.contains("s3cret") && text.contains(r#""historyLength":2"#),
+            "{text}"
+        );
+        assert!(text.contains(r#""messageId":"m""#) && sent.push.is_none());
+    }
+
+    #[test]
+    fn who_speaks_0_3_is_told_a_task() {
+        let told = |event: &str| {
+            let task = task_of_old(&of(event))?;
+            serde_json::from_slice::<serde_json::Value>(task.as_bytes()).ok()
+        };
+        let expected = serde_json::json!({
+            "kind": "task", "id": "t", "contextId": "c", "status": { "state": "completed" },
+        });
+        for event in [
+            r#"{"task":{"id":"t","contextId":"c","status":{"state":"TASK_STATE_COMPLETED"}}}"#,
+            r#"{"statusUpdate":{"taskId":"t","contextId":"c","status":{"state":"TASK_STATE_COMPLETED"}}}"#,
+        ] {
+            assert_eq!(told(event), Some(expected.clone()), "{event}");
+        }
+        let artifact = r#"{"artifactUpdate":{"taskId":"t","artifact":{"artifactId":"a"}}}"#;
+        assert_eq!(told(artifact), None);
+    }
+
+    #[test]
+    fn what_agents_post_is_an_event_or_a_task() {
+        let task = r#"{"id":"t1","status":{"state":"TASK_STATE_WORKING"}}"#;
+        let event = format!(r#"{{"task":{task}}}"#);
+        for body in [task, &event] {
+            let notice = notification("s", of(body)).unwrap();
+            assert_eq!(notice.event, of(&event));
+            assert!(!format!("{notice:?}").contains("secret"));
+        }
+        let old = r#"{"kind":"task","id":"t1","status":{"state":"working"}}"#;
+        assert_eq!(notification("s", of(old)).unwrap().event, of(&event));
+        for body in [
+            "[]",
+            "{}",
+            r#"{"kind":"task"}"#,
+            r#"{"task":{}}"#,
+            r#"{"task":{},"message":{}}"#,
+        ] {
+            assert!(notification("s", of(body)).is_err(), "{body}");
+        }
+    }
+}

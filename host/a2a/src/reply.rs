@@ -1,0 +1,312 @@
+//! Answers in the words of the binding that asked.
+
+use std::hash::Hasher;
+
+use bytes::Bytes;
+use http::header::{
+    ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, RETRY_AFTER, WWW_AUTHENTICATE,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use kgents_types::{Dialect, Failure, FailureKind, Payload};
+use serde::{Deserialize, Serialize};
+
+use crate::error_body::{rpc_error, rpc_error_alone, status_error};
+use crate::translate::{self, Object};
+
+/// Content type of JSON-RPC and REST.
+pub const JSON: &str = "application/json";
+/// Content type of the HTTP+JSON binding. Source: A2A 1.0.1 §11.1.
+pub const A2A_JSON: &str = "application/a2a+json";
+/// How long a card may be kept, in seconds: agents come and change within minutes.
+const CARD_KEPT: &str = "max-age=60";
+/// Content type of streams in both A2A bindings.
+pub const EVENT_STREAM: &str = "text/event-stream";
+/// Name of the fact that becomes a `Retry-After` header; whole seconds.
+pub const RETRY_AFTER_FACT: &str = "retryAfterSeconds";
+/// Name of the fact that becomes an `Allow` header.
+pub(crate) const ALLOW_FACT: &str = "allow";
+
+/// How to answer one request; the codec's note to itself.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReplyShape {
+    /// The binding that asked.
+    pub binding: ReplyBinding,
+    /// Whether success is a stream of events.
+    #[serde(default)]
+    pub stream: bool,
+}
+
+/// Whose words an answer uses.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplyBinding {
+    /// A2A over JSON-RPC.
+    JsonRpc {
+        /// The request's id, raw; `null` where it could not be read.
+        id: Payload,
+    },
+    /// A2A over HTTP+JSON.
+    HttpJson,
+    /// The same for a caller that does not name [`A2A_JSON`], as none of 1.0.0 does. Its
+    /// failures are [`JSON`], as the official Python server has them.
+    HttpJsonPlain,
+    /// A2A 0.3 over JSON-RPC.
+    JsonRpc03 {
+        /// The request's id, raw.
+        id: Payload,
+        /// What success is.
+        object: Object,
+    },
+    /// A2A 0.3 over HTTP+JSON.
+    HttpJson03 {
+        /// What success is.
+        object: Object,
+    },
+    /// The mesh's own `/v1`.
+    Rest,
+    /// An agent card, or another document that callers keep.
+    Card {
+        /// The `If-None-Match` header: those that the caller has.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        known: Option<String>,
+    },
+}
+
+/// One answer, ready for the wire.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Encoded {
+    /// HTTP status.
+    pub status: StatusCode,
+    /// Of the body.
+    pub content_type: &'static str,
+    /// `WWW-Authenticate` with 401, `Allow` with 405, `Retry-After` where it is
+    /// known; empty otherwise.
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+    /// The whole body.
+    pub body: Bytes,
+}
+
+impl ReplyShape {
+    /// One answer in that binding.
+    pub(crate) fn new(binding: ReplyBinding) -> Self {
+        Self {
+            binding,
+            stream: false,
+        }
+    }
+
+    /// JSON-RPC before an id is known.
+    pub(crate) fn rpc_without_id() -> Self {
+        Self::new(ReplyBinding::JsonRpc {
+            id: Payload::trusted(Bytes::from_static(b"null")),
+        })
+    }
+
+    /// The same for whoever sent these headers, by the media types that they name.
+    pub(crate) fn negotiated(mut self, headers: &HeaderMap) -> Self {
+        let names = |header| {
+            let values = headers.get_all(header).iter();
+            let lists = values.filter_map(|value| value.to_str().ok());
+            lists.flat_map(|list| list.split(',')).any(is_a2a)
+        };
+        if self.binding == ReplyBinding::HttpJson && !names(CONTENT_TYPE) && !names(ACCEPT) {
+            self.binding = ReplyBinding::HttpJsonPlain;
+        }
+        self
+    }
+
+    /// A whole answer. Also how a stream that fails before its first event is
+    /// answered.
+    #[must_use]
+    pub fn unary(&self, result: Result<&Payload, &Failure>) -> Encoded {
+        if let (Ok(payload), ReplyBinding::Card { known }) = (result, &self.binding) {
+            return card(payload, known.as_deref());
+        }
+        match result {
+            Ok(payload) => Encoded {
+                status: StatusCode::OK,
+                content_type: self.content_type(),
+                headers: Vec::new(),
+                body: match self.id() {
+                    Some(id) => rpc_success(b"", id, &self.written(payload), b"").into(),
+                    None => self.written(payload),
+                },
+            },
+            Err(failure) => self.failed(failure),
+        }
+    }
+
+    /// One Server-Sent Event.
+    #[must_use]
+    pub fn event(&self, result: Result<&Payload, &Failure>) -> Bytes {
+        let mut frame = match (result, self.id()) {
+            (Ok(payload), Some(id)) => rpc_success(b"data: ", id, &self.written(payload), b"\n\n"),
+            (Ok(payload), None) => [b"data: ", self.written(payload).as_ref(), b"\n\n"].concat(),
+            (Err(failure), Some(id)) => {
+                [b"data: ", rpc_error(id, failure).as_slice(), b"\n\n"].concat()
+            }
+            // A bare event that is no StreamResponse needs a name of its own:
+            // clients that skip unknown members would read it as an empty one.
+            (Err(failure), None) => [
+                b"event: error\ndata: ",
+                self.status_error(failure).as_slice(),
+                b"\n\n",
+            ]
+            .concat(),
+        };
+        keep_on_one_line(&mut frame);
+        Bytes::from(frame)
+    }
+
+    /// A comment that keeps an idle stream open; clients skip it.
+    #[must_use]
+    pub fn heartbeat(&self) -> Bytes {
+        Bytes::from_static(b":\n\n")
+    }
+
+    /// Content type of a whole answer; a stream's is [`EVENT_STREAM`].
+    #[must_use]
+    pub fn content_type(&self) -> &'static str {
+        match self.binding {
+            ReplyBinding::HttpJson | ReplyBinding::HttpJsonPlain => A2A_JSON,
+            _ => JSON,
+        }
+    }
+
+    /// The request's id, where the binding is JSON-RPC.
+    const fn id(&self) -> Option<&Payload> {
+        match &self.binding {
+            ReplyBinding::JsonRpc { id } | ReplyBinding::JsonRpc03 { id, .. } => Some(id),
+            _ => None,
+        }
+    }
+
+    /// An answer in the dialect that was asked in.
+    fn written(&self, payload: &Payload) -> Bytes {
+        let (dialect, object) = match &self.binding {
+            ReplyBinding::JsonRpc03 { object, .. } => (Dialect::Json03, *object),
+            ReplyBinding::HttpJson03 { object } => (Dialect::Rest03, *object),
+            _ => return payload.as_bytes().clone(),
+        };
+        translate::answer(dialect, object, payload)
+    }
+
+    /// A failure where the binding has no envelope.
+    fn status_error(&self, failure: &Failure) -> Vec<u8> {
+        match self.binding {
+            ReplyBinding::HttpJson03 { .. } => rpc_error_alone(failure),
+            _ => status_error(failure),
+        }
+    }
+
+    fn failed(&self, failure: &Failure) -> Encoded {
+        let words = failure.codes();
+        let (status, body) = match self.id() {
+            Some(id) => (words.rpc_status, rpc_error(id, failure)),
+            None => (words.status, self.status_error(failure)),
+        };
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let (content_type, body) = match self.reads_events_only() && status == StatusCode::OK {
+            true => (EVENT_STREAM, self.event(Err(failure))),
+            false if self.binding == ReplyBinding::HttpJsonPlain => (JSON, Bytes::from(body)),
+            false => (self.content_type(), Bytes::from(body)),
+        };
+        Encoded {
+            status,
+            content_type,
+            headers: failure_headers(failure),
+            body,
+        }
+    }
+
+    /// Whether the caller reads an answer only as events, unless its status is an error: so
+    /// the official clients of 0.3 do where they asked for a stream.
+    /// Source: a2a-sdk 0.3.26 for Python, `client/transports/jsonrpc.py`.
+    const fn reads_events_only(&self) -> bool {
+        self.stream && matches!(self.binding, ReplyBinding::JsonRpc03 { .. })
+    }
+}
+
+/// Whether a media type is [`A2A_JSON`], and not named to refuse it. Source: RFC 9110 §12.4.2.
+fn is_a2a(named: &str) -> bool {
+    let mut parts = named.split(';').map(str::trim);
+    let refuses = |part: &str| matches!(part.trim_end_matches(['0', '.']), "q=" | "Q=");
+    parts
+        .next()
+        .is_some_and(|kind| kind.eq_ignore_ascii_case(A2A_JSON))
+        && !parts.any(refuses)
+}
+
+/// A card, or that the caller has it. Callers may keep one for a while; what needed an
+/// identity to be seen no shared cache keeps (RFC 9111 §3.5).
+fn card(card: &Payload, known: Option<&str>) -> Encoded {
+    // Only to tell one card from another: it need not withstand anybody.
+    let mut hasher = std::hash::DefaultHasher::new();
+    hasher.write(card.as_bytes());
+    let tag = format!("\"{:016x}\"", hasher.finish());
+    let is_same = |other: &str| other == "*" || other.strip_prefix("W/").unwrap_or(other) == tag;
+    let is_known = known.is_some_and(|known| known.split(',').map(str::trim).any(is_same));
+    let (status, body) = match is_known {
+        true => (StatusCode::NOT_MODIFIED, Bytes::new()),
+        false => (StatusCode::OK, card.as_bytes().clone()),
+    };
+    let mut headers = vec![(CACHE_CONTROL, HeaderValue::from_static(CARD_KEPT))];
+    headers.extend(HeaderValue::from_str(&tag).map(|tag| (ETAG, tag)));
+    Encoded {
+        status,
+        content_type: JSON,
+        headers,
+        body,
+    }
+}
+
+fn failure_headers(failure: &Failure) -> Vec<(HeaderName, HeaderValue)> {
+    let mut headers = Vec::new();
+    if failure.kind == FailureKind::Unauthenticated {
+        // RFC 6750 §3.
+        headers.push((
+            WWW_AUTHENTICATE,
+            HeaderValue::from_static("Bearer realm=\"kgents\""),
+        ));
+    }
+    for (name, value) in &failure.metadata {
+        let header = match name.as_str() {
+            RETRY_AFTER_FACT if value.parse::<u32>().is_ok() => RETRY_AFTER,
+            ALLOW_FACT if failure.kind == FailureKind::MethodNotAllowed => ALLOW,
+            _ => continue,
+        };
+        if let Ok(value) = HeaderValue::from_str(value) {
+            headers.push((header, value));
+        }
+    }
+    headers
+}
+
+fn rpc_success(before: &[u8], id: &Payload, result: &[u8], after: &[u8]) -> Vec<u8> {
+    [
+        before,
+        br#"{"jsonrpc":"2.0","id":"#,
+        id.as_bytes(),
+        br#","result":"#,
+        result,
+        b"}",
+        after,
+    ]
+    .concat()
+}
+
+/// Pretty-printed JSON may hold raw line ends, always as mere whitespace; in a
+/// `data:` line they would end it. The frame's own two stay.
+fn keep_on_one_line(frame: &mut [u8]) {
+    let start = if frame.starts_with(b"event: error\n") {
+        b"event: error\n".len()
+    } else {
+        0
+    };
+    let end = frame.len().saturating_sub(2);
+    for byte in frame.get_mut(start..end).unwrap_or_default() {
+        if matches!(byte, b'\n' | b'\r') {
+            *byte = b' ';
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! From an agent: its answer, whole or as a stream of events, back to payloads.
+//! Answers are checked before anyone relies on them.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use http::StatusCode;
+use kgents_types::json::members::{Fault, Members};
+use kgents_types::json::{self, ReadError};
+use kgents_types::result_metadata::{self, Shape};
+use kgents_types::{Binding, Dialect, Failure, FailureKind, Payload};
+use serde::de::MapAccess;
+use serde_json::value::RawValue;
+
+use crate::agent_error::{by_status, invalid, old_failure, rpc_failure, status_failure};
+use crate::sse::Decoder;
+use crate::translate::{self, Object};
+
+/// Bytes of one event of an agent's stream, at most. An artifact chunk is rarely
+/// above 1 MiB; more than this would be a way to exhaust the mesh.
+pub const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// What kind of answer belongs to a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expect {
+    pub(crate) binding: Binding,
+    pub(crate) shape: Shape,
+    pub(crate) rpc_id: u64,
+    /// The agent's words, where those are not of A2A 1.0.
+    pub(crate) dialect: Dialect,
+    /// What the answer is in them.
+    pub(crate) object: Object,
+    /// What the request lost on its way into them.
+    pub(crate) lost: Vec<String>,
+    /// Whether the request wants no history, for which the agent has no word.
+    pub(crate) no_history: bool,
+}
+
+/// Reads a whole answer; also what a stream's request gets when the answer is
+/// not an event stream.
+///
+/// # Errors
+/// `Agent` for the agent's own error, `InvalidAgentResponse` for what is no
+/// answer, `Unreachable`, `TimedOut` or `TooLarge` for what the HTTP status tells.
+pub fn answer(
+    expect: &Expect,
+    status: StatusCode,
+    content_type: Option<&str>,
+    body: Bytes,
+) -> Result<Payload, Failure> {
+    // Whatever the body says: the caller is not who was refused.
+    if matches!(status.as_u16(), 401 | 403 | 407) {
+        return Err(by_status(status));
+    }
+    let text = match json::text(&body) {
+        Ok(text) => text.trim_ascii(),
+        Err(_) if !status.is_success() => return Err(by_status(status)),
+        Err(ReadError::Syntax(detail)) => return Err(not_json(content_type, &detail)),
+        Err(ReadError::Fault(_)) => return Err(not_json(content_type, "ambiguous")),
+    };
+    match expect.binding {
+        Binding::JsonRpc => match rpc_answer(expect, &body, text) {
+            Err(failure) if failure.kind != FailureKind::Agent && !status.is_success() => {
+                Err(by_status(status))
+            }
+            Err(_) if !looks_like_json(text) => Err(not_json(content_type, "it is no object")),
+            other => other,
+        },
+        // What was deleted has nothing to say.
+        Binding::HttpJson
+            if status.is_success() && expect.shape == Shape::Any && text.is_empty() =>
+        {
+            Ok(Payload::trusted(Bytes::from_static(b"{}")))
+        }
+        Binding::HttpJson if status.is_success() => {
+            if !looks_like_json(text) {
+                return Err(not_json(content_type, "it is no object"));
+            }
+            checked(expect, &body, text)
+        }
+        Binding::HttpJson if expect.dialect != Dialect::Json => {
+            Err(old_failure(&body, text, status))
+        }
+        _ => Err(status_failure(&body, text, status)),
+    }
+}
+
+fn looks_like_json(text: &str) -> bool {
+    text.starts_with('{')
+}
+
+fn not_json(content_type: Option<&str>, detail: &str) -> Failure {
+    let kind = json::clip(content_type.unwrap_or("no content type"), 64);
+    invalid(format!("the agent's answer ({kind}) is not JSON: {detail}"))
+}
+
+/// An answer as A2A 1.0 has it. `text` is a slice of `body`.
+fn checked(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure> {
+    if expect.dialect == Dialect::Json {
+        if let Err(why) = result_metadata::check(text, expect.shape) {
+            let repaired = crate::card::repair::camel_case_answer(text);
+            result_metadata::check(&repaired, expect.shape).map_err(|_| invalid(why))?;
+            let answer = Payload::trusted(Bytes::from(repaired.clone()));
+            return Ok(crate::missing_zones::with_zones(answer, &repaired));
+        }
+        let answer = Payload::trusted(body.slice_ref(text.as_bytes()));
+        return Ok(crate::missing_zones::with_zones(answer, text));
+    }
+    let payload = translate::read(expect.dialect, expect.object, body, text).map_err(ambiguous)?;
+    // What was translated is UTF-8.
+    let text = std::str::from_utf8(payload.as_bytes()).unwrap_or_default();
+    result_metadata::check(text, expect.shape).map_err(invalid)?;
+    let told = translate::tell(expect.object, &payload, &expect.lost);
+    Ok(match expect.no_history {
+        true => translate::without_history(expect.object, &told),
+        false => told,
+    })
+}
+
+fn ambiguous(fault: Fault) -> Failure {
+    let sentence = fault.sentence();
+    invalid(format!("in the agent's answer, {sentence}"))
+}
+
+/// A JSON-RPC response object.
+fn rpc_answer(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure> {
+    let mut envelope = Response::default();
+    json::read(text, &mut envelope).map_err(|broken| match broken {
+        ReadError::Syntax(detail) => invalid(format!("the agent's answer is not JSON: {detail}")),
+        ReadError::Fault(fault) => ambiguous(fault),
+    })?;
+    if envelope.jsonrpc.and_then(json::string).as_deref() != Some("2.0") {
+        return Err(invalid("the agent's answer is no JSON-RPC 2.0 response"));
+    }
+    let error = envelope.error.filter(|raw| !json::is_null(raw));
+    let is_ours = envelope.id.is_some_and(|raw| is_id(raw, expect.rpc_id));
+    // An agent that could not read the request cannot tell its id.
+    let is_nameless = envelope.id.is_none_or(json::is_null) && error.is_some();
+    if !is_ours && !is_nameless {
+        return Err(invalid("the agent answered another request: `id` differs"));
+    }
+    match (envelope.result, error) {
+        (Some(result), None) => checked(expect, body, result.get()),
+        (None, Some(error)) => Err(rpc_failure(body, error)),
+        (None, None) => Err(invalid(
+            "the agent's answer has neither `result` nor `error`",
+        )),
+        (Some(result), Some(error)) if json::is_null(result) => Err(rpc_failure(body, error)),
+        (Some(_), Some(_)) => Err(invalid("the agent's answer has both `result` and `error`")),
+    }
+}
+
+/// Agents that keep ids in a protobuf Value answer 7.0 for 7, and some answer "7".
+fn is_id(raw: &RawValue, rpc_id: u64) -> bool {
+    let text = raw.get().trim_matches('"');
+    text.strip_suffix(".0").unwrap_or(text).parse() == Ok(rpc_id)
+}
+
+#[derive(Default)]
+struct Response<'de> {
+    jsonrpc: Option<&'de RawValue>,
+    id: Option<&'de RawValue>,
+    result: Option<&'de RawValue>,
+    error: Option<&'de RawValue>,
+}
+
+impl<'de> Members<'de> for Response<'de> {
+    const AT: &'static str = "";
+    const NAMES: &'static [&'static str] = &["jsonrpc", "id", "result", "error"];
+
+    fn take<A: MapAccess<'de>>(
+        &mut self,
+        index: usize,
+        map: &mut A,
+        _fault: &mut Option<Fault>,
+    ) -> Result<(), A::Error> {
+        let raw = Some(map.next_value()?);
+        match index {
+            0 => self.jsonrpc = raw,
+            1 => self.id = raw,
+            2 => self.result = raw,
+            _ => self.error = raw,
+        }
+        Ok(())
+    }
+}
+
+/// The events of an agent's stream. `next` gives `None` while more bytes are
+/// needed. The first failure is the last thing it gives.
+#[derive(Debug)]
+pub struct Events {
+    expect: Expect,
+    decoder: Decoder,
+    ready: VecDeque<Result<Payload, Failure>>,
+    failed: bool,
+}
+
+impl Events {
+    /// For the answer to a request.
+    #[must_use]
+    pub fn new(expect: Expect) -> Self {
+        Self {
+            expect,
+            decoder: Decoder::new(EVENT_BYTES_MAX),
+            ready: VecDeque::new(),
+            failed: false,
+        }
+    }
+
+    /// Takes bytes as they come, cut anywhere.
+    pub fn feed(&mut self, chunk: &[u8]) {
+        if self.failed {
+            return;
+        }
+        let (expect, ready, failed) = (&self.expect, &mut self.ready, &mut self.failed);
+        let fed = self.decoder.feed(chunk, |event| {
+            if !*failed {
+                let result = read_event(expect, event.is_error, &event.data);
+                *failed = result.is_err();
+                ready.push_back(result);
+            }
+        });
+        if fed.is_err() {
+            self.fail(invalid(format!(
+                "an event of the agent is above {EVENT_BYTES_MAX} bytes"
+            )));
+        }
+    }
+
+    /// The number of keep-alive comments so far.
+    #[must_use]
+    pub const fn keep_alives(&self) -> u64 {
+        self.decoder.keep_alives()
+    }
+
+    /// To be called when the stream ends; an event cut off by it is a failure.
+    pub fn finish(&mut self) {
+        if self.decoder.is_inside_event() {
+            self.fail(invalid(
+                "the agent's stream ended in the middle of an event",
+            ));
+        }
+    }
+
+    fn fail(&mut self, failure: Failure) {
+        if !std::mem::replace(&mut self.failed, true) {
+            self.ready.push_back(Err(failure));
+        }
+    }
+}
+
+impl Iterator for Events {
+    type Item = Result<Payload, Failure>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.ready.pop_front()
+    }
+}
+
+fn read_event(expect: &Expect, is_error: bool, data: &Bytes) -> Result<Payload, Failure> {
+    let text = json::text(data).map_err(|_| invalid("an event of the agent is not JSON"))?;
+    match expect.binding {
+        Binding::JsonRpc => rpc_answer(expect, data, text),
+        // Servers that name no event put a bare error object into the stream.
+        Binding::HttpJson if is_error || has_error(text) => {
+            Err(old_failure(data, text, StatusCode::INTERNAL_SERVER_ERROR))
+        }
+        _ => checked(expect, data, text),
+    }
+}
+
+fn has_error(text: &str) -> bool {
+    serde_json::from_str::<json::Entries<'_>>(text)
+        .is_ok_and(|entries| entries.0.iter().any(|(name, _)| name == "error"))
+}

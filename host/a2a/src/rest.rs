@@ -1,0 +1,208 @@
+//! The mesh's own REST, `/v1/*`. Unknown members and parameters are refused.
+
+use bytes::Bytes;
+use kgents_types::json::{self, clip};
+use kgents_types::validate::invalid;
+use kgents_types::{
+    Failure, FailureKind, FeedbackDraft, Operation, PheromoneDraft, Registration, RouteCall,
+    SenseFilter, is_label,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::head::RequestHead;
+use crate::path::{Endpoint, Route};
+use crate::{message, query};
+
+/// Bytes of a pheromone's payload, at most.
+pub const PHEROMONE_PAYLOAD_BYTES_MAX: usize = 64 * 1024;
+/// Pheromones sensed at once, at most.
+pub const SENSE_LIMIT_MAX: u32 = 1000;
+
+pub(crate) fn operation(
+    head: &RequestHead<'_>,
+    route: &Route<'_>,
+    body: &Bytes,
+) -> Result<Operation, Failure> {
+    match route.what {
+        Endpoint::Ask => {
+            let question: Question = parse(head, body)?;
+            if question.text.trim().is_empty() {
+                return Err(invalid("`text` is empty").hint("ask something"));
+            }
+            let context_id = question.context_id.filter(|id| !id.is_empty());
+            if let Some(id) = &context_id {
+                kgents_types::validate::check_id("contextId", id)?;
+            }
+            Ok(Operation::Route(RouteCall {
+                text: question.text,
+                context_id,
+                explain: question.explain,
+            }))
+        }
+        Endpoint::ListAgents => Ok(Operation::ListAgents),
+        Endpoint::DescribeAgent => Ok(Operation::DescribeAgent),
+        Endpoint::RemoveAgent => Ok(Operation::RemoveAgent),
+        Endpoint::RegisterAgent => registration(parse(head, body)?).map(Operation::RegisterAgent),
+        Endpoint::Sense => sense(head.query.unwrap_or_default()).map(Operation::Sense),
+        Endpoint::Emit => draft(parse(head, body)?).map(Operation::Emit),
+        Endpoint::ListFeedback => Ok(Operation::ListFeedback),
+        Endpoint::GiveFeedback => feedback(parse(head, body)?).map(Operation::GiveFeedback),
+        Endpoint::UndoFeedback(ref id) => {
+            kgents_types::validate::check_id("id", id)?;
+            Ok(Operation::UndoFeedback {
+                id: id.clone().into_owned(),
+            })
+        }
+        Endpoint::ListReflexes => Ok(Operation::ListReflexes),
+        Endpoint::DescribeReflex(ref name) => Ok(Operation::DescribeReflex {
+            name: name.clone().into_owned(),
+        }),
+        Endpoint::ForgetReflex(ref name) => Ok(Operation::ForgetReflex {
+            name: name.clone().into_owned(),
+        }),
+        _ => Err(Failure::new(
+            FailureKind::Internal,
+            "a request of A2A reached the REST codec",
+        )),
+    }
+}
+
+/// A question, to learn who would answer it.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Question {
+    /// The question, in plain words.
+    text: String,
+    /// The conversation that it belongs to, as A2A has it. It decides as a message in it
+    /// would, and does not become part of it.
+    context_id: Option<String>,
+    /// Whether the answer has an `explanation`, too.
+    #[serde(default)]
+    explain: bool,
+}
+
+/// Reads the body, which is an object in every request that has one.
+fn parse<T: DeserializeOwned>(head: &RequestHead<'_>, body: &Bytes) -> Result<T, Failure> {
+    head.check_content_type()?;
+    let text = json::text(body).map_err(message::failure)?;
+    // Serde would take its elements for the members, in their order.
+    if text.trim_start().starts_with('[') {
+        return Err(invalid(
+            "the body does not fit: it is a list, and must be an object",
+        ));
+    }
+    let mut source = serde_json::Deserializer::from_str(text);
+    let read = serde_path_to_error::deserialize(&mut source);
+    let parsed = read.map_err(|error| {
+        let detail = clip(&error.inner().to_string(), 200);
+        match error.path().to_string().as_str() {
+            _ if !error.inner().is_data() => message::malformed(&detail),
+            "." => invalid(format!("the body does not fit: {detail}")),
+            path => invalid(format!("`{}` does not fit: {detail}", clip(path, 128))),
+        }
+    })?;
+    source
+        .end()
+        .map_err(|error| message::malformed(&clip(&error.to_string(), 200)))?;
+    Ok(parsed)
+}
+
+fn registration(registration: Registration) -> Result<Registration, Failure> {
+    let Registration { url, card, mcp, .. } = &registration;
+    let given = [url.is_some(), card.is_some(), mcp.is_some()];
+    if given.into_iter().filter(|is_given| *is_given).count() != 1 {
+        return Err(invalid("give one of `url`, `card` and `mcp`"));
+    }
+    if registration.endpoint.is_some() && url.is_none() {
+        return Err(invalid("`endpoint` needs `url`"));
+    }
+    match &registration.name {
+        Some(name) if !is_label(name) => Err(invalid(format!(
+            "`name` is no RFC 1123 label: `{}`",
+            clip(name, 64)
+        ))
+        .hint("1 to 63 lower-case letters, digits and `-`")),
+        _ => Ok(registration),
+    }
+}
+
+fn draft(draft: PheromoneDraft) -> Result<PheromoneDraft, Failure> {
+    let bytes = draft
+        .payload
+        .as_ref()
+        .map_or(0, |payload| payload.as_bytes().len());
+    if bytes > PHEROMONE_PAYLOAD_BYTES_MAX {
+        return Err(invalid(format!(
+            "`payload` has {bytes} bytes, and at most {PHEROMONE_PAYLOAD_BYTES_MAX} are taken"
+        )));
+    }
+    Ok(draft)
+}
+
+fn feedback(draft: FeedbackDraft) -> Result<FeedbackDraft, Failure> {
+    if draft.decision.is_empty() {
+        return Err(invalid("`decision` is empty")
+            .hint("the `id` of the answer to /v1/route, or its kgents-event header"));
+    }
+    kgents_types::validate::check_id("decision", &draft.decision)?;
+    for (field, name) in [("agent", &draft.agent), ("shouldBe", &draft.should_be)] {
+        if let Some(name) = name.as_deref().filter(|name| !is_label(name)) {
+            let message = format!("`{field}` is no agent's name: `{}`", clip(name, 64));
+            return Err(invalid(message).hint("1 to 63 lower-case letters, digits and `-`"));
+        }
+    }
+    if let Some(skill) = &draft.skill {
+        kgents_types::validate::check_id("skill", skill)?;
+    }
+    Ok(draft)
+}
+
+fn sense(query: &str) -> Result<SenseFilter, Failure> {
+    let mut filter = SenseFilter::default();
+    let mut seen = [false; 4];
+    for pair in query::pairs(query) {
+        let (name, value) =
+            pair.ok_or_else(|| invalid("the query holds a broken percent-escape"))?;
+        let index = match name.as_ref() {
+            "type" => {
+                filter.kind = Some(value.into_owned());
+                0
+            }
+            "target" => {
+                filter.target = Some(value.into_owned());
+                1
+            }
+            "min_intensity" => {
+                filter.min_intensity = value
+                    .parse()
+                    .ok()
+                    .filter(|least| (0.0..=1.0).contains(least))
+                    .ok_or_else(|| invalid("`min_intensity` must be from 0 to 1"))?;
+                2
+            }
+            "limit" => {
+                let limit = value
+                    .parse()
+                    .ok()
+                    .filter(|limit| (1..=SENSE_LIMIT_MAX).contains(limit));
+                filter.limit = Some(limit.ok_or_else(|| {
+                    invalid(format!("`limit` must be from 1 to {SENSE_LIMIT_MAX}"))
+                })?);
+                3
+            }
+            other => {
+                return Err(invalid(format!("no such parameter: `{}`", clip(other, 64)))
+                    .hint("type, target, min_intensity, limit"));
+            }
+        };
+        if seen
+            .get_mut(index)
+            .is_some_and(|seen| std::mem::replace(seen, true))
+        {
+            return Err(invalid(format!("`{name}` is given twice")));
+        }
+    }
+    Ok(filter)
+}

@@ -1,0 +1,233 @@
+//! What callers want of tasks that exist: the types, and how they are read.
+//! Source: A2A 1.0.1, GetTaskRequest, CancelTaskRequest, SubscribeToTaskRequest,
+//! ListTasksRequest, TaskPushNotificationConfig and the requests about it.
+
+use bytes::Bytes;
+use kgents_types::json::members::{Fault, Members};
+use kgents_types::validate::{invalid, missing};
+use kgents_types::{
+    Failure, Payload, PushCall, PushVerb, TASKS_MAX, TaskCall, TaskList, TaskState, json,
+};
+use serde::de::MapAccess;
+use serde_json::value::RawValue;
+
+use crate::message::refuse_tenant;
+use crate::message::{failure, optional_id};
+
+/// Bytes of a page token, at most: ours have below a hundred.
+const PAGE_TOKEN_BYTES_MAX: usize = 4096;
+
+/// Reads a `GetTaskRequest`, `CancelTaskRequest` or `SubscribeToTaskRequest`.
+pub(crate) fn task_call(body: &Bytes, text: &str) -> Result<TaskCall, Failure> {
+    let task_id = task_id(text)?.ok_or_else(|| missing("id"))?;
+    Ok(TaskCall {
+        task_id,
+        params: Payload::trusted(body.slice_ref(text.as_bytes())),
+    })
+}
+
+/// The `id` in a task request, if it has one.
+pub(crate) fn task_id(text: &str) -> Result<Option<String>, Failure> {
+    let mut params = TaskParams::default();
+    json::read(text, &mut params).map_err(failure)?;
+    refuse_tenant(params.tenant)?;
+    optional_id("id", params.id)
+}
+
+/// Reads a `ListTasksRequest`.
+pub(crate) fn task_list(params: Payload) -> Result<TaskList, Failure> {
+    let mut list = ListParams::default();
+    let text = json::text(params.as_bytes()).map_err(failure)?;
+    json::read(text, &mut list).map_err(failure)?;
+    refuse_tenant(list.tenant)?;
+    let page_size = number("pageSize", list.page_size, 1..=TASKS_MAX)?;
+    let history_length = number("historyLength", list.history_length, 0..=i32::MAX as u32)?;
+    let page_token = match list.page_token.filter(|raw| !json::is_null(raw)) {
+        None => None,
+        Some(raw) => json::string(raw)
+            .filter(|token| token.len() <= PAGE_TOKEN_BYTES_MAX)
+            .ok_or_else(|| {
+                invalid("`pageToken` is none of this mesh").hint("repeat `nextPageToken` as it was")
+            })?
+            .into_owned()
+            .into(),
+    };
+    let context_id = optional_id("contextId", list.context_id)?;
+    let has_artifacts = match list.artifacts.map_or("null", RawValue::get) {
+        "null" | "false" => false,
+        "true" => true,
+        _ => return Err(invalid("`includeArtifacts` must be true or false")),
+    };
+    Ok(TaskList {
+        context_id,
+        page_size,
+        state: state(list.status)?,
+        since: optional_id("statusTimestampAfter", list.since)?,
+        history_length,
+        has_artifacts,
+        page_token: page_token.filter(|token: &String| !token.is_empty()),
+        params: params.by_json_names(ListParams::NAMES),
+    })
+}
+
+/// A whole number, which ProtoJSON lets stand in quotes too.
+fn number(
+    field: &str,
+    raw: Option<&RawValue>,
+    range: std::ops::RangeInclusive<u32>,
+) -> Result<Option<u32>, Failure> {
+    let Some(raw) = raw.filter(|raw| !json::is_null(raw)) else {
+        return Ok(None);
+    };
+    let number = raw.get().trim_matches('"').parse().ok();
+    let fits = number.filter(|number| range.contains(number));
+    let wrong = || {
+        let (least, most) = range.into_inner();
+        invalid(format!(
+            "`{field}` must be a whole number from {least} to {most}"
+        ))
+    };
+    fits.ok_or_else(wrong).map(Some)
+}
+
+fn state(raw: Option<&RawValue>) -> Result<Option<TaskState>, Failure> {
+    let said = raw.map_or("null", RawValue::get);
+    if matches!(said, "null" | "0" | "\"\"" | "\"TASK_STATE_UNSPECIFIED\"") {
+        return Ok(None);
+    }
+    let state = raw.and_then(TaskState::of);
+    let wrong = || invalid("`status` is no state of a task").hint("for example TASK_STATE_WORKING");
+    state.ok_or_else(wrong).map(Some)
+}
+
+/// Reads a `TaskPushNotificationConfig`, or a request about one.
+pub(crate) fn push_call(verb: PushVerb, params: Payload) -> Result<PushCall, Failure> {
+    let mut push = PushParams::default();
+    let text = json::text(params.as_bytes()).map_err(failure)?;
+    json::read(text, &mut push).map_err(failure)?;
+    refuse_tenant(push.tenant)?;
+    let task_id = optional_id("taskId", push.task_id)?.ok_or_else(|| missing("taskId"))?;
+    let id = match verb {
+        PushVerb::List => None,
+        _ => optional_id("id", push.id)?,
+    };
+    if matches!(verb, PushVerb::Get | PushVerb::Delete) && id.is_none() {
+        return Err(missing("id"));
+    }
+    Ok(PushCall {
+        verb,
+        task_id,
+        id,
+        params: params.by_json_names(PushParams::NAMES),
+    })
+}
+
+/// The task that a `TaskPushNotificationConfig` names, if it names one.
+pub(crate) fn push_task(text: &str) -> Result<Option<String>, Failure> {
+    let mut push = PushParams::default();
+    json::read(text, &mut push).map_err(failure)?;
+    optional_id("taskId", push.task_id)
+}
+
+/// The members of `GetTaskRequest` and its likes that matter.
+#[derive(Default)]
+struct TaskParams<'de> {
+    id: Option<&'de RawValue>,
+    tenant: Option<&'de RawValue>,
+}
+
+impl<'de> Members<'de> for TaskParams<'de> {
+    const AT: &'static str = "";
+    const NAMES: &'static [&'static str] = &["id", "tenant"];
+
+    fn take<A: MapAccess<'de>>(
+        &mut self,
+        index: usize,
+        map: &mut A,
+        _fault: &mut Option<Fault>,
+    ) -> Result<(), A::Error> {
+        let raw = Some(map.next_value()?);
+        match index {
+            0 => self.id = raw,
+            _ => self.tenant = raw,
+        }
+        Ok(())
+    }
+}
+
+/// The members of `ListTasksRequest`.
+#[derive(Default)]
+struct ListParams<'de> {
+    context_id: Option<&'de RawValue>,
+    page_size: Option<&'de RawValue>,
+    page_token: Option<&'de RawValue>,
+    tenant: Option<&'de RawValue>,
+    status: Option<&'de RawValue>,
+    since: Option<&'de RawValue>,
+    history_length: Option<&'de RawValue>,
+    artifacts: Option<&'de RawValue>,
+}
+
+impl<'de> Members<'de> for ListParams<'de> {
+    const AT: &'static str = "";
+    const NAMES: &'static [&'static str] = &[
+        "contextId",
+        "pageSize",
+        "pageToken",
+        "tenant",
+        "status",
+        "statusTimestampAfter",
+        "historyLength",
+        "includeArtifacts",
+    ];
+    const PROTO_NAMES: bool = true;
+
+    fn take<A: MapAccess<'de>>(
+        &mut self,
+        index: usize,
+        map: &mut A,
+        _fault: &mut Option<Fault>,
+    ) -> Result<(), A::Error> {
+        let raw = Some(map.next_value()?);
+        match index {
+            0 => self.context_id = raw,
+            1 => self.page_size = raw,
+            2 => self.page_token = raw,
+            3 => self.tenant = raw,
+            4 => self.status = raw,
+            5 => self.since = raw,
+            6 => self.history_length = raw,
+            _ => self.artifacts = raw,
+        }
+        Ok(())
+    }
+}
+
+/// The members of `TaskPushNotificationConfig` and of requests about it that matter.
+#[derive(Default)]
+struct PushParams<'de> {
+    task_id: Option<&'de RawValue>,
+    id: Option<&'de RawValue>,
+    tenant: Option<&'de RawValue>,
+}
+
+impl<'de> Members<'de> for PushParams<'de> {
+    const AT: &'static str = "";
+    const NAMES: &'static [&'static str] = &["taskId", "id", "tenant"];
+    const PROTO_NAMES: bool = true;
+
+    fn take<A: MapAccess<'de>>(
+        &mut self,
+        index: usize,
+        map: &mut A,
+        _fault: &mut Option<Fault>,
+    ) -> Result<(), A::Error> {
+        let raw = Some(map.next_value()?);
+        match index {
+            0 => self.task_id = raw,
+            1 => self.id = raw,
+            _ => self.tenant = raw,
+        }
+        Ok(())
+    }
+}

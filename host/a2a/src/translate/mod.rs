@@ -1,0 +1,199 @@
+//! A2A in its other dialects: every object of a request or an answer to what A2A 1.0
+//! makes of it, and back.
+//!
+//! Reading order: `form` (how a table says what becomes of an object, and the walk over
+//! it), `v03` (the tables of A2A 0.3 as JSON-RPC has it), `v03_rest` (as its HTTP+JSON
+//! has it), `part`, `push` and `history` (what no table can say), `loss` (what is said of
+//! what has no place).
+//!
+//! Invariants: what is not known stays where it is, as the text it was, wherever the
+//! other side may read it; what is left out of an answer or request is named; the walk
+//! is as deep as A2A's own objects, whatever the input.
+
+mod form;
+mod history;
+mod loss;
+mod part;
+mod push;
+#[cfg(test)]
+mod tests;
+mod v03;
+mod v03_rest;
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use kgents_types::json::members::Fault;
+use kgents_types::{Dialect, Operation, Payload, PushVerb};
+use serde::{Deserialize, Serialize};
+
+use form::{Translation, Way};
+pub(crate) use history::{wants_no_history, without_history};
+pub use loss::{TRANSLATION_EXTENSION, tell};
+
+/// What an object is in A2A's operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Object {
+    /// `SendMessageRequest`.
+    Send,
+    /// `GetTaskRequest`, `CancelTaskRequest`, `SubscribeToTaskRequest`.
+    TaskQuery,
+    /// A request about one push configuration that exists.
+    PushQuery,
+    /// A request for all of a task's.
+    PushListing,
+    /// A push configuration that is to be.
+    PushCreate,
+    /// `SendMessageResponse` and `StreamResponse`.
+    Outcome,
+    /// `Task`.
+    Task,
+    /// `TaskPushNotificationConfig` as an answer.
+    PushConfig,
+    /// `ListTaskPushNotificationConfigsResponse`.
+    PushConfigs,
+    /// The answer that has nothing to say.
+    Nothing,
+    /// What is the same in every dialect; agent cards are written for all at once.
+    Same,
+}
+
+/// The objects of an operation's request and of its response.
+pub(crate) const fn objects(operation: &Operation) -> (Object, Object) {
+    match operation {
+        Operation::SendMessage(_) | Operation::StreamMessage(_) => (Object::Send, Object::Outcome),
+        Operation::SubscribeToTask(_) => (Object::TaskQuery, Object::Outcome),
+        Operation::GetTask(_) | Operation::CancelTask(_) => (Object::TaskQuery, Object::Task),
+        Operation::PushConfig(push) => match push.verb {
+            PushVerb::Create => (Object::PushCreate, Object::PushConfig),
+            PushVerb::Get => (Object::PushQuery, Object::PushConfig),
+            PushVerb::List => (Object::PushListing, Object::PushConfigs),
+            PushVerb::Delete => (Object::PushQuery, Object::Nothing),
+        },
+        _ => (Object::Same, Object::Same),
+    }
+}
+
+/// The methods of A2A 0.3, what 1.0 calls them, and what they ask with.
+const METHODS: [(&str, &str, Object); 10] = [
+    ("message/send", "SendMessage", Object::Send),
+    ("message/stream", "SendStreamingMessage", Object::Send),
+    ("tasks/get", "GetTask", Object::TaskQuery),
+    ("tasks/cancel", "CancelTask", Object::TaskQuery),
+    ("tasks/resubscribe", "SubscribeToTask", Object::TaskQuery),
+    (
+        "tasks/pushNotificationConfig/set",
+        "CreateTaskPushNotificationConfig",
+        Object::PushCreate,
+    ),
+    (
+        "tasks/pushNotificationConfig/get",
+        "GetTaskPushNotificationConfig",
+        Object::PushQuery,
+    ),
+    (
+        "tasks/pushNotificationConfig/list",
+        "ListTaskPushNotificationConfigs",
+        Object::PushListing,
+    ),
+    (
+        "tasks/pushNotificationConfig/delete",
+        "DeleteTaskPushNotificationConfig",
+        Object::PushQuery,
+    ),
+    (
+        "agent/getAuthenticatedExtendedCard",
+        "GetExtendedAgentCard",
+        Object::Same,
+    ),
+];
+
+/// What 1.0 calls a method of 0.3, and what it asks with.
+pub(crate) fn current_method(old: &str) -> Option<(&'static str, Object)> {
+    let mut methods = METHODS.iter();
+    methods
+        .find(|(name, ..)| *name == old)
+        .map(|(_, new, object)| (*new, *object))
+}
+
+/// What 0.3 calls a method of 1.0; `None` for what it does not have.
+pub(crate) fn old_method(current: &str) -> Option<&'static str> {
+    let mut methods = METHODS.iter();
+    methods
+        .find(|(_, new, _)| *new == current)
+        .map(|(old, ..)| *old)
+}
+
+/// What was written for somebody who speaks another dialect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The object's bytes.
+    pub bytes: Bytes,
+    /// The members that the dialect has no place for, as `object.member`.
+    pub lost: Vec<String>,
+}
+
+/// Makes A2A 1.0 of an object that came as `dialect`. `text` is a slice of `body`, and is
+/// kept beside it. What is of another shape than it should be stays so: who reads it says
+/// what is wrong.
+///
+/// # Errors
+/// Where a member that changes its name or place is ambiguous.
+pub(crate) fn read(
+    dialect: Dialect,
+    object: Object,
+    body: &Bytes,
+    text: &str,
+) -> Result<Payload, Fault> {
+    let came = || body.slice_ref(text.as_bytes());
+    let mut translation = Translation::new(Way::Current);
+    let json = match dialect {
+        Dialect::Json | Dialect::Protobuf => return Ok(Payload::trusted(came())),
+        Dialect::Json03 => v03::translate(&mut translation, object, text),
+        Dialect::Rest03 => v03_rest::translate(&mut translation, object, text),
+    };
+    if let Some(fault) = translation.fault {
+        return Err(fault);
+    }
+    let json = Bytes::from(json.into_owned());
+    Ok(Payload::trusted(json).translated_from(dialect, came()))
+}
+
+/// Writes an object of A2A 1.0 for who speaks `dialect`: the bytes that it came in where
+/// those are of that dialect.
+#[must_use]
+pub fn write(dialect: Dialect, object: Object, payload: &Payload) -> Written {
+    let mut translation = Translation::new(Way::Old);
+    let as_it_is = |bytes: &Bytes| Written {
+        bytes: bytes.clone(),
+        lost: Vec::new(),
+    };
+    if let Some(bytes) = payload.in_dialect(dialect) {
+        return as_it_is(bytes);
+    }
+    // Every payload is UTF-8.
+    let text = std::str::from_utf8(payload.as_bytes()).unwrap_or("null");
+    let json = match dialect {
+        Dialect::Json | Dialect::Protobuf => return as_it_is(payload.as_bytes()),
+        Dialect::Json03 => v03::translate(&mut translation, object, text),
+        Dialect::Rest03 => v03_rest::translate(&mut translation, object, text),
+    };
+    let bytes = match json {
+        Cow::Borrowed(same) if same.len() == text.len() => payload.as_bytes().clone(),
+        json => Bytes::from(json.into_owned()),
+    };
+    Written {
+        bytes,
+        lost: translation.lost,
+    }
+}
+
+/// The bytes of an answer for who speaks `dialect`; it says itself what it lost.
+pub(crate) fn answer(dialect: Dialect, object: Object, payload: &Payload) -> Bytes {
+    let written = write(dialect, object, payload);
+    if written.lost.is_empty() {
+        return written.bytes;
+    }
+    write(dialect, object, &tell(object, payload, &written.lost)).bytes
+}

@@ -1,0 +1,241 @@
+//! A2A 0.3 as JSON-RPC has it. Source: A2A 0.3.0, specification/json/a2a.json.
+
+use std::borrow::Cow;
+
+use kgents_types::json::members::Fault;
+
+use super::Object;
+use super::form::{Form, Member, PLAIN, Record, Translation, Value, Way, inside, renamed};
+use super::part::PART;
+use super::push::{PUSH, TASK_PUSH};
+
+/// An absent role is an agent's.
+const ROLES: Value = Value::Word(&[
+    ("agent", "ROLE_UNSPECIFIED"),
+    ("user", "ROLE_USER"),
+    ("agent", "ROLE_AGENT"),
+]);
+const STATES: Value = Value::Word(&[
+    ("unknown", "TASK_STATE_UNSPECIFIED"),
+    ("submitted", "TASK_STATE_SUBMITTED"),
+    ("working", "TASK_STATE_WORKING"),
+    ("completed", "TASK_STATE_COMPLETED"),
+    ("failed", "TASK_STATE_FAILED"),
+    ("canceled", "TASK_STATE_CANCELED"),
+    ("input-required", "TASK_STATE_INPUT_REQUIRED"),
+    ("rejected", "TASK_STATE_REJECTED"),
+    ("auth-required", "TASK_STATE_AUTH_REQUIRED"),
+]);
+/// The states in which a stream of this dialect, or of its HTTP+JSON, ends.
+const LAST: [&str; 10] = [
+    "completed",
+    "failed",
+    "canceled",
+    "rejected",
+    "input-required",
+    "TASK_STATE_COMPLETED",
+    "TASK_STATE_FAILED",
+    "TASK_STATE_CANCELLED",
+    "TASK_STATE_REJECTED",
+    "TASK_STATE_INPUT_REQUIRED",
+];
+
+const EMPTY: &str = "\"\"";
+
+static MESSAGE: Form = Form {
+    at: "message",
+    kind: Some("message"),
+    members: &[inside("role", ROLES), inside("parts", Value::Each(&PART))],
+    required: &[("role", "\"agent\""), ("parts", "[]")],
+    ..PLAIN
+};
+static STATUS: Form = Form {
+    at: "status",
+    members: &[
+        inside("state", STATES),
+        inside("message", Value::One(&MESSAGE)),
+        inside("timestamp", Value::Time),
+    ],
+    required: &[("state", "\"unknown\"")],
+    ..PLAIN
+};
+static ARTIFACT: Form = Form {
+    at: "artifact",
+    members: &[inside("parts", Value::Each(&PART))],
+    required: &[("parts", "[]")],
+    ..PLAIN
+};
+static TASK: Form = Form {
+    at: "task",
+    kind: Some("task"),
+    members: &[
+        inside("status", Value::One(&STATUS)),
+        inside("history", Value::Each(&MESSAGE)),
+        inside("artifacts", Value::Each(&ARTIFACT)),
+    ],
+    required: &[("contextId", EMPTY), ("status", "{\"state\":\"unknown\"}")],
+    ..PLAIN
+};
+static STATUS_UPDATE: Form = Form {
+    at: "statusUpdate",
+    kind: Some("status-update"),
+    members: &[inside("status", Value::One(&STATUS))],
+    required: &[("contextId", EMPTY)],
+    whole: Some(is_final),
+    ..PLAIN
+};
+static ARTIFACT_UPDATE: Form = Form {
+    at: "artifactUpdate",
+    kind: Some("artifact-update"),
+    members: &[inside("artifact", Value::One(&ARTIFACT))],
+    required: &[("contextId", EMPTY)],
+    ..PLAIN
+};
+
+/// `kind` of 0.3, the member of 1.0, and the form of what an agent answers.
+static OUTCOMES: [(&str, &str, &Form); 4] = [
+    ("task", "task", &TASK),
+    ("message", "message", &MESSAGE),
+    ("status-update", "statusUpdate", &STATUS_UPDATE),
+    ("artifact-update", "artifactUpdate", &ARTIFACT_UPDATE),
+];
+
+static CONFIGURATION: Form = Form {
+    at: "configuration",
+    members: &[
+        renamed(
+            "pushNotificationConfig",
+            "taskPushNotificationConfig",
+            Value::One(&PUSH),
+        ),
+        renamed("blocking", "returnImmediately", Value::Not),
+    ],
+    // The official JavaScript server waits only where a configuration says so.
+    // Servers of 0.2 reject a configuration without output modes; an empty list accepts any.
+    required: &[("blocking", "true"), ("acceptedOutputModes", "[]")],
+    whole: Some(whole_history),
+    ..PLAIN
+};
+/// In 1.0 who gives no configuration waits for the task. Official servers of 0.3 take that
+/// for who does not.
+const WAITS: (&str, &str) = (
+    "configuration",
+    r#"{"blocking":true,"acceptedOutputModes":[]}"#,
+);
+
+static SEND: Form = Form {
+    members: &[
+        inside("message", Value::One(&MESSAGE)),
+        inside("configuration", Value::One(&CONFIGURATION)),
+    ],
+    required: &[WAITS],
+    ..PLAIN
+};
+static TASK_QUERY: Form = Form {
+    whole: Some(whole_history),
+    ..PLAIN
+};
+const TASK_ID: Member = renamed("id", "taskId", Value::Same);
+const PUSH_ID: Member = renamed("pushNotificationConfigId", "id", Value::Same);
+static PUSH_QUERY: Form = Form {
+    members: &[TASK_ID, PUSH_ID],
+    whole: Some(only_config),
+    ..PLAIN
+};
+static PUSH_LISTING: Form = Form {
+    members: &[TASK_ID],
+    ..PLAIN
+};
+
+/// One object, either way.
+pub(super) fn translate<'a>(
+    translation: &mut Translation,
+    object: Object,
+    text: &'a str,
+) -> Cow<'a, str> {
+    let form = match object {
+        Object::Send => &SEND,
+        Object::TaskQuery => &TASK_QUERY,
+        Object::PushQuery => &PUSH_QUERY,
+        Object::PushListing => &PUSH_LISTING,
+        Object::PushCreate | Object::PushConfig => &TASK_PUSH,
+        Object::Task => &TASK,
+        Object::Outcome => return outcome(translation, text),
+        Object::PushConfigs => return configs(translation, text),
+        Object::Nothing if translation.way == Way::Old => return "null".into(),
+        Object::Nothing => return "{}".into(),
+        Object::Same => return text.into(),
+    };
+    translation.object(form, text)
+}
+
+/// `{"kind": "task", …}` and `{"task": {…}}`.
+fn outcome<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
+    let Some(record) = Record::of(text) else {
+        return text.into();
+    };
+    if translation.way == Way::Current {
+        let kind = record.string("kind").unwrap_or_default();
+        let Some((_, member, form)) = OUTCOMES.iter().find(|(old, ..)| *old == kind) else {
+            translation.fault.get_or_insert(Fault::Kind {
+                at: "",
+                name: "kind",
+                wanted: "one of task, message, status-update and artifact-update",
+            });
+            return text.into();
+        };
+        return format!("{{\"{member}\":{}}}", translation.object(form, text)).into();
+    }
+    let mut found = None;
+    for (_, member, form) in &OUTCOMES {
+        if let Some(inner) = record.get(member) {
+            found = Some((*member, translation.object(form, inner).into_owned()));
+        }
+    }
+    let Some((member, written)) = found else {
+        return text.into();
+    };
+    for name in record.names().filter(|name| *name != member) {
+        translation.lose("", name);
+    }
+    written.into()
+}
+
+/// `[{…}]` and `{"configs": [{…}]}`.
+fn configs<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
+    if translation.way == Way::Current {
+        let configs = translation.each(&TASK_PUSH, text);
+        return format!("{{\"configs\":{configs}}}").into();
+    }
+    let record = Record::of(text).unwrap_or_default();
+    let configs = record.get("configs").unwrap_or("[]");
+    translation.each(&TASK_PUSH, configs).into_owned().into()
+}
+
+/// 0.3 says which event of a stream is the last; in 1.0 the state does.
+pub(super) fn is_final(translation: &mut Translation, update: &mut Record<'_>) {
+    update.take("final");
+    if translation.way == Way::Old {
+        let status = update.get("status").and_then(Record::of);
+        let state = status.and_then(|status| status.string("state"));
+        let last = state.is_some_and(|state| LAST.contains(&state.as_str()));
+        update.put("final", last.to_string());
+    }
+}
+
+/// In 0.3 a task's only configuration need not be named: it has the task's own id.
+/// Source: a2a-sdk 0.3.26 for Python, `inmemory_push_notification_config_store.py`.
+fn only_config(translation: &mut Translation, record: &mut Record<'_>) {
+    if translation.way == Way::Current && record.string("id").is_none() {
+        record.take_any("id");
+        let task = record.get("taskId").map(str::to_owned);
+        record.put_some("id", task);
+    }
+}
+
+/// In 0.3 a history of no length is all of it, which in 1.0 is to name no length.
+pub(super) fn whole_history(translation: &mut Translation, record: &mut Record<'_>) {
+    if translation.way == Way::Current && record.get("historyLength") == Some("0") {
+        record.take("historyLength");
+    }
+}

@@ -1,0 +1,250 @@
+//! Towards an agent: an operation to a request of its binding. What comes back is
+//! read in `response`.
+
+use bytes::Bytes;
+use http::Method;
+use kgents_types::result_metadata::Shape;
+use kgents_types::{
+    A2A_VERSION, Binding, Dialect, Failure, FailureKind, Operation, Payload, PushVerb, json,
+};
+
+use crate::card::interface::Interface;
+use crate::head::VERSION_HEADER;
+use crate::query;
+use crate::reply::{A2A_JSON, JSON};
+use crate::translate::{self, Object};
+
+pub use crate::response::{EVENT_BYTES_MAX, Events, Expect, answer};
+
+/// Headers that every request to an agent carries, where [`UpstreamRequest::old`] does not
+/// say otherwise.
+pub const HEADERS: [(&str, &str); 1] = [(VERSION_HEADER, A2A_VERSION)];
+
+/// What an operation asks with that has no request object.
+static NOTHING: Payload = Payload::EMPTY;
+
+/// A request to an agent, without credentials and hop headers.
+#[derive(Clone, Debug, PartialEq)]
+pub struct UpstreamRequest {
+    /// The method.
+    pub method: Method,
+    /// The absolute URL.
+    pub url: String,
+    /// Of the body; `None` without one.
+    pub content_type: Option<&'static str>,
+    /// The `Accept` header.
+    pub accept: &'static str,
+    /// Whether it is in A2A 0.3: then its `A2A-Version` is [`A2A_VERSION_OLD`](crate::head::A2A_VERSION_OLD), and the
+    /// extensions are named under [`EXTENSIONS_HEADER_OLD`](crate::head::EXTENSIONS_HEADER_OLD) too.
+    pub old: bool,
+    /// The body, empty for GET.
+    pub body: Bytes,
+    /// What to expect, for [`answer`] and [`Events`].
+    pub expect: Expect,
+}
+
+/// In which dialect the caller spoke: an agent that speaks it too gets the same bytes.
+#[must_use]
+pub fn dialect(operation: &Operation) -> Dialect {
+    asked(operation).map_or(Dialect::Json, |(_, params)| params.dialect())
+}
+
+/// Writes an operation as a request to an agent's interface, in the interface's binding
+/// and version; `rpc_id` tells its JSON-RPC answer from others.
+///
+/// # Errors
+/// `InvalidParams` for a task id that cannot stand in a path, `Unsupported` for what the
+/// interface's version does not have, `Internal` for an operation that no agent is asked.
+pub fn request(
+    interface: &Interface,
+    operation: &Operation,
+    rpc_id: u64,
+) -> Result<UpstreamRequest, Failure> {
+    let (shape, params) = asked(operation)?;
+    // It has no request object from a caller that could name the tenant already.
+    let named = match (operation, &interface.tenant) {
+        (Operation::ExtendedCard, Some(tenant)) => {
+            Some(params.amended(&[("tenant", Some(Payload::of(tenant)))]))
+        }
+        _ => None,
+    };
+    let params = named.as_ref().unwrap_or(params);
+    let (binding, dialect) = (interface.binding, interface.dialect());
+    let (asked, object) = translate::objects(&operation);
+    let name = match dialect {
+        Dialect::Json => operation.name(),
+        _ => translate::old_method(operation.name()).ok_or_else(|| not_in_old(operation))?,
+    };
+    // What is asked of a task in a path is the same in every version.
+    let written = match binding {
+        Binding::HttpJson if matches!(asked, Object::TaskQuery) => {
+            translate::write(Dialect::Json, asked, params)
+        }
+        _ => translate::write(dialect, asked, params),
+    };
+    let (method, url, body) = match binding {
+        Binding::JsonRpc => (
+            Method::POST,
+            interface.address(),
+            rpc_body(name, &written.bytes, rpc_id),
+        ),
+        Binding::HttpJson => {
+            let address = interface.address();
+            let base = address.trim_end_matches('/');
+            let is_old = dialect != Dialect::Json;
+            let base = if is_old {
+                format!("{base}/v1")
+            } else {
+                base.to_owned()
+            };
+            http_json((base, is_old), operation, &written.bytes)?
+        }
+        Binding::Grpc | Binding::Mcp => {
+            let message = "an agent that speaks gRPC or MCP was to be asked in A2A's JSON";
+            return Err(Failure::new(FailureKind::Internal, message));
+        }
+    };
+    Ok(UpstreamRequest {
+        content_type: (method == Method::POST).then_some(match (binding, dialect) {
+            (Binding::HttpJson, Dialect::Json) => A2A_JSON,
+            _ => JSON,
+        }),
+        accept: match (shape, binding) {
+            (Shape::Stream, Binding::JsonRpc) => "text/event-stream, application/json",
+            (Shape::Stream, _) => "text/event-stream, application/a2a+json",
+            (_, Binding::JsonRpc) => JSON,
+            _ => "application/a2a+json, application/json",
+        },
+        old: dialect != Dialect::Json,
+        method,
+        url,
+        body,
+        expect: Expect {
+            binding,
+            shape,
+            rpc_id,
+            dialect,
+            object,
+            lost: written.lost,
+            no_history: dialect != Dialect::Json && translate::wants_no_history(asked, params),
+        },
+    })
+}
+
+/// What an agent is asked, and what kind of answer belongs to it.
+pub(crate) fn asked(operation: &Operation) -> Result<(Shape, &Payload), Failure> {
+    Ok(match operation {
+        Operation::SendMessage(message) => (Shape::Message, &message.params),
+        Operation::StreamMessage(message) => (Shape::Stream, &message.params),
+        Operation::GetTask(task) | Operation::CancelTask(task) => (Shape::Task, &task.params),
+        Operation::SubscribeToTask(task) => (Shape::Stream, &task.params),
+        Operation::ListTasks(list) => (Shape::Any, &list.params),
+        Operation::PushConfig(push) => (Shape::Any, &push.params),
+        Operation::ExtendedCard => (Shape::Any, &NOTHING),
+        other => {
+            let message = format!("`{}` is not an agent's to answer", other.name());
+            return Err(Failure::new(FailureKind::Internal, message));
+        }
+    })
+}
+
+fn not_in_old(operation: &Operation) -> Failure {
+    let message = format!(
+        "the agent speaks A2A 0.3, which has no `{}`",
+        operation.name()
+    );
+    Failure::new(FailureKind::Unsupported, message)
+}
+
+fn rpc_body(method: &str, params: &[u8], rpc_id: u64) -> Bytes {
+    let head = format!(r#"{{"jsonrpc":"2.0","id":{rpc_id},"method":"{method}","params":"#);
+    Bytes::from([head.as_bytes(), params, b"}"].concat())
+}
+
+fn http_json(
+    (mut url, is_old): (String, bool),
+    operation: &Operation,
+    params: &Bytes,
+) -> Result<(Method, String, Bytes), Failure> {
+    let post = |url: String| Ok((Method::POST, url, params.clone()));
+    let get = |mut url: String| {
+        push_query(&mut url, params);
+        Ok((Method::GET, url, Bytes::new()))
+    };
+    match operation {
+        Operation::StreamMessage(_) => post(url + "/message:stream"),
+        Operation::CancelTask(task) => {
+            push_task(&mut url, &task.task_id)?;
+            post(url + ":cancel")
+        }
+        Operation::GetTask(task) => {
+            push_task(&mut url, &task.task_id)?;
+            get(url)
+        }
+        // The proto says GET, the prose says POST; the proto is what counts.
+        Operation::SubscribeToTask(task) => {
+            push_task(&mut url, &task.task_id)?;
+            get(url + ":subscribe")
+        }
+        Operation::ListTasks(_) => get(url + "/tasks"),
+        // A2A 0.3 has it at another path.
+        Operation::ExtendedCard if is_old => get(url + "/card"),
+        Operation::ExtendedCard => get(url + "/extendedAgentCard"),
+        Operation::PushConfig(push) => {
+            push_task(&mut url, &push.task_id)?;
+            url.push_str("/pushNotificationConfigs");
+            if let Some(id) = push.id.as_ref().filter(|_| push.verb != PushVerb::Create) {
+                push_segment(&mut url, id)?;
+            }
+            match push.verb {
+                PushVerb::Create => post(url),
+                PushVerb::Get | PushVerb::List => get(url),
+                PushVerb::Delete => Ok((Method::DELETE, url, Bytes::new())),
+            }
+        }
+        _ => post(url + "/message:send"),
+    }
+}
+
+fn push_task(url: &mut String, task_id: &str) -> Result<(), Failure> {
+    url.push_str("/tasks");
+    push_segment(url, task_id)
+}
+
+/// Servers differ in whether they decode a path before they split it.
+fn push_segment(url: &mut String, id: &str) -> Result<(), Failure> {
+    if id.contains(['/', '\\']) || matches!(id, "" | "." | "..") {
+        return Err(Failure::new(
+            FailureKind::InvalidParams,
+            "`id` cannot stand in a path, and this agent takes ids there",
+        ));
+    }
+    url.push('/');
+    query::encode_into(url, id);
+    Ok(())
+}
+
+/// Members of request objects that stand in the path, or that no agent is told.
+const IN_PATH: [&str; 3] = ["id", "taskId", "tenant"];
+
+/// The request object's members as query parameters. Objects have no form there
+/// (A2A 1.0.1 §11.5) and GetTask has none; they are left out.
+fn push_query(url: &mut String, params: &[u8]) {
+    let entries: json::Entries<'_> =
+        serde_json::from_slice(params).unwrap_or_else(|_| json::Entries(Vec::new()));
+    let mut separator = '?';
+    for (name, value) in &entries.0 {
+        let scalar = match value.get().as_bytes().first() {
+            Some(b'{' | b'[' | b'n') | None => continue,
+            Some(b'"') => json::string(value),
+            Some(_) => Some(value.get().into()),
+        };
+        if let Some(scalar) = scalar.filter(|_| !IN_PATH.contains(&name.as_ref())) {
+            url.push(separator);
+            query::encode_into(url, name);
+            url.push('=');
+            query::encode_into(url, &scalar);
+            separator = '&';
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The resources that operators write in a mesh folder or a Kubernetes cluster, as types with
+//! JSON schemas. Builds for WebAssembly.
+//!
+//! Invariants: unknown fields are rejected. Doc comments become descriptions in the published
+//! schemas, so they are written for users.
+
+mod agent_card;
+mod credentials;
+mod program;
+
+pub use agent_card::{
+    AgentCard, ApiVersion, Capability, Kind, Metadata, Spec, SpecInterface, SpecSkill,
+};
+pub use credentials::{ClientCredentials, CredentialList, Credentials, HeaderCredential};
+pub use program::{EnvValue, Program};

@@ -1,0 +1,240 @@
+//! A JSON value that passes through the mesh as the bytes it arrived in, and, where it
+//! arrived in another dialect of A2A, those bytes too.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::{Deserialize, Serialize};
+
+use crate::json::{self, Entries};
+
+/// A JSON value kept as bytes, so that unknown members survive. Always valid UTF-8 JSON,
+/// and what A2A defines in it is as A2A 1.0 has it, whoever sent it; made only by the
+/// codecs after parsing.
+#[derive(Clone, Debug)]
+pub struct Payload {
+    json: Bytes,
+    /// How it arrived, if that was in other bytes than these.
+    original: Option<Arc<Original>>,
+}
+
+/// Which bytes stand for an object of A2A.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Dialect {
+    /// JSON of A2A 1.0: what every [`Payload`] holds.
+    Json,
+    /// JSON of A2A 0.3, as JSON-RPC has it.
+    Json03,
+    /// ProtoJSON of A2A 0.3, as its HTTP+JSON has it.
+    Rest03,
+    /// Protocol buffers of A2A 1.0, as gRPC has them.
+    Protobuf,
+}
+
+/// What a payload was before it was translated.
+#[derive(Debug, PartialEq, Eq)]
+struct Original {
+    dialect: Dialect,
+    bytes: Bytes,
+}
+
+impl Payload {
+    /// An object without members.
+    pub const EMPTY: Self = Self {
+        json: Bytes::from_static(b"{}"),
+        original: None,
+    };
+
+    /// Takes bytes that are known to be one JSON value.
+    ///
+    /// # Errors
+    /// When they are not JSON.
+    pub fn parse(bytes: Bytes) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice::<&serde_json::value::RawValue>(&bytes)?;
+        Ok(Self::trusted(bytes))
+    }
+
+    /// Serialises a value. Falls back to `null` for what JSON cannot hold,
+    /// which none of this project's types can produce.
+    pub fn of<T: Serialize>(value: &T) -> Self {
+        let json = serde_json::to_vec(value);
+        Self::trusted(json.map_or_else(|_| Bytes::from_static(b"null"), Bytes::from))
+    }
+
+    /// The JSON text.
+    pub fn as_bytes(&self) -> &Bytes {
+        &self.json
+    }
+
+    /// The value of a member, if this is an object that has one of exactly this name.
+    #[must_use]
+    pub fn member(&self, name: &str) -> Option<Self> {
+        let Entries(entries) = serde_json::from_slice(&self.json).ok()?;
+        let (_, value) = entries.into_iter().find(|(other, _)| other == name)?;
+        Some(Self::trusted(self.json.slice_ref(value.get().as_bytes())))
+    }
+
+    /// The elements, if this is an array; none otherwise.
+    #[must_use]
+    pub fn elements(&self) -> Vec<Self> {
+        let elements: Vec<&serde_json::value::RawValue> =
+            serde_json::from_slice(&self.json).unwrap_or_default();
+        let element = |raw: &serde_json::value::RawValue| {
+            Self::trusted(self.json.slice_ref(raw.get().as_bytes()))
+        };
+        elements.into_iter().map(element).collect()
+    }
+
+    /// This object with other values for these members, which come first; `None` takes
+    /// one out. The others stay as they are. What is no object is taken for an empty one.
+    #[must_use]
+    pub fn amended(&self, changes: &[(&str, Option<Self>)]) -> Self {
+        let entries = serde_json::from_slice(&self.json).map_or(Vec::new(), |Entries(all)| all);
+        let given = changes.iter().filter_map(|(name, value)| {
+            Some((*name, std::str::from_utf8(&value.as_ref()?.json).ok()?))
+        });
+        let left = entries
+            .iter()
+            .filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name))
+            .map(|(name, value)| (name.as_ref(), value.get()));
+        let members: Vec<String> = given
+            .chain(left)
+            .map(|(name, value)| format!("{}:{value}", serde_json::Value::from(name)))
+            .collect();
+        Self::trusted(Bytes::from(format!("{{{}}}", members.join(","))))
+    }
+
+    /// This object with members of these names where it has the proto's own names for them.
+    #[must_use]
+    pub fn by_json_names(&self, names: &[&str]) -> Self {
+        let entries = serde_json::from_slice(&self.json).map_or(Vec::new(), |Entries(all)| all);
+        let of_proto = |key: &str| {
+            let mut names = names.iter();
+            names.find(|name| key != **name && json::is_proto_name(key, name))
+        };
+        if entries.iter().all(|(key, _)| of_proto(key).is_none()) {
+            return self.clone();
+        }
+        let members: Vec<String> = entries
+            .iter()
+            .map(|(key, value)| {
+                let name = of_proto(key).copied().unwrap_or(&**key);
+                format!("{}:{}", serde_json::Value::from(name), value.get())
+            })
+            .collect();
+        Self::trusted(Bytes::from(format!("{{{}}}", members.join(","))))
+    }
+
+    /// For a slice of an already parsed document; the caller guarantees that it
+    /// is one JSON value.
+    pub fn trusted(json: Bytes) -> Self {
+        Self {
+            json,
+            original: None,
+        }
+    }
+
+    /// Notes the bytes that this was translated from, so that whoever speaks the same
+    /// dialect gets them as they came.
+    #[must_use]
+    pub fn translated_from(mut self, dialect: Dialect, bytes: Bytes) -> Self {
+        self.original = Some(Arc::new(Original { dialect, bytes }));
+        self
+    }
+
+    /// In which dialect it came.
+    #[must_use]
+    pub fn dialect(&self) -> Dialect {
+        let original = self.original.as_ref();
+        original.map_or(Dialect::Json, |original| original.dialect)
+    }
+
+    /// The bytes for somebody who speaks `dialect`, if nothing has to be translated for it.
+    #[must_use]
+    pub fn in_dialect(&self, dialect: Dialect) -> Option<&Bytes> {
+        match &self.original {
+            _ if dialect == Dialect::Json => Some(&self.json),
+            Some(original) if original.dialect == dialect => Some(&original.bytes),
+            _ => None,
+        }
+    }
+}
+
+/// What they say counts, not how they came.
+impl PartialEq for Payload {
+    fn eq(&self, other: &Self) -> bool {
+        self.json == other.json
+    }
+}
+
+impl Eq for Payload {}
+
+impl Serialize for Payload {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let raw: &serde_json::value::RawValue =
+            serde_json::from_slice(&self.json).map_err(serde::ser::Error::custom)?;
+        raw.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Payload {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let raw = Box::<serde_json::value::RawValue>::deserialize(deserializer)?;
+        let text: Box<str> = raw.into();
+        Ok(Self::trusted(Bytes::from(text.into_string().into_bytes())))
+    }
+}
+
+/// Anything that JSON can say.
+impl JsonSchema for Payload {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Payload".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        true.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(json: &'static str) -> Payload {
+        Payload::parse(Bytes::from_static(json.as_bytes())).unwrap()
+    }
+
+    #[test]
+    fn members_are_changed_and_the_others_keep_their_bytes() {
+        let object = of(r#"{"a": 1.0, "b\n": [ 2 ], "c": {"d":3}}"#);
+        let changed = object.amended(&[("a", Some(of("true"))), ("c", None), ("x", None)]);
+        assert_eq!(changed, of(r#"{"a":true,"b\n":[ 2 ]}"#));
+        assert_eq!(object.member("c"), Some(of(r#"{"d":3}"#)));
+        assert_eq!(object.member("C"), None);
+        assert_eq!(object.member("b\n").unwrap().elements(), [of("2")]);
+        assert!(object.elements().is_empty() && of("7").member("a").is_none());
+        assert_eq!(of("7").amended(&[]), of("{}"));
+    }
+
+    #[test]
+    fn who_speaks_the_same_dialect_gets_the_bytes_that_came() {
+        let old = Bytes::from_static(br#"{"kind":"message"}"#);
+        let plain = Payload::of(&serde_json::json!({ "message": {} }));
+        let payload = plain.clone().translated_from(Dialect::Json03, old.clone());
+        assert_eq!(payload.in_dialect(Dialect::Json03), Some(&old));
+        assert_eq!(payload.in_dialect(Dialect::Json), Some(plain.as_bytes()));
+        assert_eq!(payload.in_dialect(Dialect::Protobuf), None);
+        assert_eq!(plain.in_dialect(Dialect::Json03), None);
+        assert_eq!(
+            (payload.dialect(), plain.dialect()),
+            (Dialect::Json03, Dialect::Json)
+        );
+        assert_eq!(payload, plain);
+    }
+}

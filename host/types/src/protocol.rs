@@ -1,0 +1,51 @@
+//! The protocols and versions in which agents are called.
+
+use serde::{Deserialize, Serialize};
+
+/// The A2A version that everything is told in inside, as `Major.Minor`.
+pub const A2A_VERSION: &str = "1.0";
+
+/// The older one, which is spoken too.
+pub const A2A_VERSION_OLD: &str = "0.3";
+
+/// What the mesh speaks with agents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, schemars::JsonSchema)]
+pub enum Binding {
+    /// JSON-RPC 2.0 by POST.
+    #[serde(rename = "JSONRPC")]
+    JsonRpc,
+    /// HTTP+JSON, one path an operation.
+    #[serde(rename = "HTTP+JSON")]
+    HttpJson,
+    /// gRPC over HTTP/2.
+    #[serde(rename = "GRPC")]
+    Grpc,
+    /// Not A2A but the Model Context Protocol: a server of tools.
+    #[serde(rename = "MCP")]
+    Mcp,
+}
+
+impl Binding {
+    /// Those of A2A.
+    pub const ALL: [Self; 3] = [Self::JsonRpc, Self::HttpJson, Self::Grpc];
+
+    /// The name in an agent card.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::JsonRpc => "JSONRPC",
+            Self::HttpJson => "HTTP+JSON",
+            Self::Grpc => "GRPC",
+            Self::Mcp => "MCP",
+        }
+    }
+
+    /// The binding of that name; `None` for those we do not speak.
+    #[must_use]
+    pub fn of_name(name: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .chain([Self::Mcp])
+            .find(|binding| binding.name() == name)
+    }
+}

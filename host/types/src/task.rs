@@ -1,0 +1,152 @@
+//! Calls about existing tasks, and the states of a task. Source: A2A 1.0.1.
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::payload::Payload;
+
+/// Tasks on one page, at most. Source: A2A 1.0.1, ListTasksRequest.
+pub const TASKS_MAX: u32 = 100;
+
+/// A call about an existing task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TaskCall {
+    /// The task's id.
+    pub task_id: String,
+    /// The A2A request object exactly as received (JSON-RPC), or built from the
+    /// path and query (HTTP+JSON).
+    pub params: Payload,
+}
+
+/// Which of the caller's tasks are to be listed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TaskList {
+    /// Only those of this conversation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context_id: Option<String>,
+    /// 1 to [`TASKS_MAX`]; 50 if it is not given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page_size: Option<u32>,
+    /// Where the page before ended, in this mesh's words.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page_token: Option<String>,
+    /// Only those in this state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<TaskState>,
+    /// Only those whose status is of this moment or later; ISO 8601, still to be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// How many of the latest messages each may come with; any number if not given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_length: Option<u32>,
+    /// Whether they come with their artifacts.
+    #[serde(default)]
+    pub has_artifacts: bool,
+    /// The whole `ListTasksRequest`.
+    pub params: Payload,
+}
+
+/// What is done with a task's push configurations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PushVerb {
+    /// Notify somebody from now on.
+    Create,
+    /// Read one.
+    Get,
+    /// Read all of a task.
+    List,
+    /// Notify them no more.
+    Delete,
+}
+
+impl PushVerb {
+    /// The A2A method.
+    #[must_use]
+    pub const fn method(self) -> &'static str {
+        match self {
+            Self::Create => "CreateTaskPushNotificationConfig",
+            Self::Get => "GetTaskPushNotificationConfig",
+            Self::List => "ListTaskPushNotificationConfigs",
+            Self::Delete => "DeleteTaskPushNotificationConfig",
+        }
+    }
+
+    /// The verb of an A2A method.
+    #[must_use]
+    pub fn of_method(method: &str) -> Option<Self> {
+        [Self::Create, Self::Get, Self::List, Self::Delete]
+            .into_iter()
+            .find(|verb| verb.method() == method)
+    }
+}
+
+/// A call about who is notified of a task.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PushCall {
+    /// What is done.
+    pub verb: PushVerb,
+    /// The task's id.
+    pub task_id: String,
+    /// The configuration's own id; there with `Get` and `Delete`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The A2A request object.
+    pub params: Payload,
+}
+
+/// States of a task. Source: A2A 1.0.1 §4.1.3.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TaskState {
+    /// Accepted, not begun.
+    Submitted,
+    /// Being worked on.
+    Working,
+    /// Done; terminal.
+    Completed,
+    /// Ended by an error; terminal.
+    Failed,
+    /// Ended by its caller; terminal.
+    Canceled,
+    /// Waits for the caller's words; a stream ends here.
+    InputRequired,
+    /// The agent will not do it; terminal.
+    Rejected,
+    /// Waits for credentials; a stream may go on.
+    AuthRequired,
+}
+
+impl TaskState {
+    /// Whether the task can never change again.
+    #[must_use]
+    pub const fn is_terminal(self) -> bool {
+        matches!(
+            self,
+            Self::Completed | Self::Failed | Self::Canceled | Self::Rejected
+        )
+    }
+
+    /// Whether the agent waits for someone.
+    #[must_use]
+    pub const fn is_interrupted(self) -> bool {
+        matches!(self, Self::InputRequired | Self::AuthRequired)
+    }
+
+    /// ProtoJSON takes the name or the number.
+    #[must_use]
+    pub fn of(raw: &RawValue) -> Option<Self> {
+        let state = match raw.get().trim_matches('"') {
+            "TASK_STATE_SUBMITTED" | "1" => Self::Submitted,
+            "TASK_STATE_WORKING" | "2" => Self::Working,
+            "TASK_STATE_COMPLETED" | "3" => Self::Completed,
+            "TASK_STATE_FAILED" | "4" => Self::Failed,
+            "TASK_STATE_CANCELED" | "5" => Self::Canceled,
+            "TASK_STATE_INPUT_REQUIRED" | "6" => Self::InputRequired,
+            "TASK_STATE_REJECTED" | "7" => Self::Rejected,
+            "TASK_STATE_AUTH_REQUIRED" | "8" => Self::AuthRequired,
+            _ => return None,
+        };
+        Some(state)
+    }
+}
