@@ -1,5 +1,5 @@
-//! Words said when asking for figures. Known, so that they are not taken for
-//! names of accounts.
+//! Words that are common in questions about figures, listed so that they are not mistaken for
+//! account names.
 
 /// Adjectives, adverbs, verbs and plurals of such questions.
 pub const ASKING: [&str; 129] = [

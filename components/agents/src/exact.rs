@@ -1,4 +1,4 @@
-//! The exact form of an operation: a JSON object in the message's data part,
+//! Parses a structured operation from the message's data part:
 //! `{"operation":"allocate","account":"translation","tokens":2000}`.
 
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};

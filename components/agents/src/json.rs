@@ -1,5 +1,5 @@
-//! JSON out: an object written key by key. Smaller in the guest than a
-//! serialiser, and numbers are written without floating-point formatting.
+//! A minimal JSON object writer. It is smaller in the guest than a serialiser, and needs no
+//! floating-point formatting.
 
 /// An object under construction.
 #[derive(Debug)]

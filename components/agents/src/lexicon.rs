@@ -1,5 +1,4 @@
-//! The closed word lists of the grammars. A word in none of them is a name or
-//! something we do not understand.
+//! The word lists of the grammars. Any other word is a name or is not understood.
 
 use crate::asking::ASKING;
 

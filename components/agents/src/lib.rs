@@ -1,20 +1,18 @@
-//! The mesh's own agents: b-gent (the token budget), l-gent (the library of
-//! agents) and echo. [`plan`] turns a message into an operation, [`phrase`]
-//! words the operation's result. English in, no language model.
+//! The built-in agents: b-gent (token budgets), l-gent (the agent directory) and echo. [`plan`]
+//! parses an English message into an operation, and [`phrase`] formats the result. No language
+//! model is used.
 //!
-//! Pure and import-free. Invariants:
-//! - An operation that moves tokens is planned only when *every* word of the
-//!   message is accounted for: whatever is left over (a negation, a condition,
-//!   a second order, an upper bound) makes it unclear. Reading is tolerant.
-//! - An amount or an account is never guessed; the data part is the exact form
-//!   and wins over the text.
-//! - What a message means depends on nothing but the message.
+//! Pure, with no imports. Invariants:
+//! - An operation that moves tokens is planned only when *every* word of the message is
+//!   accounted for. Anything left over (a negation, a condition, a second command, an upper
+//!   bound) makes it unclear. Read-only questions tolerate unknown words.
+//! - An amount or an account is never guessed; the data part takes precedence over the text.
+//! - The meaning of a message depends only on the message.
 //!
-//! Read in this order: [`operation`] (the nouns), [`plan`] (who reads what),
-//! [`exact`] (the data part), [`token`], [`number`], [`lexicon`], [`asking`] and [`name`]
-//! (the words), `mood`,
-//! [`order`] and `slot` (moving tokens), [`question`] (asking b-gent),
-//! [`library`] (asking l-gent), [`phrase`] and [`json`] (the answer).
+//! Reading order: [`operation`] (types), [`plan`] (dispatch), [`exact`] (the data part),
+//! [`token`], [`number`], [`lexicon`], [`question_words`] and [`name`] (lexing), `mood` and
+//! [`command`] (moving tokens), [`question`] (b-gent's questions), [`library`] (l-gent),
+//! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply).
 
 pub mod asking;
 pub mod exact;

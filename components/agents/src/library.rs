@@ -1,5 +1,4 @@
-//! Questions to l-gent: who can do this, who is there, who is that? Anything
-//! that is neither of the last two is a search in the asker's words.
+//! Parses questions to l-gent: list the agents, describe one, or otherwise search by the text.
 
 use crate::lexicon::{DETERMINER, FILLER, PRONOUN};
 use crate::name::label;

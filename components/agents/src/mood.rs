@@ -1,4 +1,4 @@
-//! The mood of a message: is it an order to move tokens, or a question?
+//! Classifies a message as a command to move tokens or as a question.
 
 use crate::lexicon::{ALLOCATE, AUXILIARY, BUDGET, FILLER, SETTLE, SHOW_TOO, USED, WH};
 use crate::number;

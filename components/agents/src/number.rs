@@ -1,4 +1,4 @@
-//! Amounts: `2000`, `2,000`, `2k`, `1.5M`, `two thousand`, exactly or not at all.
+//! Parses amounts exactly, or rejects them: `2000`, `2,000`, `2k`, `1.5M`, `two thousand`.
 
 use crate::token::Token;
 

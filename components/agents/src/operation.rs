@@ -1,4 +1,4 @@
-//! The nouns: what is asked, what was done, what is answered.
+//! Types for messages, operations, outcomes and replies.
 
 /// A message to one of the mesh's own agents.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -1,4 +1,4 @@
-//! Orders that move tokens: allocate and settle.
+//! Parses the commands that move tokens: allocate and settle.
 //!
 //! An order is read slot by slot (verb, amount, account, politeness) and is
 //! only carried out when no word is left over: "do not", "up to", "unless",

@@ -1,4 +1,4 @@
-//! The answer: sentences for a person, and the same facts as a JSON object.
+//! Formats an outcome as English text and as a JSON object.
 
 use crate::json::{Object, list, string};
 use crate::operation::{Account, Consumer, Listing, Outcome, Reply};

@@ -1,4 +1,4 @@
-//! Who reads what: the data part before the text, each agent its own grammar.
+//! Dispatches a message to the agent's parser. The data part takes precedence over the text.
 
 use crate::exact;
 use crate::lexicon::FILLER;

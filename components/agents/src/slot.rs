@@ -1,5 +1,4 @@
-//! The slots of an order: its words, one after the other, put where they
-//! belong or left over.
+//! Slot filling: assigns each word of a command to a slot, or records it as left over.
 
 use crate::lexicon::{
     ALLOCATE, BUDGET, DETERMINER, FILLER, MORE, POOL, PRONOUN, SETTLE, TEAM, TOKENS, USAGE, USED,

@@ -1,4 +1,4 @@
-//! Words: a message split into what the grammars read. Linear in its length.
+//! The tokenizer. It runs in linear time.
 
 /// One piece of a message. Words are lower case in ASCII; other scripts stay
 /// as they are, so they are never mistaken for a known word.

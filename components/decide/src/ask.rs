@@ -1,6 +1,5 @@
-//! What may be asked of each decider, and what it answers. As JSON each of these
-//! is an object of one member: `{"decide": {"question": …, "evidence": …}}` is
-//! answered with `{"decide": {"need": "search"}}`.
+//! Request and response bodies of each decider. Each is a JSON object with one field:
+//! `{"decide": {"question": …, "evidence": …}}` gets `{"decide": {"need": "search"}}`.
 
 use serde::{Deserialize, Serialize};
 

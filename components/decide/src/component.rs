@@ -1,4 +1,4 @@
-//! The door of Spin: a request in, an answer out, and the four imports.
+//! The Spin HTTP handler, and the four decider imports.
 
 use std::pin::pin;
 

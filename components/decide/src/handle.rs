@@ -1,4 +1,4 @@
-//! Method, path and body to an answer.
+//! Routes a request by method and path, and calls the decider.
 
 use kgents_decide_wire::{Answer, Body, PATH, Refusal, from_json, to_json};
 use serde::Serialize;
@@ -162,7 +162,7 @@ impl Decider {
         let ask = from_json(body).map_err(|wrong| Refusal::Body {
             wrong,
             hint: format!(
-                "GET {}/schema says what a body holds",
+                "GET {}/schema describes the request body",
                 kgents_decide_wire::path(self.name())
             ),
         })?;

@@ -1,16 +1,14 @@
-//! The deciders over HTTP: `/v1/decide/{router,policy,pheromone,health}`. A Spin
-//! component that has the deciders as its dependencies and adds nothing to what
-//! they say: JSON in, their records in and out, JSON out.
+//! Serves the deciders over HTTP at `/v1/decide/{router,policy,pheromone,health}`. This Spin
+//! component has the deciders as dependencies and only converts between JSON and their records.
 //!
-//! It keeps nothing, reaches nothing and asks for no identity: a body carries all
-//! that a decision needs, whoever may connect may ask. Keep it inside the cluster.
+//! It is stateless, makes no outbound calls and has no authentication: a body contains
+//! everything that a decision needs. Keep it inside the cluster.
 //!
-//! A body is an object of one member: the function's name, with its arguments.
-//! The answer is an object of that same member, with what the function returned.
+//! A request is an object with one field: the function's name, with its arguments. The response
+//! has the same field, with the return value.
 //!
-//! Reading order: [`records`] (from `wit/`), [`ask`] (what may be asked, and the
-//! answers), [`deciders`] (the four behind a trait), [`handle`] (paths and bodies),
-//! [`schemas`], `component` (the door of Spin).
+//! Reading order: [`records`] (from `wit/`), [`ask`] (requests and responses), [`deciders`]
+//! (the trait), [`handle`] (routing), [`schemas`], `component` (the Spin handler).
 
 pub mod ask;
 mod bindings;

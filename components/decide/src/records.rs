@@ -1,4 +1,4 @@
-//! What the deciders take and return, from `wit/`, where every item is documented.
+//! The deciders' argument and return types. `wit/` documents every item.
 
 /// Records of the router.
 pub mod router {

@@ -1,4 +1,4 @@
-//! What the operator of a gateway says: its variables.
+//! Parses and validates the gateway's Spin variables.
 
 use http::uri::{Authority, Scheme, Uri};
 use http::{HeaderValue, header};
@@ -68,7 +68,7 @@ fn nucleus(text: &str) -> Result<(Scheme, Authority), NucleusError> {
     let wrong = || {
         fault(
             NUCLEUS_URL,
-            "has to be like http://host:port, without a path",
+            "must be a URL such as `http://host:port`, without a path",
         )
     };
     let uri: Uri = text.parse().map_err(|_| wrong())?;
@@ -90,7 +90,7 @@ fn authorization(token: &str) -> Result<HeaderValue, NucleusError> {
     let wrong = || {
         fault(
             GATEWAY_TOKEN,
-            "has to be a token: kgents token --gateway NAME",
+            "must be a token from `kgents token --gateway NAME`",
         )
     };
     if token.is_empty() || token.contains(char::is_whitespace) {
@@ -108,7 +108,7 @@ fn body_max(text: &str) -> Result<usize, NucleusError> {
     text.parse()
         .ok()
         .filter(|bytes| BODY_BYTES.contains(bytes))
-        .ok_or_else(|| fault(BODY_MAX, "has to be a number of bytes, 1024 to 67108864"))
+        .ok_or_else(|| fault(BODY_MAX, "must be a number of bytes from 1024 to 67108864"))
 }
 
 fn public_url(text: &str) -> Result<Option<String>, NucleusError> {
@@ -120,7 +120,7 @@ fn public_url(text: &str) -> Result<Option<String>, NucleusError> {
         matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none()
     });
     if !fits {
-        let why = "has to be empty, or like https://host";
+        let why = "must be empty or a URL such as `https://host`";
         return Err(fault(PUBLIC_URL, why));
     }
     Ok(Some(text.trim_end_matches('/').to_owned()))

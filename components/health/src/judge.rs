@@ -1,4 +1,4 @@
-//! The decision: the last probe and the failures since the last good answer.
+//! Derives a status from the last probe and the number of consecutive failures.
 
 use crate::probe::{Limits, Outcome, Probe, Status, Verdict};
 

@@ -1,12 +1,10 @@
-//! Health: is this agent healthy? Probe results in, a status with its reason
-//! out.
+//! The health decider: derives an agent's status, with a reason, from probe results.
 //!
-//! Pure and import-free: the time is an argument. Invariants: slowness never
-//! fails an agent, only silence it can be blamed for does; what is too old to
-//! say anything is `Unknown`, never healthy; the reason carries the numbers
-//! that decided.
+//! Pure, with no imports: the time is an argument. Invariants: a slow agent is never marked
+//! failed; only missing responses that are its own fault count. Stale probes give `Unknown`,
+//! never healthy. The reason includes the deciding numbers.
 //!
-//! Read in this order: [`probe`] (the nouns), [`judge`] (the decision).
+//! Reading order: [`probe`] (types), [`judge`] (the decision).
 
 pub mod judge;
 pub mod probe;

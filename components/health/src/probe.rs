@@ -1,4 +1,4 @@
-//! The nouns: how a probe ended, what the limits are, what the verdict is.
+//! Health types: probe outcomes, limits and the verdict.
 
 /// How one probe ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! From a draft to a pheromone, or to everything that is wrong with it.
+//! Validates a draft and fills in its defaults, collecting every problem.
 
 use crate::signal::{DREAM, Draft, KINDS, Pheromone, Problem};
 
@@ -39,7 +39,7 @@ pub fn accept(draft: Draft, own_kinds: &[String], now_ms: u64) -> Result<Pheromo
         refuse(
             &mut problems,
             "intensity",
-            "must be a number from 0.0 to 1.0; leave it out for 1.0",
+            "must be a number from 0.0 to 1.0 (default 1.0)",
         );
     }
     let half_life_ms = milliseconds(
@@ -51,8 +51,8 @@ pub fn accept(draft: Draft, own_kinds: &[String], now_ms: u64) -> Result<Pheromo
         refuse(
             &mut problems,
             "halfLifeMinutes",
-            "must be a number of minutes above 0, at least a millisecond and at most a century \
-             (52560000); leave it out for 10",
+            "must be a positive number of minutes, from a millisecond to a century (52560000); \
+             the default is 10",
         );
     }
     if let Some(target) = &draft.target {
@@ -65,8 +65,8 @@ pub fn accept(draft: Draft, own_kinds: &[String], now_ms: u64) -> Result<Pheromo
         refuse(
             &mut problems,
             "ttlSeconds",
-            "must be a number of seconds above 0, at least a millisecond and at most a century \
-             (3153600000); leave it out for no limit",
+            "must be a positive number of seconds, from a millisecond to a century \
+             (3153600000); omit it for no limit",
         );
     }
     match half_life_ms {
@@ -105,15 +105,15 @@ fn check_kind(kind: &str, own_kinds: &[String], problems: &mut Vec<Problem>) {
     let message = if kind.is_empty() {
         String::from("is missing; name a kind such as `WARNING`")
     } else if is_upper_case(&upper) && is_known(&upper) {
-        ["is written in upper case: `", &upper, "`"].concat()
+        ["must be upper case: `", &upper, "`"].concat()
     } else if is_upper_case(&upper) {
         let known = KINDS.join(", ");
         [
             "`",
             kind,
-            "` is not a kind of this mesh; use one of ",
+            "` is not a known kind; use one of ",
             &known,
-            ", or register it as an own kind",
+            ", or register it as a custom kind",
         ]
         .concat()
     } else {
@@ -137,9 +137,9 @@ fn is_upper_case(kind: &str) -> bool {
 /// and travels in headers.
 fn check_address(field: &'static str, address: &str, problems: &mut Vec<Problem>) {
     let message = if address.is_empty() && field == "target" {
-        "is empty; leave it out for a broadcast"
+        "is empty; omit it for a broadcast"
     } else if address.is_empty() {
-        "is missing; name who emits it, for example `/agents/scout`"
+        "is missing; name the emitter, for example `/agents/scout`"
     } else if address.len() > ADDRESS_BYTES_MAX {
         "is longer than 2048 bytes"
     } else if !address.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -264,11 +264,8 @@ mod tests {
             .remove(0)
             .message
         };
-        assert_eq!(message("tide"), "is written in upper case: `TIDE`");
-        assert!(
-            message("STORM")
-                .starts_with("`STORM` is not a kind of this mesh; use one of METAPHOR,")
-        );
+        assert_eq!(message("tide"), "must be upper case: `TIDE`");
+        assert!(message("STORM").starts_with("`STORM` is not a known kind; use one of METAPHOR,"));
         assert_eq!(message(&"X".repeat(64)), message("a b"));
     }
 

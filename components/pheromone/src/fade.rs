@@ -1,4 +1,4 @@
-//! The formula: `I(t) = I0 * 0.5^(elapsed / half-life)`.
+//! Exponential decay: `I(t) = I0 * 0.5^(elapsed / half-life)`.
 
 use crate::signal::Pheromone;
 

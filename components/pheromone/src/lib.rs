@@ -1,13 +1,13 @@
-//! Pheromones: fading signals that agents leave for each other. How strong is
-//! one now, which does a listener sense, and is a draft of one acceptable?
+//! The pheromone decider. Pheromones are decaying signals that agents leave for each other;
+//! this crate validates them, computes their intensity and filters them.
 //!
-//! Pure and import-free: the time is an argument, nothing here writes.
-//! Invariants: an intensity is 0.0 (gone) or 0.01 to 1.0; sensing is ordered
-//! strongest first, ties by index; the stored half-life of a DREAM is already
-//! doubled, so reading never asks for the kind.
+//! Pure, with no imports: the time is an argument.
+//! Invariants: an intensity is 0.0 (expired) or 0.01 to 1.0. Results are ordered strongest
+//! first, ties by index. The stored half-life of a DREAM is already doubled, so decay never
+//! depends on the kind.
 //!
-//! Read in this order: [`signal`] (the nouns), [`accept`] (draft to
-//! pheromone), [`fade`] (the formula), [`sense`] (the listener's view).
+//! Reading order: [`signal`] (types), [`accept`] (validation), [`fade`] (decay), [`sense`]
+//! (filtering).
 
 pub mod accept;
 pub mod fade;

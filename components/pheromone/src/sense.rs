@@ -1,4 +1,4 @@
-//! The listener's view: what passes a filter now, strongest first.
+//! Selects the active pheromones that match a filter, strongest first.
 
 use crate::fade::intensity;
 use crate::signal::{Filter, Pheromone, Sensed};

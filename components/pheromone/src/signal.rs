@@ -1,4 +1,4 @@
-//! The nouns: a signal as stored, as drafted, as sensed.
+//! Pheromone types: stored, draft and query result.
 
 /// The kinds every mesh knows; others must be registered.
 pub const KINDS: [&str; 12] = [

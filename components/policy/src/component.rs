@@ -1,4 +1,4 @@
-//! The component's door: bindings in, bindings out.
+//! WebAssembly exports: converts between the WIT bindings and the native types.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../../wit/policy", world: "policy" });

@@ -1,5 +1,4 @@
-//! Which policies a query can concern at all, found without looking at the
-//! others.
+//! Indexes policies by scope, so that a query evaluates only those that can match.
 //!
 //! Cedar evaluates every policy of a set, so the cost of a query grows with the
 //! number of policies. Here policies are gathered at load into classes of equal

@@ -1,4 +1,4 @@
-//! The verdict on a query: what its policies say, put together.
+//! Evaluates a query and combines the results of its policies into one verdict.
 
 use std::collections::HashMap;
 

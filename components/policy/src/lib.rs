@@ -1,19 +1,15 @@
-//! The policy decider: may this caller do that? Cedar policies, strictly
-//! validated against the mesh's own schema. It imports nothing.
+//! The policy decider: authorizes calls with Cedar policies, strictly validated against the
+//! mesh's schema. It has no imports.
 //!
 //! Invariants:
-//! - Nothing is allowed unless a policy permits it; a forbid that matches always
-//!   wins; a policy that errs, or a query that does not fit the schema, denies.
-//! - Loading takes all policies or none, and tells everything that is wrong.
-//! - A loaded set never changes and keeps nothing between calls: the same
-//!   question always gets the same verdict.
-//! - The cost of a query grows with the policies whose scope it fits, not with
-//!   all of them.
+//! - Nothing is allowed unless a policy permits it, and a matching forbid always wins. A policy
+//!   error, or a query that does not match the schema, denies.
+//! - Loading is all or nothing, and reports every problem.
+//! - A loaded set is immutable and stateless: the same query always gets the same verdict.
+//! - The cost of a query grows with the policies whose scope it matches, not with all of them.
 //!
-//! To read in this order: `question` (what is asked and answered), `schema` (what
-//! policies can speak about), `problem`, `limits` and `load` (from text to valid
-//! policies), `index` (which of them a query concerns), `party` and `judge` (the
-//! verdict), `policy_set` (the whole), `component` (its door).
+//! Reading order: `query` (inputs and outputs), `schema`, `problem`, `limits` and `load`
+//! (parsing and validation), `index`, `entity` and `evaluate`, `policy_set`, `component`.
 
 #[cfg(target_family = "wasm")]
 mod component;

@@ -1,5 +1,5 @@
-//! Bounds on policy text, checked before Cedar's parser sees it: so that
-//! hostile text costs a problem and not the stack.
+//! Size and nesting limits on policy text. They are checked before Cedar's parser runs, so
+//! hostile text cannot overflow the stack.
 
 use crate::problem::{Problem, Source};
 
@@ -35,7 +35,7 @@ pub(crate) fn outline(source: &Source) -> Outline {
     let mut outline = Outline::default();
     let bytes_len = source.text.len();
     if bytes_len > FILE_BYTES_MAX {
-        let message = format!("the file has {bytes_len} bytes, more than {FILE_BYTES_MAX}");
+        let message = format!("the file is too large ({bytes_len} bytes, limit {FILE_BYTES_MAX})");
         outline
             .problems
             .push(Problem::new(source, None, message, "split the file"));

@@ -1,5 +1,4 @@
-//! From policy files to validated policies, or to everything that is wrong
-//! with them.
+//! Parses and validates policy files, collecting every problem.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -91,8 +90,8 @@ pub(crate) fn load(
 }
 
 fn too_many(source: &Source) -> Problem {
-    let message = format!("with this file there are more than {POLICIES_MAX} policies");
-    let hint = "name groups instead of single principals: one policy then serves many";
+    let message = format!("this file brings the total above {POLICIES_MAX} policies");
+    let hint = "use groups instead of individual principals, so that one policy covers many";
     Problem::new(source, None, message, hint)
 }
 
@@ -117,7 +116,7 @@ fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<Placed<'a>>, Vec<Probl
             .as_ref()
             .loc()
             .map(|loc| source.line_at(loc.start()));
-        let message = "a template cannot be used: nothing fills in its slots".to_owned();
+        let message = "policy templates are not supported".to_owned();
         let hint = "write `==` or `in` and an entity instead of `?principal` and `?resource`";
         problems.push(Problem::new(source, line, message, hint));
     }
@@ -152,11 +151,11 @@ fn name(stem: &str, policy: &Policy) -> Result<String, (String, &'static str)> {
         let message = "the `@id` is empty".to_owned();
         return Err((
             message,
-            "give it a name, `@id(\"allow-translator\")`, or take it away",
+            "give it a name, such as `@id(\"allow-translator\")`, or remove the annotation",
         ));
     }
     if id.len() > ID_BYTES_MAX {
-        let message = format!("the id `{id}` has more than {ID_BYTES_MAX} bytes");
+        let message = format!("the id `{id}` is longer than {ID_BYTES_MAX} bytes");
         return Err((message, "give the policy a shorter `@id`"));
     }
     if id.chars().any(char::is_control) {
@@ -195,8 +194,8 @@ fn admit<'a>(
             continue;
         };
         let (file, line) = (&first.source.name, first.line());
-        let message = format!("the id `{id}` is taken by the policy at {file}:{line}");
-        let hint = "ids name policies in audit events: give each its own `@id`";
+        let message = format!("the id `{id}` is already used by the policy at {file}:{line}");
+        let hint = "ids identify policies in audit events: give each policy a unique `@id`";
         let mut problem = Problem::new(placed.source, Some(placed.line()), message, hint);
         problem.policy = Some(id);
         problems.push(problem);
@@ -237,7 +236,7 @@ fn validate(vocabulary: &Vocabulary, policies: &BTreeMap<String, Placed<'_>>) ->
     }
     for warning in found.validation_warnings() {
         if let ValidationWarning::InvalidActionApplication(_) = warning {
-            let hint = "the schema says which principals and resources an action takes";
+            let hint = "the schema lists the principal and resource types of each action";
             if blamed.insert(warning.policy_id()) {
                 blame(warning.policy_id(), warning, Some(hint.to_owned()));
             }
@@ -246,8 +245,8 @@ fn validate(vocabulary: &Vocabulary, policies: &BTreeMap<String, Placed<'_>>) ->
     for warning in found.validation_warnings() {
         let hint = match warning {
             ValidationWarning::MixedScriptString(_) => continue,
-            ValidationWarning::ImpossiblePolicy(_) => "mend the condition or delete the policy",
-            _ => "write it so that it reads as what it is",
+            ValidationWarning::ImpossiblePolicy(_) => "fix the condition or delete the policy",
+            _ => "rewrite it without confusable or invisible characters",
         };
         if blamed.insert(warning.policy_id()) {
             blame(warning.policy_id(), warning, Some(hint.to_owned()));

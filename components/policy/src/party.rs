@@ -1,4 +1,4 @@
-//! Principals and resources as Cedar sees them.
+//! Converts principals and resources to Cedar entities.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ pub(crate) enum Misfit {
     #[error("attribute `{name}` of {owner} is given twice")]
     Twice { owner: String, name: String },
     /// Cedar refuses an attribute, a group, the context or the combination.
-    #[error("the query does not fit the schema: {0}")]
+    #[error("the query does not match the schema: {0}")]
     Cedar(String),
 }
 

@@ -1,4 +1,4 @@
-//! A validated set of policies, loaded once and asked many times.
+//! A validated policy set, loaded once and queried many times.
 
 use crate::index::Index;
 use crate::judge::Judge;

@@ -1,4 +1,4 @@
-//! Why a set of policies is refused, in words for who wrote them.
+//! Diagnostics for policy authors.
 
 use miette::Diagnostic;
 
@@ -63,7 +63,7 @@ impl Problem {
             policy: None,
             line: None,
             message: message.to_owned(),
-            hint: Some("this is a fault of kgents: report it".to_owned()),
+            hint: Some("this is a bug in kgents: please report it".to_owned()),
         }
     }
 

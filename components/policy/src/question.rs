@@ -1,5 +1,4 @@
-//! What is asked of a policy set and what it answers: the records of
-//! `wit/policy/policy.wit`, natively.
+//! Queries and verdicts: the native form of the records in `wit/policy/policy.wit`.
 
 /// Type of a principal or resource in the Cedar schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -1,4 +1,4 @@
-//! The mesh's vocabulary for policies: the Cedar schema, parsed once a load.
+//! The mesh's Cedar schema, parsed once per load.
 
 use std::collections::HashMap;
 

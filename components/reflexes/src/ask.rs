@@ -1,7 +1,5 @@
-//! What is asked of a reflex, and what it answers, as they travel:
-//! `{"stimulus": {"now": …, "cause": …}, "memory": […]}` is answered with
-//! `{"ok": {"fired": true, "actions": […]}}`, or with `{"err": …}` for a rule that has no
-//! value there.
+//! Request and response bodies. `{"stimulus": {"now": …, "cause": …}, "memory": […]}` gets
+//! `{"ok": {"fired": true, "actions": […]}}`, or `{"err": …}` if the rule fails to evaluate.
 
 use serde::Deserialize;
 

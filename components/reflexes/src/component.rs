@@ -1,5 +1,5 @@
-//! The door of Spin: a request in, an answer out. All reflexes stand behind one import;
-//! what is put there calls the one whose place [`called`] tells.
+//! The Spin HTTP handler. All reflexes are behind one import, which dispatches to the reflex
+//! whose index [`called`] returns.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};

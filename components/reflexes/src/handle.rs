@@ -1,4 +1,4 @@
-//! Method, path and body to an answer.
+//! Routes a request by method and path, and calls the reflex.
 
 use kgents_decide_wire::{Answer, Body, Refusal, from_json, to_json};
 use serde::Deserialize;
@@ -88,8 +88,8 @@ fn answer(
     }
     let Ask { stimulus, memory } = from_json(body.whole()?).map_err(|wrong| Refusal::Body {
         wrong,
-        hint: "a body is {\"stimulus\": …, \"memory\": […]}, with the records of \
-               `kgents:reflex/react`"
+        hint: "the body must be {\"stimulus\": …, \"memory\": […]}, with the records of \
+             `kgents:reflex/react`"
             .to_owned(),
     })?;
     to_json(&reflexes.react(place, &stimulus, &memory)).map_err(Refusal::Unwritable)

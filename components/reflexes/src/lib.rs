@@ -1,13 +1,11 @@
-//! Reflexes over HTTP: `POST /reflexes/NAME` with what happened and what is remembered
-//! is answered with the reaction. It does nothing of what a reflex wants done: that is
-//! for who asked, the nucleus.
+//! Serves reflexes over HTTP: `POST /reflexes/NAME` takes an event and the reflex's memory, and
+//! returns the reaction. The nucleus executes the resulting actions, not this component.
 //!
-//! This is built as a core module. `xtask/src/faces.rs` makes components of it: one with an
-//! import for one reflex, one for two, and so on, of which an application gets the one that
-//! fits (`kgents reflex build --spin`).
+//! This is built as a core module. `cargo xtask build` wraps it in components with imports for
+//! one reflex, two, and so on; `kgents reflex build --spin` picks the one that an application
+//! needs.
 //!
-//! Reading order: [`ask`] (the JSON), [`handle`] (paths and bodies), `component` (the
-//! door of Spin).
+//! Reading order: [`ask`] (bodies), [`handle`] (routing), `component` (the Spin handler).
 
 pub mod ask;
 mod bindings;

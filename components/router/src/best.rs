@@ -1,8 +1,8 @@
-//! The best of many numbered scores.
+//! Top-k selection over many scores.
 //!
-//! Which scores are good is chance to a processor, and each wrong guess of its costs as much
-//! as comparing a hundred. So nothing here turns on a single score: a floor is found by
-//! counting who reaches it, and only those are sorted.
+//! Branching on a score is unpredictable, and one misprediction costs as much as a hundred
+//! comparisons. So a threshold is found by counting, without branches, and only the scores that
+//! reach it are sorted.
 
 /// Scores that are compared at once.
 const STRIDE: usize = 32;

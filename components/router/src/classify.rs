@@ -1,5 +1,5 @@
-//! The classifier rung's judgement of the routes that fit a question: whether anybody
-//! does this at all, and how sure that makes of each agent.
+//! The classifier stage: estimates whether a question is in scope for any agent, and the
+//! confidence in each.
 
 use crate::best::sorted;
 use crate::calibration::logistic;

@@ -1,4 +1,4 @@
-//! Bindings in, bindings out.
+//! WebAssembly exports: converts between the WIT bindings and the native types.
 
 #![allow(
     missing_docs,

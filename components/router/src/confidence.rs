@@ -1,5 +1,4 @@
-//! How sure logits make of each agent: they become shares of one, and those, with what was
-//! calibrated, probabilities.
+//! Converts logits to calibrated probabilities per agent.
 
 use crate::calibration::logistic;
 use crate::model::{Calibration, Logistic};

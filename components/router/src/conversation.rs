@@ -1,5 +1,5 @@
-//! The conversation rung: a follow-up stays with who answered before, unless it
-//! clearly leaves what that agent does.
+//! The conversation stage: a follow-up stays with the previous agent, unless it is clearly
+//! outside that agent's scope.
 
 use crate::follow_up;
 use crate::question::{Alternative, Decision, Holder, Method, Question, Step, alternatives};

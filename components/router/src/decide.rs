@@ -1,7 +1,7 @@
-//! The ladder: exact, rule, conversation, cache, similar, classifier, search, fallback.
-//! Each rung decides, or hands on to the next, which is asked for when it is
-//! missing. A conversation decides last: whoever has it keeps it, unless by the rungs
-//! after it the question is likelier another's, or nobody's.
+//! The routing cascade: exact, rule, conversation, cache, similar, classifier, search,
+//! fallback. Each stage (a rung, in the API) decides or defers to the next; missing evidence is
+//! requested from the host. A conversation is resolved last: its agent keeps it unless the
+//! later stages find the question more likely to belong to another agent, or to none.
 
 use crate::conversation;
 use crate::exact::{self, Exact, agents};

@@ -1,4 +1,4 @@
-//! The exact rung: names settle it, unless several agents share one.
+//! The exact stage: a matching name decides, unless several agents share it.
 
 use crate::order::ordered;
 use crate::question::{Alternative, Decision, Method, Named, alternatives};

@@ -1,5 +1,5 @@
-//! What the probability is made of. One implementation, used by the decision and
-//! by the fit of the calibration.
+//! The features of the search stage's probability. Routing and calibration fitting share this
+//! implementation.
 
 use crate::best::larger;
 use crate::calibration::{Ranking, Weights};

@@ -1,5 +1,5 @@
-//! Does a message go on with what was said before it? As far as its own form tells: "and
-//! without garlic?" says little by itself, and a whole question says what it is about.
+//! Detects follow-ups from the form of a message: "and without garlic?" depends on context, and
+//! a complete question does not.
 
 /// Share of the messages in a conversation that go on with it, among those that say little
 /// by themselves. Assumed, like the next: no data of ours has conversations.

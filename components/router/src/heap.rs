@@ -1,6 +1,6 @@
-//! The guest's memory allocator: small blocks that were given back are handed out again as
-//! they are. A decision takes some hundred names and short lists, and the standard allocator,
-//! which splits and joins its blocks, took a seventh of the guest's time for them.
+//! The guest's allocator: free lists for small blocks. A decision allocates a few hundred names
+//! and short lists, for which the default allocator, which splits and coalesces blocks, takes a
+//! seventh of the guest's time.
 
 #![expect(unsafe_code, reason = "an allocator hands out raw memory")]
 

@@ -1,20 +1,15 @@
-//! The router: where does this request go?
+//! The router: chooses the agent for a request.
 //!
-//! Evidence in; a decision out, or the rung of evidence still needed. Pure and
-//! import-free: no clock, no network, no randomness, so the same arguments give
-//! the same answer on every machine. It never fails: nonsense ends in a visible
-//! fallback.
+//! It takes evidence and returns a decision, or names the stage whose evidence it still needs.
+//! Pure, with no imports: no clock, network or randomness, so the same arguments give the same
+//! result on every machine. It never fails: invalid input ends in a visible fallback.
 //!
-//! In reading order: [`question`] (the values that go in and come out), [`decide`] (the
-//! ladder), [`exact`] (names), [`rungs`] (what the question says), [`conversation`] (who keeps
-//! it) over [`follow_up`] (what its form tells), [`search`] (scores become one ranked list of
-//! probabilities), [`features`] (what such a probability is made of), [`model`] (what was
-//! learnt from the cards, checked), [`rank`] (which routes fit a question), [`classify`] (what
-//! follows from that), [`settle`] (both and the ladder at once), `confidence` (how sure that
-//! makes of each agent), `neighbours` (the examples nearest to it), `steps` (their arithmetic),
-//! `softmax`, `best` (the best of many scores), [`order`] (short lists), [`calibration`] (the
-//! search's weights, which are data), [`reason`] (the sentence for a person), `heap` (the
-//! guest's allocator), [`builtin`] (keyword rules for the built-in agents).
+//! Reading order: [`question`] (inputs and outputs), [`decide`] (the cascade), [`exact`],
+//! [`stages`], [`conversation`] with [`follow_up`], [`search`] with [`features`] and
+//! [`calibration`]; the classifier in [`model`], [`rank`], [`classify`], `confidence` and
+//! `neighbours`; [`fast_path`] (classifier and cascade in one call); [`reason`] (explanations);
+//! [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
+//! [`sort`]; `allocator`.
 
 mod best;
 pub mod builtin;

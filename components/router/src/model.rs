@@ -1,5 +1,4 @@
-//! What was learnt from the cards, taken in and checked: afterwards nothing in it
-//! can be out of range, so that judging needs no errors.
+//! The trained classifier model. It is validated on load, so inference cannot fail.
 
 use crate::steps::{BYTE_MAX, Rows};
 use std::collections::BTreeMap;
@@ -187,7 +186,7 @@ fn begins(routes: &[Route]) -> Result<Vec<usize>, String> {
         total = usize::try_from(route.examples)
             .ok()
             .and_then(|own| total.checked_add(own))
-            .ok_or_else(|| format!("`routes[{index}].examples` is more than there can be"))?;
+            .ok_or_else(|| format!("`routes[{index}].examples` is too large"))?;
         begins.push(total);
     }
     Ok(begins)
@@ -227,7 +226,7 @@ fn vectors(field: &str, table: &Examples, count: usize, dimensions: usize) -> Re
     size(&scales, table.scales.len(), count, 1, "example")?;
     finite(&scales, &table.scales)?;
     if let Some(place) = table.scales.iter().position(|scale| *scale <= 0.0) {
-        return Err(format!("`{scales}[{place}]` is not above 0"));
+        return Err(format!("`{scales}[{place}]` must be greater than 0"));
     }
     let is_outside = |step: &i8| i16::from(*step).abs() > BYTE_MAX;
     match table.steps.iter().position(is_outside) {

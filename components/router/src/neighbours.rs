@@ -1,4 +1,4 @@
-//! The examples nearest to a question.
+//! Nearest-neighbour search over the training examples.
 
 use crate::best::{best, sorted};
 use crate::confidence::bounded;

@@ -1,4 +1,4 @@
-//! Ordering of short lists.
+//! Sorting of short lists.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! The values that go in and come out, as in `wit/router/router.wit`.
+//! Inputs and outputs: the native form of the records in `wit/router/router.wit`.
 
 use crate::classify::Classified;
 use crate::order::ordered;

@@ -1,4 +1,4 @@
-//! Which routes fit a question, by the model's heads.
+//! Ranks the routes for a question with the model's heads.
 
 use crate::best::best;
 use crate::confidence::bounded;

@@ -1,4 +1,4 @@
-//! The one sentence for a person, with the numbers that decided.
+//! Formats the one-sentence explanation of a decision, with the deciding numbers.
 
 use crate::classify::{Classed, Classified, Tier};
 use crate::question::{Alternative, Holder, Named, Question, Remembered, Ruled, Similar};

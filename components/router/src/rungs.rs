@@ -1,4 +1,4 @@
-//! The rungs that weigh what a question says: cache, similar, classifier, search.
+//! The stages that use the content of a question: cache, similar, classifier and search.
 
 use crate::best::larger;
 use crate::builtin::{self, LIBRARY, is_builtin};

@@ -1,4 +1,4 @@
-//! The search rung: scores become one ranked list of calibrated probabilities.
+//! The search stage: turns scores into a ranked list of calibrated probabilities.
 
 use crate::best::larger;
 use crate::builtin::is_builtin;

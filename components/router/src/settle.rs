@@ -1,5 +1,5 @@
-//! A question judged and decided at once: entering the router costs more than most of what
-//! it does.
+//! Classifies and decides in one call, because entering the component costs more than most of
+//! its work.
 
 use crate::classify::Classified;
 use crate::decide;

@@ -1,4 +1,4 @@
-//! Softmax: logits become shares of one.
+//! Softmax over logits.
 
 use crate::steps::ROUNDING;
 

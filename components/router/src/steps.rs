@@ -1,6 +1,6 @@
-//! Vectors in whole steps: sums of their products are exact, so the same on every
-//! machine, and a fraction of the work of floats, each of which the engine looks at
-//! for the bits of what is not a number.
+//! Quantized vectors. Integer dot products are exact, so they are the same on every machine.
+//! They are also much cheaper than floats, whose NaNs the engine canonicalises after each
+//! operation.
 
 /// Largest step of an example's vector, which comes in bytes.
 pub(crate) const BYTE_MAX: i16 = 127;

@@ -149,7 +149,7 @@ const BROKEN: [Broken; 18] = [
     ),
     (
         |t| t.plain_examples.scales[2] = 0.0,
-        "`plain-examples.scales[2]` is not above 0",
+        "`plain-examples.scales[2]` must be greater than 0",
     ),
     (
         |t| t.plain_examples.scales[2] = f32::INFINITY,

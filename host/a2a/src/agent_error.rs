@@ -1,5 +1,4 @@
-//! What an agent's failure means: its own error, in either binding's form, or
-//! what an HTTP status tells about the way to it.
+//! Converts an agent's error body, or a bare HTTP status, to a `Failure`.
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -25,23 +24,23 @@ pub(crate) fn by_status(status: StatusCode) -> Failure {
     let (kind, message, hint) = match code {
         401 | 403 | 407 => (
             FailureKind::Unreachable,
-            "the agent refuses the mesh's credentials",
-            "set `credentials` of the agent's card",
+            "the agent rejected the mesh's credentials",
+            "set `credentials` in the agent's card",
         ),
         404 | 405 | 410 => (
             FailureKind::Unreachable,
-            "nothing speaks A2A at the agent's URL",
+            "no A2A endpoint at the agent's URL",
             "check the interface's URL and binding in the agent's card",
         ),
         408 | 504 => (
             FailureKind::TimedOut,
-            "something before the agent waited too long for it",
+            "a proxy in front of the agent timed out",
             "try again later",
         ),
         413 => (
             FailureKind::TooLarge,
-            "the agent takes no message this large",
-            "send less at once",
+            "the message is too large for the agent",
+            "send a smaller message",
         ),
         429 | 502 | 503 => (
             FailureKind::Unreachable,
@@ -55,8 +54,8 @@ pub(crate) fn by_status(status: StatusCode) -> Failure {
         ),
         _ => (
             FailureKind::InvalidAgentResponse,
-            "the agent answered with a bare HTTP error",
-            "look into the agent's log",
+            "the agent returned an HTTP error without an A2A error body",
+            "check the agent's log",
         ),
     };
     Failure::new(kind, format!("{message} (HTTP {code})"))
@@ -75,7 +74,7 @@ pub(crate) fn rpc_failure(body: &Bytes, error: &RawValue) -> Failure {
         data: Option<&'a RawValue>,
     }
     let Ok(error) = serde_json::from_str::<RpcError<'_>>(error.get()) else {
-        return invalid("the agent's `error` is no JSON-RPC error object");
+        return invalid("the agent's `error` is not a JSON-RPC error object");
     };
     let data = error
         .data
@@ -189,7 +188,7 @@ fn problem(text: &str) -> Option<Failure> {
 
 fn own(code: i64, message: &str, data: Option<Payload>) -> Failure {
     let message = if message.is_empty() {
-        format!("the agent answered error {code} and no message")
+        format!("the agent returned error {code} without a message")
     } else {
         clip(message, MESSAGE_CHARS_MAX)
     };

@@ -1,4 +1,4 @@
-//! A request's bytes to a [`Call`], or to a refusal in the binding's own words.
+//! Decodes an HTTP request to a [`Call`], or to an error in the caller's binding.
 
 use std::borrow::Cow;
 
@@ -86,9 +86,9 @@ fn arrived(
 /// A request by a path of A2A 0.3: what its body is in 1.0, and the bytes that it came in.
 fn old(head: &RequestHead<'_>, route: &Route<'_>, body: &Bytes) -> Result<Operation, Failure> {
     if head.version()? != Version::Old {
-        let message = "this path is of A2A 0.3, and 1.0 is asked for";
+        let message = "this path belongs to A2A 0.3, but version 1.0 was requested";
         return Err(Failure::new(FailureKind::VersionNotSupported, message)
-            .hint("leave `/v1` out of the path, or send the header A2A-Version: 0.3"));
+            .hint("remove `/v1` from the path, or send the header A2A-Version: 0.3"));
     }
     let object = match &route.what {
         Endpoint::Send | Endpoint::Stream => Object::Send,
@@ -158,7 +158,7 @@ fn operation(
         }
         Endpoint::JsonRpc => Err(Failure::new(
             FailureKind::Internal,
-            "a JSON-RPC request got lost",
+            "a JSON-RPC request reached the HTTP+JSON codec",
         )),
         _ => rest::operation(head, route, body),
     }
@@ -212,10 +212,10 @@ fn named(head: &RequestHead<'_>, id: &str, body: &Bytes) -> Result<TaskCall, Fai
                 params,
             })
         }
-        Some(_) => Err(kgents_types::validate::invalid(
-            "`id` in the body is not the one in the path",
-        )
-        .hint("leave `id` out of the body")),
+        Some(_) => Err(
+            kgents_types::validate::invalid("`id` in the body does not match the path")
+                .hint("remove `id` from the body"),
+        ),
     }
 }
 
@@ -238,9 +238,9 @@ fn push(
         None => with("taskId", task, text),
         Some(same) if same == task => Payload::trusted(body.slice_ref(text.as_bytes())),
         Some(_) => {
-            let message = "`taskId` in the body is not the one in the path";
+            let message = "`taskId` in the body does not match the path";
             return Err(
-                kgents_types::validate::invalid(message).hint("leave `taskId` out of the body")
+                kgents_types::validate::invalid(message).hint("remove `taskId` from the body")
             );
         }
     };
@@ -281,7 +281,7 @@ fn params_of_query(path: &[(&str, &str)], query: &str) -> Result<Payload, Failur
     let mut seen: Vec<Cow<'_, str>> = Vec::new();
     for pair in query::pairs(query) {
         let (name, value) = pair.ok_or_else(|| {
-            kgents_types::validate::invalid("the query holds a broken percent-escape")
+            kgents_types::validate::invalid("the query contains an invalid percent-escape")
         })?;
         if name.eq_ignore_ascii_case(crate::head::VERSION_HEADER) {
             continue;
@@ -293,7 +293,7 @@ fn params_of_query(path: &[(&str, &str)], query: &str) -> Result<Payload, Failur
                 return Err(kgents_types::validate::invalid(format!(
                     "`{found}` in the query is ambiguous"
                 ))
-                .hint(format!("give `{known}` once, by that name")));
+                .hint(format!("specify `{known}` once, with exactly that name")));
             }
         }
         if path.iter().any(|(known, _)| *known == name) {
@@ -304,14 +304,12 @@ fn params_of_query(path: &[(&str, &str)], query: &str) -> Result<Payload, Failur
             "tenant" if value.is_empty() => continue,
             "tenant" => {
                 return Err(kgents_types::validate::invalid(
-                    "`tenant` is not offered by this mesh",
+                    "`tenant` is not supported by this mesh",
                 ));
             }
             number if NUMBERS.contains(&number) => {
                 let whole: i32 = value.parse().map_err(|_| {
-                    kgents_types::validate::invalid(format!(
-                        "`{number}` must be a 32-bit whole number"
-                    ))
+                    kgents_types::validate::invalid(format!("`{number}` must be a 32-bit integer"))
                 })?;
                 members.push(member(&name, &whole.to_string()));
             }

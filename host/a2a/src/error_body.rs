@@ -1,5 +1,5 @@
-//! What a failure is in a body: the error of JSON-RPC, and google.rpc.Status for HTTP+JSON
-//! and REST, with the same typed details. Source: A2A 1.0.1 §5.4 and §11.6.
+//! Error bodies: the JSON-RPC error object, and google.rpc.Status for HTTP+JSON and REST. Both
+//! have the same typed details. Source: A2A 1.0.1 §5.4 and §11.6.
 
 use kgents_types::error_codes::{DOMAIN_A2A, DOMAIN_MESH, ErrorCodes};
 use kgents_types::{Failure, Payload};
@@ -83,11 +83,11 @@ pub struct ErrorBody<'a> {
 struct Status<'a> {
     /// The HTTP status.
     code: u16,
-    /// Name of the code of google.rpc that comes nearest, such as `PERMISSION_DENIED`.
+    /// The closest google.rpc code, such as `PERMISSION_DENIED`.
     status: &'static str,
-    /// One sentence for a person.
+    /// A human-readable message.
     message: &'a str,
-    /// Which failure it is.
+    /// Machine-readable details.
     #[schemars(with = "Vec<ErrorInfo<'static>>")]
     details: Details<'a>,
 }
@@ -153,9 +153,9 @@ struct ErrorInfo<'a> {
     kind: &'static str,
     /// The stable code of the failure, such as `UNKNOWN_AGENT`.
     reason: &'static str,
-    /// Whose code it is: `a2a-protocol.org` or `kgents.io`.
+    /// The domain of the code: `a2a-protocol.org` or `kgents.io`.
     domain: &'static str,
-    /// Facts by name; `hint` says what to do about it.
+    /// Additional details by name; `hint` suggests a fix.
     #[schemars(with = "std::collections::BTreeMap<String, String>")]
     metadata: Facts<'a>,
 }

@@ -1,5 +1,5 @@
-//! What a gateway makes of the lines that a nucleus answers with: which may
-//! come when, and what is to be done at each.
+//! State machine with which a gateway reads the nucleus's response lines and checks their
+//! order.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,5 @@
-//! The wire format of `POST /v1/exchange`, version 1, both sides of it: what a
-//! gateway sends for a caller, and the lines of JSON it is answered with. See
-//! docs/api.md.
+//! Wire format of `POST /v1/exchange`, version 1: a gateway's request, and the nucleus's
+//! response in JSON lines. See docs/api.md.
 //!
 //! A line holds exactly the bytes of the answer that is on it. An agent may
 //! format its JSON with line ends; such a line travels inside another,
@@ -73,11 +72,11 @@ impl ExchangeRequest {
     /// `InvalidParams`, naming the member.
     pub fn read(body: &[u8]) -> Result<Self, Failure> {
         let other = |version: u32| {
-            let message = format!("`version`: {version} is not spoken here");
-            Failure::new(FailureKind::InvalidParams, message).hint("send 1")
+            let message = format!("unsupported `version` {version}");
+            Failure::new(FailureKind::InvalidParams, message).hint("use version 1")
         };
         if !is_object(body) {
-            let message = "the body has to be one JSON object";
+            let message = "the body must be a single JSON object";
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
         match serde_json::from_slice::<Self>(body) {
@@ -124,19 +123,19 @@ pub enum Line {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// A line has more bytes than are taken.
-    #[error("a line is above {bytes_max} bytes")]
+    #[error("a line exceeds {bytes_max} bytes")]
     TooLarge {
         /// How many are taken.
         bytes_max: usize,
     },
     /// A line is not a JSON object of this format.
-    #[error("a line is not of this format")]
+    #[error("a line is malformed")]
     NotALine,
     /// A line came where it may not.
     #[error("a line is out of order")]
     OutOfOrder,
     /// The answer ended before it was said to end.
-    #[error("the answer was cut off")]
+    #[error("the response was truncated")]
     CutOff,
 }
 
@@ -373,7 +372,7 @@ mod tests {
         let later = DOCUMENTED.replacen("\"version\":1", "\"version\":2", 1);
         for body in [r#"{"version":2}"#, r#"{"version":2,"calls":[]}"#, &later] {
             let failure = ExchangeRequest::read(body.as_bytes()).err().unwrap();
-            assert_eq!(failure.message, "`version`: 2 is not spoken here", "{body}");
+            assert_eq!(failure.message, "unsupported `version` 2", "{body}");
         }
         let failure = ExchangeRequest::read(br#"{"version":1}"#).err().unwrap();
         assert!(
@@ -387,7 +386,7 @@ mod tests {
     fn a_list_of_the_members_is_not_taken_for_a_request() {
         let list = r#"[1,null,"http://m.example",{"target":"mesh","operation":"card","traceparent":null}]"#;
         let failure = ExchangeRequest::read(list.as_bytes()).err().unwrap();
-        assert_eq!(failure.message, "the body has to be one JSON object");
+        assert_eq!(failure.message, "the body must be a single JSON object");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! What the codecs read of a request's head.
+//! Reads the request headers that the codecs need: version, content type, extensions and trace
+//! context.
 
 use std::borrow::Cow;
 
@@ -131,8 +132,10 @@ impl RequestHead<'_> {
             return Ok(());
         }
         let what = clip(what, 64);
-        let message =
-            format!("`{what}` is of A2A 1.0, and 0.3 is asked for, or no version, which means 0.3");
+        let message = format!(
+            "`{what}` belongs to A2A 1.0, but the request uses 0.3 (the default without a \
+                 version)"
+        );
         Err(not_spoken(message, "send the header A2A-Version: 1.0"))
     }
 
@@ -205,10 +208,9 @@ impl RequestHead<'_> {
             .collect();
         let bytes = |(name, value): &(&str, Cow<'_, str>)| name.len() + value.len() + HEADER_BYTES;
         if kept.iter().map(bytes).sum::<usize>() > KEPT_BYTES_MAX {
-            let message =
-                format!("headers that begin with `x-` take more than {KEPT_BYTES_MAX} bytes");
+            let message = format!("`x-` headers exceed {KEPT_BYTES_MAX} bytes");
             return Err(
-                Failure::new(FailureKind::TooLarge, message).hint("send fewer or shorter ones")
+                Failure::new(FailureKind::TooLarge, message).hint("send fewer or shorter headers")
             );
         }
         // Stable, so that values keep their order.
@@ -275,13 +277,16 @@ fn also(named: &mut Option<Version>, text: &str) -> Result<(), Failure> {
     }
     let hint = "send the header A2A-Version: 1.0";
     let Some(version) = Version::of_name(text) else {
-        let message = format!("A2A version `{}` is not spoken here", clip(text, 16));
+        let message = format!("unsupported A2A version `{}`", clip(text, 16));
         return Err(not_spoken(message, hint));
     };
     match named.replace(version) {
         Some(other) if other != version => {
-            let message = "two versions of A2A are asked for at once".to_owned();
-            Err(not_spoken(message, "name one, in the header A2A-Version"))
+            let message = "the request specifies two different A2A versions".to_owned();
+            Err(not_spoken(
+                message,
+                "specify one version, in the A2A-Version header",
+            ))
         }
         _ => Ok(()),
     }

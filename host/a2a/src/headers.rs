@@ -1,4 +1,4 @@
-//! The `kgents-*` headers, and what must not travel through the mesh.
+//! Writes the `kgents-*` response headers, and strips hop-by-hop and reserved headers.
 
 use http::header::{
     CONNECTION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,

@@ -1,6 +1,5 @@
-//! What every front door does alike, be it the listener of the mesh or a gateway
-//! elsewhere: whose token it is, how callers reach it, how much of a stranger is
-//! read, which headers an answer has, and what is said when nobody answered.
+//! HTTP handling shared by the mesh's listener and the gateway: bearer tokens, the public URL,
+//! body limits, response headers, and errors for an unavailable nucleus.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -90,7 +89,7 @@ pub fn body_bytes(body_max: usize, known: bool) -> usize {
 /// The caller showed nothing.
 #[must_use]
 pub fn no_identity() -> Failure {
-    Failure::new(FailureKind::Unauthenticated, "no identity was shown")
+    Failure::new(FailureKind::Unauthenticated, "missing bearer token")
         .hint("send `Authorization: Bearer $(kgents token)`")
 }
 
@@ -99,21 +98,21 @@ pub fn no_identity() -> Failure {
 pub fn too_large(max: usize) -> Failure {
     Failure::new(
         FailureKind::TooLarge,
-        format!("the body is above {max} bytes"),
+        format!("the body exceeds {max} bytes"),
     )
-    .hint("send less, or raise `limits.body` in mesh.yaml")
+    .hint("send a smaller body, or raise `limits.body` in mesh.yaml")
 }
 
 /// The body ended before its end.
 #[must_use]
 pub fn body_truncated() -> Failure {
-    Failure::new(FailureKind::Malformed, "the body broke off")
+    Failure::new(FailureKind::Malformed, "the body was truncated")
 }
 
 /// The body took longer than [`BODY_TIMEOUT`].
 #[must_use]
 pub fn body_timed_out() -> Failure {
-    Failure::new(FailureKind::Malformed, "the body took too long to come")
+    Failure::new(FailureKind::Malformed, "timed out reading the body")
 }
 
 /// A request as a door takes it, and how to answer it: what the codec made of it,
@@ -216,13 +215,13 @@ pub enum NucleusError {
     #[error("the nucleus cannot be reached: {0}")]
     Unreachable(String),
     /// The connection ended before an answer; it may have been done.
-    #[error("the nucleus went away: {0}")]
+    #[error("lost the connection to the nucleus: {0}")]
     Lost(String),
     /// The nucleus does not take what this gateway sends.
-    #[error("the nucleus answered {0}")]
+    #[error("the nucleus returned {0}")]
     Refused(StatusCode),
     /// What came is no answer.
-    #[error("the nucleus's answer is none: {0}")]
+    #[error("invalid response from the nucleus: {0}")]
     BadResponse(WireError),
 }
 
@@ -234,33 +233,34 @@ impl NucleusError {
     pub fn failure(&self, body_max: usize) -> Failure {
         let (message, hint) = match self {
             Self::Variable { .. } => (
-                "this gateway is not set up",
-                "for its operator: its log names the variable",
+                "this gateway is not configured",
+                "operator: the gateway's log names the variable",
             ),
             Self::Unreachable(_) => (
                 "the mesh behind this gateway cannot be reached",
-                "for its operator: does the nucleus run, and is `nucleus_url` its address?",
+                "operator: check that the nucleus is running and that `nucleus_url` is its \
+                 address",
             ),
             Self::Lost(_) => (
-                "the mesh behind this gateway went away before it answered",
-                "whether it was done stands in the audit trail",
+                "this gateway lost its connection to the mesh before the response",
+                "check the audit trail to see whether the call was carried out",
             ),
             Self::Refused(StatusCode::PAYLOAD_TOO_LARGE) => return too_large(body_max),
             Self::Refused(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => (
-                "the mesh does not take this gateway for one of its own",
-                "for its operator: renew `gateway_token`: kgents token --gateway NAME --ttl 24h",
+                "the mesh rejected this gateway's token",
+                "operator: renew `gateway_token` with `kgents token --gateway NAME --ttl 24h`",
             ),
             Self::Refused(status) if status.is_server_error() => (
-                "the mesh behind this gateway cannot answer now",
-                "for its operator: see the nucleus's log",
+                "the mesh behind this gateway is unavailable",
+                "operator: see the nucleus's log",
             ),
             Self::BadResponse(WireError::CutOff) => (
-                "the mesh broke off its answer",
-                "whether it was done stands in the mesh's audit trail",
+                "the mesh's response was truncated",
+                "check the mesh's audit trail to see whether the call was carried out",
             ),
             Self::Refused(_) | Self::BadResponse(_) => (
-                "the mesh behind this gateway answered what it cannot read",
-                "for its operator: gateway and nucleus have to be of one version",
+                "this gateway cannot parse the mesh's response",
+                "operator: the gateway and the nucleus must be the same version",
             ),
         };
         Failure::new(FailureKind::Unavailable, message).hint(hint)

@@ -30,7 +30,7 @@ pub(crate) fn decode(
     let read = json::read(text, &mut envelope);
     if matches!(read, Err(ReadError::Fault(_))) && text.trim_ascii_start().starts_with('[') {
         return Err(refuse(
-            invalid("batches are not taken by A2A").hint("send each request by itself"),
+            invalid("A2A does not support batch requests").hint("send each request separately"),
         ));
     }
     read.map_err(envelope_failure).map_err(refuse)?;
@@ -69,7 +69,7 @@ fn operation(
         .method
         .and_then(json::string)
         .filter(|method| !method.is_empty())
-        .ok_or_else(|| invalid("`method` must be a string, and not empty"))?;
+        .ok_or_else(|| invalid("`method` must be a non-empty string"))?;
     let params = envelope.params.map(RawValue::get);
     let version = head.version()?;
     let operation = match version {
@@ -167,9 +167,8 @@ pub(crate) fn ambiguous(fault: Fault) -> Failure {
 /// The id as it came, copied so that a long stream does not hold the body.
 fn request_id(raw: Option<&RawValue>) -> Result<Bytes, Failure> {
     let Some(raw) = raw else {
-        return Err(
-            invalid("`id` is missing").hint("A2A has no notifications; give every request an id")
-        );
+        return Err(invalid("`id` is missing")
+            .hint("A2A has no JSON-RPC notifications; give every request an `id`"));
     };
     let text = raw.get();
     let fits = match text.as_bytes().first() {

@@ -1,5 +1,5 @@
-//! Messages to agents: what the mesh reads of them, and nothing more. The rest
-//! passes raw. Source: A2A 1.0.1, SendMessageRequest.
+//! Validates a message to an agent and extracts the fields that the mesh needs. The rest is
+//! forwarded unchanged. Source: A2A 1.0.1, SendMessageRequest.
 
 use std::borrow::Cow;
 
@@ -28,11 +28,11 @@ pub(crate) fn message(body: &Bytes, text: &str) -> Result<Message, Failure> {
     let message_id = required_id("message.messageId", message.message_id)?;
     role(message.role)?;
     if message.parts.count == 0 {
-        return Err(missing("message.parts").hint("give at least one part"));
+        return Err(missing("message.parts").hint("include at least one part"));
     }
     if let Some(at) = message.parts.crowded {
         return Err(invalid(format!(
-            "`message.parts[{at}]` holds more than one of text, raw, url and data"
+            "`message.parts[{at}]` has more than one of `text`, `raw`, `url` and `data`"
         )));
     }
     let raw_payload = |raw: &RawValue| Payload::trusted(body.slice_ref(raw.get().as_bytes()));
@@ -61,7 +61,7 @@ pub(crate) fn failure(broken: ReadError) -> Failure {
                 } => failure.hint("send one JSON object"),
                 Fault::Kind { .. } => failure,
                 Fault::Duplicate { .. } | Fault::Lookalike { .. } => {
-                    failure.hint("every member that matters may have exactly one meaning")
+                    failure.hint("specify each field once, with its exact name")
                 }
             }
         }
@@ -119,7 +119,7 @@ fn skill(metadata: Option<&RawValue>) -> Result<Option<String>, Failure> {
     let found = wanted.next().and_then(|(_, value)| json::string(value));
     if wanted.next().is_some() {
         let message = format!("`message.metadata.{SKILL}` is given twice");
-        return Err(invalid(message).hint("every member that matters may have one meaning"));
+        return Err(invalid(message).hint("specify each field once, with its exact name"));
     }
     let fits = |skill: &str| !skill.is_empty() && check_id(SKILL, skill).is_ok();
     Ok(found.filter(|skill| fits(skill)).map(Cow::into_owned))
@@ -143,11 +143,9 @@ fn reference_ids(raw: Option<&RawValue>) -> Result<Vec<String>, Failure> {
 pub(crate) fn refuse_tenant(tenant: Option<&RawValue>) -> Result<(), Failure> {
     match tenant {
         Some(raw) if !json::is_null(raw) && raw.get() != "\"\"" => Err(invalid(
-            "`tenant` is not offered by this mesh",
+            "`tenant` is not supported by this mesh",
         )
-        .hint(
-            "leave `tenant` out: an agent that is a tenant elsewhere has a name of its own here",
-        )),
+        .hint("remove `tenant`: each tenant of an agent has its own agent name in this mesh")),
         _ => Ok(()),
     }
 }

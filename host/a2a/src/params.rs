@@ -1,5 +1,4 @@
-//! The members of a message to an agent that matter.
-//! Source: A2A 1.0.1, SendMessageRequest.
+//! The fields that the mesh reads from a `SendMessageRequest`. Source: A2A 1.0.1.
 
 use kgents_types::json;
 use kgents_types::json::members::{Array, Fault, Members, Object, Step};

@@ -1,7 +1,6 @@
-//! Requests that a gateway passes on unread, and their answers back: those of the Model
-//! Context Protocol, which only the nucleus speaks. `Authorization` is the caller's there, so
-//! the gateway shows its own token beside it, and tells by which name it was called: whether
-//! that is one of the mesh's is for the nucleus to judge.
+//! MCP requests, which a gateway proxies to the nucleus without decoding. `Authorization` stays
+//! the caller's, so the gateway sends its own token in another header. It also forwards the
+//! host name that the caller used, which the nucleus validates.
 
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};

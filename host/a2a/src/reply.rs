@@ -1,4 +1,4 @@
-//! Answers in the words of the binding that asked.
+//! Encodes results and errors in the caller's binding.
 
 use std::hash::Hasher;
 

@@ -1,5 +1,4 @@
-//! From an agent: its answer, whole or as a stream of events, back to payloads.
-//! Answers are checked before anyone relies on them.
+//! Decodes and validates an agent's response, unary or streamed.
 
 use std::collections::VecDeque;
 
@@ -63,7 +62,7 @@ pub fn answer(
             Err(failure) if failure.kind != FailureKind::Agent && !status.is_success() => {
                 Err(by_status(status))
             }
-            Err(_) if !looks_like_json(text) => Err(not_json(content_type, "it is no object")),
+            Err(_) if !looks_like_json(text) => Err(not_json(content_type, "expected an object")),
             other => other,
         },
         // What was deleted has nothing to say.
@@ -74,7 +73,7 @@ pub fn answer(
         }
         Binding::HttpJson if status.is_success() => {
             if !looks_like_json(text) {
-                return Err(not_json(content_type, "it is no object"));
+                return Err(not_json(content_type, "expected an object"));
             }
             checked(expect, &body, text)
         }
@@ -91,7 +90,9 @@ fn looks_like_json(text: &str) -> bool {
 
 fn not_json(content_type: Option<&str>, detail: &str) -> Failure {
     let kind = json::clip(content_type.unwrap_or("no content type"), 64);
-    invalid(format!("the agent's answer ({kind}) is not JSON: {detail}"))
+    invalid(format!(
+        "the agent's response ({kind}) is not JSON: {detail}"
+    ))
 }
 
 /// An answer as A2A 1.0 has it. `text` is a slice of `body`.
@@ -119,34 +120,40 @@ fn checked(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure
 
 fn ambiguous(fault: Fault) -> Failure {
     let sentence = fault.sentence();
-    invalid(format!("in the agent's answer, {sentence}"))
+    invalid(format!("in the agent's response, {sentence}"))
 }
 
 /// A JSON-RPC response object.
 fn rpc_answer(expect: &Expect, body: &Bytes, text: &str) -> Result<Payload, Failure> {
     let mut envelope = Response::default();
     json::read(text, &mut envelope).map_err(|broken| match broken {
-        ReadError::Syntax(detail) => invalid(format!("the agent's answer is not JSON: {detail}")),
+        ReadError::Syntax(detail) => invalid(format!("the agent's response is not JSON: {detail}")),
         ReadError::Fault(fault) => ambiguous(fault),
     })?;
     if envelope.jsonrpc.and_then(json::string).as_deref() != Some("2.0") {
-        return Err(invalid("the agent's answer is no JSON-RPC 2.0 response"));
+        return Err(invalid(
+            "the agent's response is not a JSON-RPC 2.0 response",
+        ));
     }
     let error = envelope.error.filter(|raw| !json::is_null(raw));
     let is_ours = envelope.id.is_some_and(|raw| is_id(raw, expect.rpc_id));
     // An agent that could not read the request cannot tell its id.
     let is_nameless = envelope.id.is_none_or(json::is_null) && error.is_some();
     if !is_ours && !is_nameless {
-        return Err(invalid("the agent answered another request: `id` differs"));
+        return Err(invalid(
+            "the `id` of the agent's response does not match the request",
+        ));
     }
     match (envelope.result, error) {
         (Some(result), None) => checked(expect, body, result.get()),
         (None, Some(error)) => Err(rpc_failure(body, error)),
         (None, None) => Err(invalid(
-            "the agent's answer has neither `result` nor `error`",
+            "the agent's response has neither `result` nor `error`",
         )),
         (Some(result), Some(error)) if json::is_null(result) => Err(rpc_failure(body, error)),
-        (Some(_), Some(_)) => Err(invalid("the agent's answer has both `result` and `error`")),
+        (Some(_), Some(_)) => Err(invalid(
+            "the agent's response has both `result` and `error`",
+        )),
     }
 }
 
@@ -222,7 +229,7 @@ impl Events {
         });
         if fed.is_err() {
             self.fail(invalid(format!(
-                "an event of the agent is above {EVENT_BYTES_MAX} bytes"
+                "an event from the agent exceeds {EVENT_BYTES_MAX} bytes"
             )));
         }
     }
@@ -258,7 +265,7 @@ impl Iterator for Events {
 }
 
 fn read_event(expect: &Expect, is_error: bool, data: &Bytes) -> Result<Payload, Failure> {
-    let text = json::text(data).map_err(|_| invalid("an event of the agent is not JSON"))?;
+    let text = json::text(data).map_err(|_| invalid("an event from the agent is not JSON"))?;
     match expect.binding {
         Binding::JsonRpc => rpc_answer(expect, data, text),
         // Servers that name no event put a bare error object into the stream.

@@ -1,4 +1,5 @@
-//! The mesh's own REST, `/v1/*`. Unknown members and parameters are refused.
+//! Decodes requests to the mesh's REST API, `/v1/*`. Unknown fields and parameters are
+//! rejected.
 
 use bytes::Bytes;
 use kgents_types::json::{self, clip};
@@ -29,7 +30,7 @@ pub(crate) fn operation(
         Endpoint::Ask => {
             let question: Question = parse(head, body)?;
             if question.text.trim().is_empty() {
-                return Err(invalid("`text` is empty").hint("ask something"));
+                return Err(invalid("`text` is empty").hint("provide a question"));
             }
             let context_id = question.context_id.filter(|id| !id.is_empty());
             if let Some(id) = &context_id {
@@ -64,21 +65,21 @@ pub(crate) fn operation(
         }),
         _ => Err(Failure::new(
             FailureKind::Internal,
-            "a request of A2A reached the REST codec",
+            "an A2A request reached the REST codec",
         )),
     }
 }
 
-/// A question, to learn who would answer it.
+/// A question to route, without calling the chosen agent.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Question {
     /// The question, in plain words.
     text: String,
-    /// The conversation that it belongs to, as A2A has it. It decides as a message in it
-    /// would, and does not become part of it.
+    /// The A2A context id. The question is routed like a message in that conversation, but is
+    /// not added to it.
     context_id: Option<String>,
-    /// Whether the answer has an `explanation`, too.
+    /// Whether the response includes an `explanation`.
     #[serde(default)]
     explain: bool,
 }
@@ -89,9 +90,7 @@ fn parse<T: DeserializeOwned>(head: &RequestHead<'_>, body: &Bytes) -> Result<T,
     let text = json::text(body).map_err(message::failure)?;
     // Serde would take its elements for the members, in their order.
     if text.trim_start().starts_with('[') {
-        return Err(invalid(
-            "the body does not fit: it is a list, and must be an object",
-        ));
+        return Err(invalid("invalid body: expected an object, found an array"));
     }
     let mut source = serde_json::Deserializer::from_str(text);
     let read = serde_path_to_error::deserialize(&mut source);
@@ -99,8 +98,8 @@ fn parse<T: DeserializeOwned>(head: &RequestHead<'_>, body: &Bytes) -> Result<T,
         let detail = clip(&error.inner().to_string(), 200);
         match error.path().to_string().as_str() {
             _ if !error.inner().is_data() => message::malformed(&detail),
-            "." => invalid(format!("the body does not fit: {detail}")),
-            path => invalid(format!("`{}` does not fit: {detail}", clip(path, 128))),
+            "." => invalid(format!("invalid body: {detail}")),
+            path => invalid(format!("invalid `{}`: {detail}", clip(path, 128))),
         }
     })?;
     source
@@ -113,14 +112,14 @@ fn registration(registration: Registration) -> Result<Registration, Failure> {
     let Registration { url, card, mcp, .. } = &registration;
     let given = [url.is_some(), card.is_some(), mcp.is_some()];
     if given.into_iter().filter(|is_given| *is_given).count() != 1 {
-        return Err(invalid("give one of `url`, `card` and `mcp`"));
+        return Err(invalid("specify exactly one of `url`, `card` and `mcp`"));
     }
     if registration.endpoint.is_some() && url.is_none() {
         return Err(invalid("`endpoint` needs `url`"));
     }
     match &registration.name {
         Some(name) if !is_label(name) => Err(invalid(format!(
-            "`name` is no RFC 1123 label: `{}`",
+            "`name` is not an RFC 1123 label: `{}`",
             clip(name, 64)
         ))
         .hint("1 to 63 lower-case letters, digits and `-`")),
@@ -135,7 +134,7 @@ fn draft(draft: PheromoneDraft) -> Result<PheromoneDraft, Failure> {
         .map_or(0, |payload| payload.as_bytes().len());
     if bytes > PHEROMONE_PAYLOAD_BYTES_MAX {
         return Err(invalid(format!(
-            "`payload` has {bytes} bytes, and at most {PHEROMONE_PAYLOAD_BYTES_MAX} are taken"
+            "`payload` is too large ({bytes} bytes, limit {PHEROMONE_PAYLOAD_BYTES_MAX})"
         )));
     }
     Ok(draft)
@@ -144,12 +143,12 @@ fn draft(draft: PheromoneDraft) -> Result<PheromoneDraft, Failure> {
 fn feedback(draft: FeedbackDraft) -> Result<FeedbackDraft, Failure> {
     if draft.decision.is_empty() {
         return Err(invalid("`decision` is empty")
-            .hint("the `id` of the answer to /v1/route, or its kgents-event header"));
+            .hint("use the `id` from the /v1/route response, or its kgents-event header"));
     }
     kgents_types::validate::check_id("decision", &draft.decision)?;
     for (field, name) in [("agent", &draft.agent), ("shouldBe", &draft.should_be)] {
         if let Some(name) = name.as_deref().filter(|name| !is_label(name)) {
-            let message = format!("`{field}` is no agent's name: `{}`", clip(name, 64));
+            let message = format!("`{field}` is not a valid agent name: `{}`", clip(name, 64));
             return Err(invalid(message).hint("1 to 63 lower-case letters, digits and `-`"));
         }
     }
@@ -164,7 +163,7 @@ fn sense(query: &str) -> Result<SenseFilter, Failure> {
     let mut seen = [false; 4];
     for pair in query::pairs(query) {
         let (name, value) =
-            pair.ok_or_else(|| invalid("the query holds a broken percent-escape"))?;
+            pair.ok_or_else(|| invalid("the query contains an invalid percent-escape"))?;
         let index = match name.as_ref() {
             "type" => {
                 filter.kind = Some(value.into_owned());

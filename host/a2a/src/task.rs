@@ -1,4 +1,4 @@
-//! What callers want of tasks that exist: the types, and how they are read.
+//! Decodes requests about existing tasks.
 //! Source: A2A 1.0.1, GetTaskRequest, CancelTaskRequest, SubscribeToTaskRequest,
 //! ListTasksRequest, TaskPushNotificationConfig and the requests about it.
 
@@ -47,7 +47,8 @@ pub(crate) fn task_list(params: Payload) -> Result<TaskList, Failure> {
         Some(raw) => json::string(raw)
             .filter(|token| token.len() <= PAGE_TOKEN_BYTES_MAX)
             .ok_or_else(|| {
-                invalid("`pageToken` is none of this mesh").hint("repeat `nextPageToken` as it was")
+                invalid("`pageToken` was not issued by this mesh")
+                    .hint("pass `nextPageToken` unchanged")
             })?
             .into_owned()
             .into(),
@@ -84,7 +85,7 @@ fn number(
     let wrong = || {
         let (least, most) = range.into_inner();
         invalid(format!(
-            "`{field}` must be a whole number from {least} to {most}"
+            "`{field}` must be an integer from {least} to {most}"
         ))
     };
     fits.ok_or_else(wrong).map(Some)
@@ -96,7 +97,7 @@ fn state(raw: Option<&RawValue>) -> Result<Option<TaskState>, Failure> {
         return Ok(None);
     }
     let state = raw.and_then(TaskState::of);
-    let wrong = || invalid("`status` is no state of a task").hint("for example TASK_STATE_WORKING");
+    let wrong = || invalid("`status` is not a task state").hint("for example TASK_STATE_WORKING");
     state.ok_or_else(wrong).map(Some)
 }
 

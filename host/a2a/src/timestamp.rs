@@ -1,5 +1,5 @@
-//! google.protobuf.Timestamp as text: RFC 3339 in UTC, with as many digits of a
-//! second as it needs, in threes. Source: ProtoJSON.
+//! Parses and formats google.protobuf.Timestamp: RFC 3339 in UTC, with 0, 3, 6 or 9 fractional
+//! digits. Source: ProtoJSON.
 
 /// Seconds of a day.
 const DAY: i64 = 86_400;

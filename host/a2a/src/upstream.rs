@@ -1,5 +1,4 @@
-//! Towards an agent: an operation to a request of its binding. What comes back is
-//! read in `response`.
+//! Encodes an operation as a request in the agent's binding. `response` decodes the result.
 
 use bytes::Bytes;
 use http::Method;
@@ -100,7 +99,7 @@ pub fn request(
             http_json((base, is_old), operation, &written.bytes)?
         }
         Binding::Grpc | Binding::Mcp => {
-            let message = "an agent that speaks gRPC or MCP was to be asked in A2A's JSON";
+            let message = "cannot send an A2A JSON request to a gRPC or MCP agent";
             return Err(Failure::new(FailureKind::Internal, message));
         }
     };
@@ -142,7 +141,7 @@ pub(crate) fn asked(operation: &Operation) -> Result<(Shape, &Payload), Failure>
         Operation::PushConfig(push) => (Shape::Any, &push.params),
         Operation::ExtendedCard => (Shape::Any, &NOTHING),
         other => {
-            let message = format!("`{}` is not an agent's to answer", other.name());
+            let message = format!("`{}` cannot be forwarded to an agent", other.name());
             return Err(Failure::new(FailureKind::Internal, message));
         }
     })
@@ -150,7 +149,7 @@ pub(crate) fn asked(operation: &Operation) -> Result<(Shape, &Payload), Failure>
 
 fn not_in_old(operation: &Operation) -> Failure {
     let message = format!(
-        "the agent speaks A2A 0.3, which has no `{}`",
+        "the agent uses A2A 0.3, which has no `{}`",
         operation.name()
     );
     Failure::new(FailureKind::Unsupported, message)
@@ -216,7 +215,7 @@ fn push_segment(url: &mut String, id: &str) -> Result<(), Failure> {
     if id.contains(['/', '\\']) || matches!(id, "" | "." | "..") {
         return Err(Failure::new(
             FailureKind::InvalidParams,
-            "`id` cannot stand in a path, and this agent takes ids there",
+            "`id` cannot be used in a URL path, which this agent's binding requires",
         ));
     }
     url.push('/');

@@ -148,7 +148,7 @@ fn a_deprecation_that_is_wrong_is_refused_by_its_field() {
         ),
         (
             json!([one(json!({"successor": "Not A Label"}))]),
-            "`capabilities.extensions[0].params.successor` is no name of an agent: `Not A Label`",
+            "`capabilities.extensions[0].params.successor` is not a valid agent name: `Not A Label`",
         ),
         (
             json!([one(json!({"successor": "a", "until": 1}))]),
@@ -156,7 +156,7 @@ fn a_deprecation_that_is_wrong_is_refused_by_its_field() {
         ),
         (
             json!([one(json!({"successor": "a", "reason": 1}))]),
-            "`capabilities.extensions[0].params.reason` must be text",
+            "`capabilities.extensions[0].params.reason` must be a string",
         ),
     ] {
         let (message, _) = parse(&extended(&extensions)).unwrap_err();
@@ -265,14 +265,14 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         (json!([]), "the card must be an object"),
         (member("name", json!("")), "`name` is missing or empty"),
         (member("name", json!(null)), "`name` is missing or empty"),
-        (member("name", json!(7)), "`name` must be text"),
+        (member("name", json!(7)), "`name` must be a string"),
         (
             member("name", json!("a\nb")),
-            "`name` holds a control character",
+            "`name` contains a control character",
         ),
         (
             member("name", json!("a\u{1b}[31m")),
-            "`name` holds a control character",
+            "`name` contains a control character",
         ),
         (
             member("name", json!("a".repeat(129))),
@@ -280,13 +280,13 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             member("description", json!("a\u{0}")),
-            "`description` holds a control character",
+            "`description` contains a control character",
         ),
         (
             member("description", json!("a".repeat(9000))),
             "`description` is longer than 8192",
         ),
-        (member("version", json!([])), "`version` must be text"),
+        (member("version", json!([])), "`version` must be a string"),
         (
             member("capabilities", json!([])),
             "`capabilities` must be an object",
@@ -297,7 +297,7 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             member("capabilities", json!({"push_notifications": true})),
-            "`capabilities.push_notifications` can be taken for `capabilities.pushNotifications`",
+            "`capabilities.push_notifications` could be mistaken for `capabilities.pushNotifications`",
         ),
         (member("skills", json!({})), "`skills` must be an array"),
         (member("skills", many(257)), "`skills` has more than 256"),
@@ -319,7 +319,7 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             member("skills", json!([{"id": "a", "examples": [1]}])),
-            "`skills[0].examples` must be text",
+            "`skills[0].examples` must be a string",
         ),
         (
             without_any(json!([])),
@@ -336,11 +336,11 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             member("supported_interfaces", json!([])),
-            "`supported_interfaces` can be taken for `supportedInterfaces`",
+            "`supported_interfaces` could be mistaken for `supportedInterfaces`",
         ),
         (
             member("URL", json!("http://x/")),
-            "`URL` can be taken for `url`",
+            "`URL` could be mistaken for `url`",
         ),
         (
             interface("url", json!(null)),
@@ -380,7 +380,7 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             interface("tenant", json!("../acme")),
-            "`supportedInterfaces[0].tenant` cannot stand in a path",
+            "`supportedInterfaces[0].tenant` cannot be used in a URL path",
         ),
         (
             interface("Url", json!("http://b/")),
@@ -523,7 +523,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
     for (resource, expected) in [
         (
             with("", "more", json!(1)),
-            "`more` does not fit: unknown field `more`",
+            "`more` is invalid: unknown field `more`",
         ),
         (with("", "kind", json!("Agent")), "`kind` does not fit"),
         (
@@ -532,11 +532,11 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/metadata", "name", json!("A b")),
-            "`metadata.name` is no RFC 1123 label",
+            "`metadata.name` is not an RFC 1123 label",
         ),
         (
             with("/spec", "interface", json!([])),
-            "`spec.interface` does not fit: unknown field",
+            "`spec.interface` is invalid: unknown field",
         ),
         (
             with("/spec", "interfaces", json!([])),
@@ -544,11 +544,11 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/spec", "program", json!({"command": []})),
-            "`spec.program.command` names no program",
+            "`spec.program.command` must name a program",
         ),
         (
             with("/spec", "program", json!({"command": ["a"]})),
-            "`spec.program` excludes `spec.interfaces`",
+            "`spec.program` cannot be combined with `spec.interfaces`",
         ),
         (
             with("/spec/interfaces/0", "url", json!("ftp://a")),
@@ -576,11 +576,11 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/spec", "description", json!("a\u{7}")),
-            "`spec.description` holds a control character",
+            "`spec.description` contains a control character",
         ),
         (
             with("/spec", "version", json!("a\n")),
-            "`spec.version` holds a control character",
+            "`spec.version` contains a control character",
         ),
         (
             with("/spec", "labels", json!({"a": 7})),
@@ -588,7 +588,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/spec", "labels", json!({"a": "x\n"})),
-            "`spec.labels.a` holds a control character",
+            "`spec.labels.a` contains a control character",
         ),
         (
             with("/spec", "labels", json!({"": "x"})),

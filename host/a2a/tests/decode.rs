@@ -386,11 +386,11 @@ fn a_field_that_matters_has_one_meaning() {
         ),
         (
             with(&format!(r#"{good},"taskId":"a","task_id":"b""#)),
-            "`message.task_id` can be taken for",
+            "`message.task_id` could be mistaken for",
         ),
         (
             with(&format!(r#"{good},"task_id":"b""#)),
-            "`message.task_id` can be taken for `message.taskId`",
+            "`message.task_id` could be mistaken for `message.taskId`",
         ),
         (
             with(&format!(r#"{good},"TASKID":"b""#)),
@@ -398,11 +398,11 @@ fn a_field_that_matters_has_one_meaning() {
         ),
         (
             with(&format!(r#"{good},"ta\u017f\u212aId":"b""#)),
-            "can be taken for `message.taskId`",
+            "could be mistaken for `message.taskId`",
         ),
         (
             with(&format!(r#"{good},"taskId\u0000x":"b""#)),
-            "can be taken for `message.taskId`",
+            "could be mistaken for `message.taskId`",
         ),
         (
             with(&format!(r#"{good},"task\u0049d":"a","taskId":"b""#)),
@@ -410,15 +410,15 @@ fn a_field_that_matters_has_one_meaning() {
         ),
         (
             with(&format!(r#"{good},"context-id":"b""#)),
-            "can be taken for `message.contextId`",
+            "could be mistaken for `message.contextId`",
         ),
         (
             with(&format!(r#"{good},"message_id":"b""#)),
-            "can be taken for `message.messageId`",
+            "could be mistaken for `message.messageId`",
         ),
         (
             with(&format!(r#"{good},"Parts":[]"#)),
-            "can be taken for `message.parts`",
+            "could be mistaken for `message.parts`",
         ),
         (
             with(&format!(r#"{good},"parts":[{{"text":"x"}}]"#)),
@@ -448,11 +448,11 @@ fn a_field_that_matters_has_one_meaning() {
         ),
         (
             format!(r#"{{"message":{{{good}}},"Message":{{}}}}"#),
-            "`Message` can be taken for `message`",
+            "`Message` could be mistaken for `message`",
         ),
         (
             format!(r#"{{"message":{{{good}}},"tenant":"acme"}}"#),
-            "`tenant` is not offered",
+            "`tenant` is not supported",
         ),
         (
             format!(r#"{{"message":{{{good}}},"Tenant":"acme"}}"#),
@@ -466,7 +466,7 @@ fn a_field_that_matters_has_one_meaning() {
             format!(
                 r#"{{"message":{{{good}}},"configuration":{{"task_push_notification_config":{{"url":"http://x"}}}}}}"#
             ),
-            "can be taken for `configuration.taskPush",
+            "could be mistaken for `configuration.taskPush",
         ),
     ];
     for (params, expected) in cases {
@@ -528,7 +528,7 @@ fn what_is_no_object_is_told_by_its_name_and_with_a_hint_that_fits() {
     assert_eq!(failure.hint.as_deref(), Some("send one JSON object"));
     let twice = http("POST", "/tasks/a:cancel", r#"{"id":"a","id":"b"}"#).unwrap_err();
     let hint = twice.failure.hint.unwrap();
-    assert!(hint.contains("exactly one meaning"), "{hint}");
+    assert!(hint.contains("each field once"), "{hint}");
 }
 
 #[test]
@@ -563,7 +563,7 @@ fn a_message_without_what_it_needs_is_refused_by_field() {
         (
             "messageId",
             json!("a\nb"),
-            "`message.messageId` holds a control character",
+            "`message.messageId` contains a control character",
         ),
         ("taskId", json!(["t"]), "`message.taskId` must be a string"),
         (
@@ -1155,7 +1155,7 @@ fn rest_takes_what_it_documents_and_nothing_else() {
             "POST",
             "/v1/agents",
             r#"{"url":"http://x","name":"A b"}"#,
-            "`name` is no RFC 1123 label",
+            "`name` is not an RFC 1123 label",
         ),
         ("POST", "/v1/pheromones", "{}", "missing field `type`"),
         (
@@ -1164,7 +1164,7 @@ fn rest_takes_what_it_documents_and_nothing_else() {
             r#"{"type":"A","half_life_minutes":1}"#,
             "`half_life_minutes`",
         ),
-        ("POST", "/v1/pheromones", &big, "`payload` has"),
+        ("POST", "/v1/pheromones", &big, "`payload` is too large"),
         (
             "GET",
             "/v1/pheromones?kind=A",
@@ -1258,10 +1258,7 @@ fn rules_see_headers_that_say_something_and_never_a_credential() {
         ("x-b", &long),
     ]));
     assert_eq!(kind, FailureKind::TooLarge);
-    assert_eq!(
-        message,
-        "headers that begin with `x-` take more than 16384 bytes"
-    );
+    assert_eq!(message, "`x-` headers exceed 16384 bytes");
 }
 
 #[test]

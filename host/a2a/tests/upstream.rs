@@ -210,12 +210,12 @@ fn a_json_rpc_answer_is_checked_before_it_is_believed() {
     assert_eq!(rpc(&send, 200, &with_null).unwrap(), one);
     let deep = ok("42", &format!("{}1{}", "[".repeat(200), "]".repeat(200)));
     for (body, word) in [
-        (ok("41", &one), "another request"),
-        (ok("\"41\"", &one), "another request"),
-        (ok("null", &one), "another request"),
+        (ok("41", &one), "does not match the request"),
+        (ok("\"41\"", &one), "does not match the request"),
+        (ok("null", &one), "does not match the request"),
         (
             format!(r#"{{"jsonrpc":"2.0","result":{one}}}"#),
-            "another request",
+            "does not match the request",
         ),
         (format!(r#"{{"id":42,"result":{one}}}"#), "JSON-RPC 2.0"),
         (r#"{"jsonrpc":"2.0","id":42}"#.to_owned(), "neither"),
@@ -257,7 +257,7 @@ fn a_json_rpc_answer_is_checked_before_it_is_believed() {
     let html = answered(&send, Binding::JsonRpc, 200, "text/html", "<html>").unwrap_err();
     assert_eq!(
         html.message,
-        "the agent's answer (text/html) is not JSON: it is no object"
+        "the agent's response (text/html) is not JSON: expected an object"
     );
 }
 
@@ -306,7 +306,10 @@ fn an_agents_error_is_its_own_in_both_bindings() {
         &rpc(r#"{"code":5}"#),
     )
     .unwrap_err();
-    assert_eq!(silent.message, "the agent answered error 5 and no message");
+    assert_eq!(
+        silent.message,
+        "the agent returned error 5 without a message"
+    );
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! The AgentCard resource, `a2a.kgents.io/v1`: what people write in a mesh
-//! folder, and in a cluster. Unknown keys are refused.
+//! The AgentCard resource, `a2a.kgents.io/v1`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::credentials::CredentialList;
 use crate::program::Program;
 
-/// An agent as a resource.
+/// Describes an agent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AgentCard {
@@ -18,28 +17,28 @@ pub struct AgentCard {
     pub api_version: ApiVersion,
     /// `AgentCard`.
     pub kind: Kind,
-    /// The agent's name, and what Kubernetes adds.
+    /// The agent's name, and Kubernetes metadata.
     pub metadata: Metadata,
-    /// The agent.
+    /// The agent's description, endpoints and skills.
     pub spec: Spec,
 }
 
-/// Version of this form.
+/// The API version of the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ApiVersion {
-    /// The only one.
+    /// The only supported version.
     #[serde(rename = "a2a.kgents.io/v1")]
     V1,
 }
 
-/// Kind of this form.
+/// The kind of the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Kind {
-    /// The only one.
+    /// An agent.
     AgentCard,
 }
 
-/// Who it is.
+/// Identifies the agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Metadata {
@@ -48,7 +47,7 @@ pub struct Metadata {
     /// Its namespace in a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// Kubernetes labels. Policies see them together with `spec.labels`, which win.
+    /// Kubernetes labels. Policies see them together with `spec.labels`, which take precedence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// Kubernetes annotations; not read by the mesh.
@@ -56,26 +55,25 @@ pub struct Metadata {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// What it is.
+/// The agent's description, endpoints and skills.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Spec {
-    /// A title for people; the mesh uses `metadata.name`.
+    /// A display name; the mesh uses `metadata.name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// What it is for.
+    /// What the agent does.
     pub description: String,
-    /// Its own version; default `1.0.0`.
+    /// The agent's version; default `1.0.0`.
     #[serde(default = "first_version")]
     pub version: String,
-    /// Where it listens, preferred first.
+    /// Its endpoints, in order of preference.
     #[serde(default)]
     pub interfaces: Vec<SpecInterface>,
-    /// Instead of `interfaces`: a server of tools (Model Context Protocol) that the mesh starts
-    /// itself and speaks with over its standard streams.
+    /// Instead of `interfaces`: an MCP server that the mesh starts and calls over stdio.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<Program>,
-    /// What it can do.
+    /// Its skills.
     #[serde(default)]
     pub skills: Vec<SpecSkill>,
     /// More skills, in a short form whose `name` is the skill's id.
@@ -84,26 +82,26 @@ pub struct Spec {
     /// Names of its MCP tools, as documentation; the mesh asks an MCP server for its tools.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mcp_tools: Vec<String>,
-    /// The protocols it speaks, such as `a2a/v1` or `mcp/1.0`. The first decides how an endpoint
+    /// The protocols it supports, such as `a2a/v1` or `mcp/1.0`. The first decides how an endpoint
     /// given with `kgents agents add --url` is called.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub protocols: Vec<String>,
-    /// Whether it streams; default false, by which every client can talk to it.
+    /// Whether it supports streaming; default false, which works with every client.
     #[serde(default)]
     pub streaming: bool,
-    /// What policies can ask about.
+    /// Labels that policies can match on.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// What the mesh shows the agent: one credential or a list; default nothing.
+    /// Credentials that the mesh sends to the agent: one or a list; default none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<CredentialList>,
 }
 
-/// One way to reach it.
+/// An endpoint of the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SpecInterface {
-    /// http or https.
+    /// An http or https URL.
     pub url: String,
     /// `JSONRPC` (default) or `HTTP+JSON`.
     #[serde(default = "first_binding")]
@@ -117,9 +115,9 @@ pub struct SpecInterface {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Capability {
-    /// Unique in the agent.
+    /// Unique within the agent.
     pub name: String,
-    /// What it does.
+    /// What the skill does.
     #[serde(default)]
     pub description: String,
     /// The JSON Schema of its input, as documentation.
@@ -130,22 +128,22 @@ pub struct Capability {
     pub output_schema: Option<serde_json::Map<String, serde_json::Value>>,
 }
 
-/// Something it can do.
+/// A skill of the agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SpecSkill {
-    /// Unique in the agent.
+    /// Unique within the agent.
     pub id: String,
-    /// For people; default the id.
+    /// A display name; defaults to the id.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// What it does.
+    /// What the skill does.
     #[serde(default)]
     pub description: String,
     /// Keywords.
     #[serde(default)]
     pub tags: Vec<String>,
-    /// What someone would ask.
+    /// Example requests.
     #[serde(default)]
     pub examples: Vec<String>,
 }

@@ -1,24 +1,23 @@
-//! What the mesh shows an agent, as an AgentCard resource names it: never the secret, but
-//! where it is.
+//! The credentials that the mesh sends to an agent, as an AgentCard resource configures them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What the mesh shows an agent. A file or variable is read on the mesh's
-/// machine, so only who may write its folder may name one.
+/// A credential that the mesh sends to an agent. Files and variables are read on the mesh's
+/// machine, so only a card in the mesh folder may name one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Credentials {
-    /// A JWT-SVID made for this agent.
+    /// A JWT-SVID issued for this agent.
     Svid,
     /// A bearer token, read from this file each time.
     BearerFile(String),
     /// A bearer token, from this environment variable.
     BearerEnv(String),
-    /// A header of another name.
+    /// A credential in a custom header.
     Header(HeaderCredential),
-    /// A bearer token that the mesh gets for itself from an authorization server, by OAuth's
-    /// client credentials.
+    /// A bearer token that the mesh obtains from an authorization server with the OAuth client
+    /// credentials grant.
     ClientCredentials(ClientCredentials),
 }
 
@@ -26,9 +25,9 @@ pub enum Credentials {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum CredentialList {
-    /// One.
+    /// One credential.
     One(Credentials),
-    /// Several.
+    /// A list of credentials.
     Many(Vec<Credentials>),
 }
 
@@ -55,16 +54,16 @@ impl<'de> Deserialize<'de> for CredentialList {
     }
 }
 
-/// A credential in a header of its own; give one of `file`, `env` and `value`.
+/// A credential in a custom header; set exactly one of `file`, `env` and `value`.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HeaderCredential {
     /// The header's name, such as `x-api-key`.
     pub name: String,
-    /// Where to read its value.
+    /// The file that contains the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
-    /// The variable that holds its value.
+    /// The environment variable that contains the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub env: Option<String>,
     /// The value itself, in which `${NAME}` stands for a variable: `Token ${API_KEY}`.
@@ -80,29 +79,28 @@ impl std::fmt::Debug for HeaderCredential {
     }
 }
 
-/// The mesh as a client of an authorization server; `secretFile` and `secretEnv` exclude each
-/// other. Source: RFC 6749 §4.4.
+/// OAuth client credentials; set either `secretFile` or `secretEnv`. Source: RFC 6749 §4.4.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ClientCredentials {
-    /// Where tokens are given: the server's `token_endpoint`.
+    /// The authorization server's `token_endpoint`.
     pub token_url: String,
-    /// Who the mesh is there.
+    /// The mesh's client id.
     pub client_id: String,
-    /// Where to read the client's secret.
+    /// The file that contains the client secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_file: Option<String>,
-    /// The variable that holds the client's secret.
+    /// The environment variable that contains the client secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_env: Option<String>,
-    /// The scopes that are asked for, with spaces between them; the server's default without.
+    /// Space-separated scopes to request; if omitted, the server's default applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
-    /// What the token is for (RFC 8707). Without it, the URL of a server of tools, and for
-    /// others nothing; empty where the authorization server does not take that.
+    /// The `resource` parameter (RFC 8707). Defaults to the URL of an MCP server, and to none
+    /// for other agents. Set it to an empty string if the authorization server rejects it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
-    /// The `audience` parameter, by which Auth0 is told what the token is for.
+    /// The `audience` parameter, which Auth0 uses to identify the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audience: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! How the mesh starts an MCP server, as an AgentCard resource describes it.
+//! The command that starts an MCP server, as an AgentCard resource configures it.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub struct Program {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// Its environment. Of the mesh's own it inherits only PATH, HOME, LANG, TMPDIR, SYSTEMROOT
-    /// and TZ.
+    /// Its environment variables. It inherits only PATH, HOME, LANG, TMPDIR, SYSTEMROOT and TZ
+    /// from the mesh.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, EnvValue>,
     /// Its working directory, relative to the mesh folder; by default the mesh folder.
@@ -25,14 +25,14 @@ pub struct Program {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, deny_unknown_fields)]
 pub enum EnvValue {
-    /// Text, in which `${NAME}` and `${NAME:-default}` stand for the mesh's own variables.
+    /// Text, in which `${NAME}` and `${NAME:-default}` expand to the mesh's variables.
     Text(String),
     /// The content of a file.
     File {
         /// Its path, relative to the mesh folder.
         file: String,
     },
-    /// One of the mesh's own variables.
+    /// An environment variable of the mesh.
     Env {
         /// Its name.
         env: String,

@@ -1,6 +1,5 @@
-//! The types that cross from codecs to the exchange and back: what a caller
-//! wants (`Call`), what comes back (`Payload`, `Failure`). Protocol-neutral,
-//! serialisable, free of I/O. Source: ARCHITECTURE.md, "The exchange".
+//! `Call`, a decoded request as the exchange receives it, and `ReplyHead`, the metadata of its
+//! response. Source: ARCHITECTURE.md, "The exchange".
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -163,7 +162,7 @@ pub struct Message {
     pub push: Option<Payload>,
 }
 
-/// An agent to be registered: by one of `url`, `mcp` and `card`.
+/// An agent to register; set exactly one of `url`, `mcp` and `card`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Registration {
@@ -173,7 +172,7 @@ pub struct Registration {
     /// Where to fetch the card from: its own URL, or the agent's base URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// Where a server of the Model Context Protocol is, whose tools become skills.
+    /// The URL of an MCP server; its tools become skills.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mcp: Option<String>,
     /// The card itself: an A2A card, or an AgentCard resource, as JSON.
@@ -187,11 +186,11 @@ pub struct Registration {
     pub probe: bool,
 }
 
-/// A pheromone someone wants to emit; the decider checks and completes it.
+/// A pheromone to emit; the decider validates it and fills in defaults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PheromoneDraft {
-    /// METAPHOR, WARNING, … or a registered own type.
+    /// METAPHOR, WARNING, … or a registered custom type.
     #[serde(rename = "type")]
     pub kind: String,
     /// 0.0 to 1.0; default 1.0.
@@ -201,13 +200,13 @@ pub struct PheromoneDraft {
     /// Minutes, above 0; default 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub half_life_minutes: Option<f64>,
-    /// Absent is a broadcast.
+    /// The agent it is meant for; omit it for a broadcast.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// Seconds, above 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_seconds: Option<f64>,
-    /// Anything JSON, at most 64 KiB.
+    /// Any JSON value, at most 64 KiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<Payload>,
 }

@@ -1,7 +1,7 @@
-//! The one table of what every failure is called: JSON-RPC code, HTTP status,
-//! google.rpc status and ErrorInfo reason.
-//! Source: A2A 1.0.1 §5.4 for its own errors; JSON-RPC 2.0 §5.1; for the mesh's
-//! kinds our decision, in the range JSON-RPC leaves to servers.
+//! Maps each failure kind to its JSON-RPC code, HTTP status, google.rpc status and ErrorInfo
+//! reason.
+//! Source: A2A 1.0.1 §5.4 for A2A's errors; JSON-RPC 2.0 §5.1; the mesh's kinds are our
+//! decision, in the range that JSON-RPC reserves for servers.
 
 use crate::failure::{Failure, FailureKind};
 
@@ -126,13 +126,13 @@ impl FailureKind {
     #[must_use]
     pub const fn hint(self) -> Option<&'static str> {
         match self {
-            Self::Malformed => Some("the body has to be one JSON object in UTF-8"),
+            Self::Malformed => Some("the body must be a single UTF-8 JSON object"),
             Self::InvalidRequest => {
                 Some("a request is an object with `jsonrpc`, `id`, `method` and `params`")
             }
             Self::InvalidParams => Some(
-                "A2A's specification (https://a2a-protocol.org) has its fields and their types, \
-                 GET /v1/openapi.json those of /v1",
+                "see the A2A specification (https://a2a-protocol.org) for fields and types, or \
+                 GET /v1/openapi.json for /v1",
             ),
             _ => None,
         }

@@ -1,4 +1,4 @@
-//! Every way a call can fail, before any binding's words for it; those are in `table`.
+//! The error type of a call, independent of the binding. `error_codes` has the wire codes.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,15 +1,15 @@
-//! Feedback on routing decisions, as callers give it.
+//! Caller feedback on routing decisions.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What is said of a routing decision.
+/// Whether a routing decision was right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
     /// The agent was the right one.
     Right,
-    /// It was not.
+    /// The agent was the wrong one.
     Wrong,
 }
 
@@ -20,19 +20,18 @@ pub struct FeedbackDraft {
     /// The decision's `id`: the name of its audit event, also sent as a
     /// `kgents-event` header.
     pub decision: String,
-    /// What is said of it.
+    /// Whether the decision was right.
     pub verdict: Verdict,
-    /// The agent whose question it is; goes with `wrong` only.
+    /// The agent that should have been chosen; only with `wrong`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub should_be: Option<String>,
-    /// The id of the skill whose question it is, of `should_be` or else of the
-    /// agent that was right.
+    /// The id of the matching skill: of `shouldBe`, or else of the chosen agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skill: Option<String>,
-    /// The question, where the mesh does not remember it any more.
+    /// The question, if the mesh no longer remembers it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// The agent that was chosen, where the mesh does not remember it any more.
+    /// The agent that was chosen, if the mesh no longer remembers it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! What is wanted of a server of tools, as the exchange takes it.
+//! An MCP request, as the exchange receives it.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,5 @@
-//! A JSON value that passes through the mesh as the bytes it arrived in, and, where it
-//! arrived in another dialect of A2A, those bytes too.
+//! A raw JSON value that is forwarded byte for byte. If it was translated from another A2A
+//! dialect, it keeps the original bytes too.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -8,19 +8,19 @@ pub const A2A_VERSION: &str = "1.0";
 /// The older one, which is spoken too.
 pub const A2A_VERSION_OLD: &str = "0.3";
 
-/// What the mesh speaks with agents.
+/// The protocol binding with which the mesh calls an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, schemars::JsonSchema)]
 pub enum Binding {
     /// JSON-RPC 2.0 by POST.
     #[serde(rename = "JSONRPC")]
     JsonRpc,
-    /// HTTP+JSON, one path an operation.
+    /// HTTP+JSON, with one path per operation.
     #[serde(rename = "HTTP+JSON")]
     HttpJson,
     /// gRPC over HTTP/2.
     #[serde(rename = "GRPC")]
     Grpc,
-    /// Not A2A but the Model Context Protocol: a server of tools.
+    /// The Model Context Protocol, for MCP servers.
     #[serde(rename = "MCP")]
     Mcp,
 }

@@ -1,4 +1,4 @@
-//! Push notifications: whom a caller wants notified, and what agents send.
+//! Push notification configurations from callers, and notifications from agents.
 //! Source: A2A 1.0.1, TaskPushNotificationConfig and §4.3.
 
 use serde::{Deserialize, Serialize};
@@ -89,7 +89,7 @@ impl PushTarget {
     pub fn from_request(config: &Payload) -> Result<Self, Failure> {
         if config.as_bytes().len() > CONFIG_BYTES_MAX {
             return Err(invalid(format!(
-                "`taskPushNotificationConfig` has more than {CONFIG_BYTES_MAX} bytes"
+                "`taskPushNotificationConfig` exceeds {CONFIG_BYTES_MAX} bytes"
             )));
         }
         let target = Self::of(config)?;
@@ -97,8 +97,10 @@ impl PushTarget {
             && asked.is_bare()
             && !asked.wants_signature()
         {
-            return Err(missing("authentication.credentials")
-                .hint("give them, or use the scheme Bearer: then the mesh signs a token"));
+            return Err(missing("authentication.credentials").hint(
+                "provide credentials, or use the `Bearer` scheme to have the mesh sign a \
+                     token",
+            ));
         }
         Ok(target)
     }
@@ -125,8 +127,10 @@ impl PushTarget {
         {
             let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~+".contains(&byte);
             if scheme.is_empty() || !scheme.bytes().all(is_token) {
-                return Err(invalid("`authentication.scheme` must be a scheme of HTTP")
-                    .hint("for example Bearer"));
+                return Err(invalid(
+                    "`authentication.scheme` must be an HTTP authentication scheme",
+                )
+                .hint("for example Bearer"));
             }
             secret("authentication.credentials", credentials.as_deref())?;
         }
@@ -155,8 +159,10 @@ impl PushCall {
             match text.as_deref().map_or("", |text| text.trim_matches('"')) {
                 "" | "null" => Ok(0),
                 text => text.parse::<usize>().map_err(|_| {
-                    invalid(format!("`{name}` is not one of this list"))
-                        .hint("give a whole `pageSize`, and the `nextPageToken` of the page before")
+                    invalid(format!("invalid `{name}` for this list")).hint(
+                        "use an integer `pageSize` and the `nextPageToken` of the previous \
+                             page",
+                    )
                 }),
             }
         };

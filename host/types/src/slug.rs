@@ -1,5 +1,5 @@
-//! Names of agents as they stand in paths and SPIFFE ids.
-//! Source: RFC 1123 §2.1 as Kubernetes reads it (a label).
+//! RFC 1123 labels: agent names as they appear in paths and SPIFFE ids.
+//! Source: RFC 1123 §2.1, as Kubernetes interprets it.
 
 /// Bytes of a label, at most.
 pub const LABEL_BYTES_MAX: usize = 63;

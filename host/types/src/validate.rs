@@ -24,7 +24,7 @@ pub fn check_id(field: &str, id: &str) -> Result<(), Failure> {
         )));
     }
     if id.chars().any(char::is_control) {
-        return Err(invalid(format!("`{field}` holds a control character")));
+        return Err(invalid(format!("`{field}` contains a control character")));
     }
     Ok(())
 }

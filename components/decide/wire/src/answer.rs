@@ -1,6 +1,5 @@
-//! Statuses and errors, in the form and the words of the mesh's REST. Tests of
-//! `components/decide` hold them against the encoder of `components/gateway`, which is
-//! not linked here: it is a component of its own.
+//! HTTP statuses and error bodies, in the format of the mesh's REST API. `kgents-a2a` is not
+//! linked here; the tests of `components/decide` compare these with its encoder.
 
 use crate::{BODY_BYTES_MAX, Error, to_json};
 
@@ -127,22 +126,24 @@ impl Refusal {
 
     fn message(&self) -> String {
         match self {
-            Self::Path { .. } => "there is nothing under this path".to_owned(),
-            Self::Method { allowed } => format!("this path takes {allowed} only"),
-            Self::Query => "nothing here takes a query".to_owned(),
-            Self::TooLarge => format!("the body is above {BODY_BYTES_MAX} bytes"),
-            Self::Broken => "the body broke off".to_owned(),
+            Self::Path { .. } => "no such path".to_owned(),
+            Self::Method { allowed } => format!("this path only allows {allowed}"),
+            Self::Query => "query parameters are not supported".to_owned(),
+            Self::TooLarge => format!("the body exceeds {BODY_BYTES_MAX} bytes"),
+            Self::Broken => "the body was truncated".to_owned(),
             Self::Body { wrong, .. } | Self::Unwritable(wrong) => wrong.to_string(),
         }
     }
 
     fn hint(&self) -> Option<String> {
         match self {
-            Self::Path { list } => Some(format!("GET {list} lists what is there")),
-            Self::Query => Some("all that is asked goes into the body".to_owned()),
-            Self::TooLarge => Some("ask with less, for example in several requests".to_owned()),
+            Self::Path { list } => Some(format!("GET {list} lists the available paths")),
+            Self::Query => Some("put all arguments in the body".to_owned()),
+            Self::TooLarge => {
+                Some("send a smaller body, or split it into several requests".to_owned())
+            }
             Self::Body { hint, .. } => Some(hint.clone()),
-            Self::Broken => Some("send it again".to_owned()),
+            Self::Broken => Some("retry the request".to_owned()),
             Self::Method { .. } | Self::Unwritable(_) => None,
         }
     }

@@ -1,4 +1,4 @@
-//! What can be wrong with a document.
+//! Errors from reading or writing a document.
 
 /// JSON that cannot be read, or a value that cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

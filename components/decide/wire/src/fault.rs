@@ -1,4 +1,4 @@
-//! A mistake on its way out of a document, which learns where it was made.
+//! A deserialization error that collects its field path as it propagates.
 
 use std::fmt::Display;
 
@@ -67,6 +67,6 @@ impl de::Error for Fault {
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self::new(format!("lacks the member `{}`", json_name(field)))
+        Self::new(format!("is missing the field `{}`", json_name(field)))
     }
 }

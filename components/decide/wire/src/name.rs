@@ -1,4 +1,4 @@
-//! Names: as WIT's generators write them in Rust, and as JSON has them.
+//! Converts between the Rust names of WIT bindings and JSON names.
 
 /// The name in JSON of a field (`now_ms`) or case (`TimedOut`) in Rust: `nowMs`,
 /// `timedOut`.

@@ -1,4 +1,4 @@
-//! From a document to records, by the rules in `lib.rs`.
+//! The deserializer, following the rules in `lib.rs`.
 
 use serde::de::value::StrDeserializer;
 use serde::de::{
@@ -35,7 +35,7 @@ impl Node {
 
     fn must(&self, be: &str) -> Fault {
         let told = match &self.tree {
-            Tree::Null => "null; what there is not is left out".to_owned(),
+            Tree::Null => "null; omit absent values".to_owned(),
             Tree::Number(number) => format!("the number {number}"),
             other => other.kind().to_owned(),
         };
@@ -51,7 +51,7 @@ impl Node {
         match self.tree {
             Tree::Number(Number::Unsigned(number)) if number <= most => visitor.visit_u64(number),
             Tree::Number(Number::Negative(number)) if number >= least => visitor.visit_i64(number),
-            _ => Err(self.must(&format!("a whole number from {least} to {most}"))),
+            _ => Err(self.must(&format!("an integer from {least} to {most}"))),
         }
     }
 
@@ -113,7 +113,7 @@ impl<'de> Deserializer<'de> for Node {
         if short.is_finite() {
             return visitor.visit_f32(short);
         }
-        Err(self.must("a number of 32 bits, at most 3.4e38"))
+        Err(self.must("a 32-bit float, at most 3.4e38"))
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
@@ -190,9 +190,7 @@ impl<'de> Deserializer<'de> for Node {
             Tree::Object(_) => return Err(none_of(variants)),
             other => {
                 let (listed, is) = (listed(variants), other.kind());
-                return Err(Fault::new(format!(
-                    "must name one of {listed}, and is {is}"
-                )));
+                return Err(Fault::new(format!("must be one of {listed}, not {is}")));
             }
         };
         match variants.iter().find(|variant| json_name(variant) == name) {
@@ -213,17 +211,17 @@ impl<'de> Deserializer<'de> for Node {
 fn unknown(name: &str, known: &[&str]) -> Fault {
     let name = clip(name);
     if known.is_empty() {
-        return Fault::new(format!("must be empty; `{name}` is not known"));
+        return Fault::new(format!("must be empty; unknown field `{name}`"));
     }
     let known = listed(known);
     Fault::new(format!(
-        "holds `{name}`, which is not known; known are {known}"
+        "has an unknown field `{name}`; known fields: {known}"
     ))
 }
 
 fn none_of(variants: &[&str]) -> Fault {
     let listed = listed(variants);
-    Fault::new(format!("must have exactly one member, of {listed}"))
+    Fault::new(format!("must have exactly one field, one of {listed}"))
 }
 
 fn listed(names: &[&str]) -> String {
@@ -302,7 +300,7 @@ impl Case {
         match self.value {
             Some(value) => Ok((Node::new(value), Step::Member(name))),
             None => Err(Fault::new(format!(
-                "must have a value: {{\"{name}\": …}}, not the bare word"
+                "must have a value: {{\"{name}\": …}}, not a plain string"
             ))),
         }
     }
@@ -325,7 +323,7 @@ impl<'de> VariantAccess<'de> for Case {
         match self.value {
             None => Ok(()),
             Some(_) => Err(Fault::new(format!(
-                "must be the bare word \"{}\", which takes no value",
+                "must be the plain string \"{}\", which takes no value",
                 json_name(self.variant)
             ))),
         }

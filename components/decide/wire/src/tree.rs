@@ -1,4 +1,4 @@
-//! A JSON document in which every member of an object is given once.
+//! A JSON value tree that rejects duplicate keys.
 
 use std::fmt;
 
@@ -132,7 +132,7 @@ impl<'de> Visitor<'de> for TreeVisitor {
             // No record has more than a dozen members, and an object with more is
             // refused by its first unknown one: counting beyond would only cost.
             if object.len() < MEMBERS_COMPARED && object.iter().any(|(known, _)| *known == name) {
-                let message = format!("the member `{}` is given twice", clip(&name));
+                let message = format!("the field `{}` is given twice", clip(&name));
                 return Err(A::Error::custom(message));
             }
             object.push((name, members.next_value()?));

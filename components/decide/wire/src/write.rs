@@ -1,4 +1,4 @@
-//! From records to JSON, by the rules in `lib.rs`.
+//! The serializer, following the rules in `lib.rs`.
 
 use std::fmt::Display;
 
@@ -80,7 +80,7 @@ fn name(out: &mut Vec<u8>, rust: &str) -> Result<(), Fault> {
 }
 
 fn no_record_has(what: &str) -> Fault {
-    Fault(format!("no record has {what}"))
+    Fault(format!("a record cannot contain {what}"))
 }
 
 /// Numbers, truths and texts.
@@ -125,7 +125,7 @@ impl<'a> Serializer for Writer<'a> {
         if number.is_finite() {
             return self.plain(&number);
         }
-        Err(Fault(format!("{number} is no number of JSON")))
+        Err(Fault(format!("{number} cannot be represented in JSON")))
     }
 
     fn serialize_bytes(self, _bytes: &[u8]) -> Result<Done, Fault> {

@@ -89,7 +89,7 @@ fn an_option_that_is_none_is_left_out_and_null_is_the_inner_none() {
     }
     assert_eq!(
         wrong::<Probe>(&with(r#""target":null,"#)),
-        "`target` must be text, not null; what there is not is left out"
+        "`target` must be text, not null; omit absent values"
     );
 }
 
@@ -103,23 +103,23 @@ fn every_mistake_names_its_member() {
     let cases = [
         (
             probe("atMs", "at_ms"),
-            "`judge.probes[1]` holds `at_ms`, which is not known; known are `atMs`, `outcome`, `share`, `strength`, `target`, `cached`, `groups`",
+            "`judge.probes[1]` has an unknown field `at_ms`; known fields: `atMs`, `outcome`, `share`, `strength`, `target`, `cached`, `groups`",
         ),
         (
             probe(r#""atMs":7,"#, ""),
-            "`judge.probes[1]` lacks the member `atMs`",
+            "`judge.probes[1]` is missing the field `atMs`",
         ),
         (
             probe(":7", ":-7"),
-            "`judge.probes[1].atMs` must be a whole number from 0 to 18446744073709551615, not the number -7",
+            "`judge.probes[1].atMs` must be an integer from 0 to 18446744073709551615, not the number -7",
         ),
         (
             probe(":7", ":7.5"),
-            "`judge.probes[1].atMs` must be a whole number from 0 to 18446744073709551615, not the number 7.5",
+            "`judge.probes[1].atMs` must be an integer from 0 to 18446744073709551615, not the number 7.5",
         ),
         (
             probe("0.8", "1e39"),
-            "`judge.probes[1].share` must be a number of 32 bits, at most 3.4e38, not the number 1e39",
+            "`judge.probes[1].share` must be a 32-bit float, at most 3.4e38, not the number 1e39",
         ),
         (
             probe("0.8", "\"0.8\""),
@@ -127,23 +127,23 @@ fn every_mistake_names_its_member() {
         ),
         (
             probe("timedOut", "TimedOut"),
-            "`judge.probes[1].outcome` holds `TimedOut`, which is not known; known are `answered`, `timedOut`, `unreachable`",
+            "`judge.probes[1].outcome` has an unknown field `TimedOut`; known fields: `answered`, `timedOut`, `unreachable`",
         ),
         (
             probe(r#"{"timedOut":-3}"#, r#""timedOut""#),
-            "`judge.probes[1].outcome` must have a value: {\"timedOut\": …}, not the bare word",
+            "`judge.probes[1].outcome` must have a value: {\"timedOut\": …}, not a plain string",
         ),
         (
             probe(r#"{"timedOut":-3}"#, r#"{"unreachable":1}"#),
-            "`judge.probes[1].outcome` must be the bare word \"unreachable\", which takes no value",
+            "`judge.probes[1].outcome` must be the plain string \"unreachable\", which takes no value",
         ),
         (
             probe(r#"{"timedOut":-3}"#, r#"{"answered":70000}"#),
-            "`judge.probes[1].outcome.answered` must be a whole number from 0 to 65535, not the number 70000",
+            "`judge.probes[1].outcome.answered` must be an integer from 0 to 65535, not the number 70000",
         ),
         (
             probe(r#"{"timedOut":-3}"#, "{}"),
-            "`judge.probes[1].outcome` must have exactly one member, of `answered`, `timedOut`, `unreachable`",
+            "`judge.probes[1].outcome` must have exactly one field, one of `answered`, `timedOut`, `unreachable`",
         ),
         (
             probe(r#"["a\""]"#, r#"["a", 1]"#),
@@ -155,15 +155,15 @@ fn every_mistake_names_its_member() {
         ),
         (
             r#"{"schema":{"x":1}}"#.to_owned(),
-            "`schema` must be empty; `x` is not known",
+            "`schema` must be empty; unknown field `x`",
         ),
         (
             "[]".to_owned(),
-            "the body must name one of `judge`, `schema`, and is a list",
+            "the body must be one of `judge`, `schema`, not a list",
         ),
         (
             r#"{"judge":1,"schema":{}}"#.to_owned(),
-            "the body must have exactly one member, of `judge`, `schema`",
+            "the body must have exactly one field, one of `judge`, `schema`",
         ),
         (
             "{".to_owned(),
@@ -205,7 +205,7 @@ fn a_number_that_is_not_finite_is_not_written() {
     .unwrap_err();
     assert_eq!(
         told.to_string(),
-        "the value cannot be written as JSON: -inf is no number of JSON"
+        "the value cannot be written as JSON: -inf cannot be represented in JSON"
     );
 }
 

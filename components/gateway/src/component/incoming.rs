@@ -1,4 +1,4 @@
-//! The caller's request: its head as the codecs take it, its body within bounds.
+//! Reads the caller's request head, and its body within size and time limits.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};

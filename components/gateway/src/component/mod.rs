@@ -1,14 +1,11 @@
-//! The gateway as a Spin HTTP component (WASI 0.2): bytes in, at most one call
-//! to the nucleus, bytes out. What it decides is the codecs' and `door`'s; here
-//! is only what moves bytes.
+//! The Spin HTTP handler (WASI 0.2). It only does I/O; `kgents-a2a` makes the decisions.
 //!
-//! In reading order: this file, `incoming` (the request), `nucleus` (the call),
-//! `outgoing` (the answer), `unread` (what only the nucleus speaks), `wait` (for bytes,
-//! for room, for time).
+//! Reading order: this file, `incoming` (the request), `nucleus` (the call), `outgoing` (the
+//! response), `proxy` (MCP passthrough), `wait` (WASI streams and timers).
 //!
-//! Nothing here panics: a panic would be a trap, and the caller's answer an
-//! empty 500. `/healthz` tells that the component runs; `/readyz` asks the
-//! nucleus for the mesh's own card, which proves address, network and token.
+//! Nothing here panics: a panic would be a trap, and the caller would get an empty 500.
+//! `/healthz` shows that the component runs; `/readyz` fetches the mesh's card from the
+//! nucleus, which verifies the address, the network and the token.
 
 mod incoming;
 mod nucleus;

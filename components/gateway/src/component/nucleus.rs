@@ -1,5 +1,4 @@
-//! The one call to the nucleus: to its exchange, whose answer is read as it comes, or with a
-//! request that passes `unread`.
+//! HTTP client for the nucleus: a streamed `/v1/exchange` call, or a request from `proxy`.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -64,7 +63,8 @@ async fn call(setup: &Setup, carried: &ExchangeRequest) -> Result<Answer, Nucleu
     headers.insert(AUTHORIZATION, setup.authorization.clone());
     let request = request(setup, &Method::Post, exchange_wire::PATH, &headers)?;
     let writer = request.body().ok().and_then(Writer::new);
-    let mut writer = writer.ok_or_else(|| unreachable("the runtime takes no body for it"))?;
+    let mut writer =
+        writer.ok_or_else(|| unreachable("the runtime did not provide a request body"))?;
     // What fits is there before the call goes out, and leaves in one piece.
     let written = writer.begin(&body).unwrap_or_default();
     let rest = body.get(written..).unwrap_or_default();
@@ -87,7 +87,7 @@ async fn call(setup: &Setup, carried: &ExchangeRequest) -> Result<Answer, Nucleu
     }
     let reader = response.consume().ok().and_then(Reader::new);
     Ok(Answer {
-        reader: reader.ok_or_else(|| unreachable("its answer has no body"))?,
+        reader: reader.ok_or_else(|| unreachable("the response has no body"))?,
         _response: response,
         reading: ExchangeReader::new(exchange_wire::LINE_BYTES_MAX),
     })
@@ -115,7 +115,7 @@ pub fn request(
     if set.iter().all(Result::is_ok) {
         Ok(request)
     } else {
-        Err(unreachable("the runtime does not take its address"))
+        Err(unreachable("the runtime rejected the address"))
     }
 }
 
@@ -135,7 +135,7 @@ pub async fn answered(pending: FutureIncomingResponse) -> Result<IncomingRespons
     let mut _token = None;
     poll_fn(|context| match pending.get() {
         Some(Ok(answered)) => Poll::Ready(answered.map_err(|code| failed(&code))),
-        Some(Err(())) => Poll::Ready(Err(unreachable("its answer was taken twice"))),
+        Some(Err(())) => Poll::Ready(Err(unreachable("the response was already consumed"))),
         None => {
             _token = Some(wake(pending.subscribe(), context));
             Poll::Pending

@@ -1,4 +1,4 @@
-//! The answer on its way to the caller.
+//! Writes the response to the caller.
 //!
 //! What is whole is written and finished *before* the runtime is handed the
 //! response, as far as the runtime has room (1 MiB): head and body then leave in

@@ -1,5 +1,4 @@
-//! Requests that pass to the nucleus as they are, and its answers back: bytes in both
-//! directions, as they come.
+//! Proxies a request to the nucleus without decoding it, streaming in both directions.
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode, header};
@@ -64,7 +63,7 @@ async fn send_with_body(
     let reader = request.consume().ok().and_then(Reader::new);
     let writer = outgoing.body().ok().and_then(Writer::new);
     let (Some(mut reader), Some(mut writer)) = (reader, writer) else {
-        let fault = nucleus::unreachable("the runtime passes no body on");
+        let fault = nucleus::unreachable("the runtime did not provide a body to forward");
         return Err(told(fault));
     };
     let first = match within(ingress::BODY_TIMEOUT, reader.next()).await {

@@ -1,4 +1,4 @@
-//! Waiting for bytes, for room and for time: streams of WASI as futures.
+//! Futures over WASI streams and timers.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;

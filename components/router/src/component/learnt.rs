@@ -1,5 +1,4 @@
-//! The model: its tables in, its judgements out. The tables' lists are taken over
-//! as they are, without a copy.
+//! WIT bindings of the classifier model. Its tables are moved in without a copy.
 
 use super::exports::kgents::router::routing as wit;
 use super::{all, same};

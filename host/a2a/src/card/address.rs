@@ -1,4 +1,4 @@
-//! Where callers reach the mesh, or an agent through it.
+//! The public address of the mesh, or of an agent behind it.
 
 use std::fmt;
 use std::ops::Deref;

@@ -1,4 +1,4 @@
-//! Cards that the mesh writes: its own, and those of its own agents.
+//! Generates the cards of the mesh and of its built-in agents.
 
 use kgents_types::{A2A_VERSION, Binding, Payload};
 use serde::Serialize;

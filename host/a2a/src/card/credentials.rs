@@ -41,8 +41,13 @@ fn check(credentials: &Credentials) -> Result<(), Failure> {
                 .ok()
                 .filter(may_be_credential);
             if name.is_none() {
-                let what = format!("cannot carry a credential: `{}`", clip(&header.name, 64));
-                return Err(refused(&at("header.name"), &what).hint("such as x-api-key"));
+                let what = format!(
+                    "cannot be used for credentials: `{}`",
+                    clip(&header.name, 64)
+                );
+                return Err(
+                    refused(&at("header.name"), &what).hint("use a header such as `x-api-key`")
+                );
             }
             match (&header.file, &header.env, &header.value) {
                 (Some(file), None, None) => check_file(&at("header.file"), file),
@@ -111,6 +116,6 @@ fn check_env(path: &str, env: &str) -> Result<(), Failure> {
     if fits {
         Ok(())
     } else {
-        Err(refused(path, "is no name of an environment variable"))
+        Err(refused(path, "is not a valid environment variable name"))
     }
 }

@@ -1,5 +1,5 @@
-//! Deprecation of an agent: an A2A extension by which a card says so, and which
-//! agent takes over. Source: our decision; A2A 1.0.1 §4.4.3 leaves room for extensions.
+//! The A2A extension that marks an agent as deprecated and names its successor.
+//! Source: our decision; A2A 1.0.1 §4.4.3 allows extensions.
 
 use kgents_types::json::clip;
 use kgents_types::{Failure, is_label};
@@ -45,7 +45,7 @@ pub(crate) fn read(capabilities: &Fields<'_>) -> Result<Option<Deprecation>, Fai
         if found.is_some() {
             return Err(refused(
                 &format!("`{at}`"),
-                "says again that the agent is deprecated",
+                "repeats the deprecation extension",
             ));
         }
         found = Some(params(&at, &fields)?);
@@ -62,7 +62,7 @@ fn params(at: &str, fields: &Fields<'_>) -> Result<Deprecation, Failure> {
     params.only(&["successor", "reason"])?;
     let successor = params.text("successor", NAME_CHARS_MAX, ONE_LINE)?;
     if !successor.is_empty() && !is_label(&successor) {
-        let what = format!("is no name of an agent: `{}`", clip(&successor, 64));
+        let what = format!("is not a valid agent name: `{}`", clip(&successor, 64));
         return Err(refused(&format!("`{at}.successor`"), &what)
             .hint("1 to 63 lower-case letters, digits and `-`, as `kgents agents list` shows it"));
     }

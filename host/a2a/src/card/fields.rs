@@ -1,5 +1,4 @@
-//! The members of a card's objects, taken one by one with the field named in
-//! every refusal.
+//! Typed access to the fields of a card. Every error names the field.
 
 use std::borrow::Cow;
 
@@ -60,7 +59,7 @@ impl<'a> Fields<'a> {
                 .iter()
                 .find(|(key, _)| key != name && json::looks_like(key, name));
             if let Some((key, _)) = alike {
-                let what = format!("can be taken for {}", self.path(name));
+                let what = format!("could be mistaken for {}", self.path(name));
                 return Err(refused(&self.path(&clip(key, 64)), &what));
             }
         }
@@ -72,8 +71,8 @@ impl<'a> Fields<'a> {
         self.strict(names)?;
         let other = |(key, _): &&(Cow<'_, str>, &RawValue)| !names.contains(&key.as_ref());
         match self.entries.iter().find(other) {
-            Some((key, _)) => Err(refused(&self.path(&clip(key, 64)), "is not known")
-                .hint(format!("known are: {}", names.join(", ")))),
+            Some((key, _)) => Err(refused(&self.path(&clip(key, 64)), "is not a known field")
+                .hint(format!("known fields: {}", names.join(", ")))),
             None => Ok(()),
         }
     }
@@ -182,7 +181,7 @@ fn checked(
     chars_max: usize,
     controls: &[char],
 ) -> Result<String, Failure> {
-    let text = json::string(raw).ok_or_else(|| refused(path, "must be text"))?;
+    let text = json::string(raw).ok_or_else(|| refused(path, "must be a string"))?;
     check_text(path, &text, chars_max, controls)?;
     Ok(text.into_owned())
 }
@@ -204,7 +203,7 @@ pub(crate) fn check_text(
         .chars()
         .any(|char| char.is_control() && !controls.contains(&char))
     {
-        return Err(refused(path, "holds a control character"));
+        return Err(refused(path, "contains a control character"));
     }
     Ok(())
 }

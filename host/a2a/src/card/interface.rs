@@ -1,5 +1,5 @@
-//! Where an agent listens, and in which binding: read from its card, and written into the
-//! one that callers get.
+//! An agent's endpoints and bindings: parsed from its card, and replaced by the mesh's in the
+//! card that callers get.
 
 use std::borrow::Cow;
 
@@ -168,12 +168,15 @@ fn usable(told: Vec<Told>) -> Result<Vec<Interface>, Failure> {
                         format!("is {version} with {}", binding.name()),
                     ))
                 }
-                false => unusable.push(format!("{at} is of version {version}")),
+                false => unusable.push(format!("{at} has version {version}")),
             }
             continue;
         }
         if tenant.contains(['/', '\\']) || matches!(tenant.as_str(), "." | "..") {
-            return Err(refused(&format!("`{at}.tenant`"), "cannot stand in a path"));
+            return Err(refused(
+                &format!("`{at}.tenant`"),
+                "cannot be used in a URL path",
+            ));
         }
         let url = absolute(url, binding);
         let field = format!("`{}url`", if at.is_empty() { at } else { at + "." });
@@ -204,14 +207,15 @@ fn usable(told: Vec<Told>) -> Result<Vec<Interface>, Failure> {
 /// of A2A 0.3, and what it says.
 fn none_usable(top_level: Option<(&str, String)>, unusable: &[String]) -> Failure {
     let failure = match top_level {
-        Some((field, what)) => refused(field, &format!("{what}, which the mesh does not speak")),
+        Some((field, what)) => refused(field, &format!("{what}, which the mesh does not support")),
         None => {
-            let what = format!("has none that the mesh speaks: {}", unusable.join(", "));
+            let what = format!("has no supported interface: {}", unusable.join(", "));
             refused("`supportedInterfaces`", &what)
         }
     };
     failure.hint(
-        "the mesh speaks JSONRPC, HTTP+JSON and GRPC of A2A 1.x, the first two also of 0.2 and 0.3",
+        "the mesh supports JSONRPC, HTTP+JSON and GRPC for A2A 1.x, and the first two for 0.2 \
+         and 0.3",
     )
 }
 
@@ -263,7 +267,7 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
         .bytes()
         .any(|byte| !byte.is_ascii_graphic() || matches!(byte, b'\\' | b'"' | b'<' | b'>'))
     {
-        return Err("holds a character that no URL has".to_owned());
+        return Err("contains a character that is not allowed in a URL".to_owned());
     }
     if url.contains('#') {
         return Err("has a fragment".to_owned());
@@ -276,7 +280,7 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
     }
     let uri: Uri = url
         .parse()
-        .map_err(|_| format!("is no URL: `{}`", clip(url, 128)))?;
+        .map_err(|_| format!("is not a valid URL: `{}`", clip(url, 128)))?;
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
         return Err("must begin with http:// or https://".to_owned());
     }
@@ -285,7 +289,7 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
         .map(http::uri::Authority::as_str)
         .unwrap_or_default();
     if authority.contains('@') {
-        return Err("names a user; use credentials instead".to_owned());
+        return Err("contains a user name; use `credentials` instead".to_owned());
     }
     let host = uri.host().unwrap_or_default();
     let inner = host
@@ -306,10 +310,10 @@ pub(crate) fn check_url(url: &str, binding: Binding) -> Result<(), String> {
             .strip_prefix(':')
             .is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
     if !fits || !port_fits {
-        return Err(format!("has no usable host: `{}`", clip(authority, 128)));
+        return Err(format!("has no valid host: `{}`", clip(authority, 128)));
     }
     if binding == Binding::HttpJson && uri.query().is_some() {
-        return Err("has a query, to which no path can be added".to_owned());
+        return Err("has a query string, so no path can be appended".to_owned());
     }
     Ok(())
 }

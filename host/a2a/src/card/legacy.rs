@@ -1,5 +1,5 @@
-//! What an agent card has for clients and of agents of A2A 0.3: its interfaces stand at
-//! the top of it. A card for both has both, as the official servers write it.
+//! The A2A 0.3 fields of an agent card, which has its interfaces at the top level. A card for
+//! both versions has both sets, as the official servers write it.
 //! Source: A2A 0.3.0 §5.5; a2a-sdk 1.4 for Python, `agent_card_to_dict`.
 
 use kgents_types::{A2A_VERSION_OLD, Binding, Failure, Payload};

@@ -150,7 +150,7 @@ impl Card {
         if bytes.len() > CARD_BYTES_MAX {
             return Err(refused(
                 "the card",
-                &format!("is above {CARD_BYTES_MAX} bytes"),
+                &format!("exceeds {CARD_BYTES_MAX} bytes"),
             ));
         }
         let text = json::text(&bytes).map_err(|broken| match broken {
@@ -368,7 +368,7 @@ fn skills(fields: &Fields<'_>) -> Result<(Vec<Skill>, Vec<String>), Failure> {
         // A2A 1.0.1 §4.4.5: unique within the agent. It is how one is named.
         if skills.iter().any(|skill| skill.id == id) {
             let what = format!(
-                "is `{}`, which an earlier skill has; each needs its own",
+                "is `{}`, the same as an earlier skill; skill ids must be unique",
                 clip(&id, 64)
             );
             return Err(refused(&format!("`skills[{index}].id`"), &what));

@@ -27,7 +27,7 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
         };
         refused(
             &field,
-            &format!("does not fit: {}", clip(&error.inner().to_string(), 200)),
+            &format!("is invalid: {}", clip(&error.inner().to_string(), 200)),
         )
     })?;
     check(&resource)?;
@@ -110,7 +110,7 @@ fn skill(skill: &SpecSkill) -> Skill {
 fn check(resource: &AgentCard) -> Result<(), Failure> {
     let AgentCard { metadata, spec, .. } = resource;
     if !is_label(&metadata.name) {
-        let what = format!("is no RFC 1123 label: `{}`", clip(&metadata.name, 64));
+        let what = format!("is not an RFC 1123 label: `{}`", clip(&metadata.name, 64));
         return Err(
             refused("`metadata.name`", &what).hint("1 to 63 lower-case letters, digits and `-`")
         );
@@ -120,10 +120,13 @@ fn check(resource: &AgentCard) -> Result<(), Failure> {
             return Err(refused("`spec.interfaces`", "is missing or empty").hint(NO_ENDPOINT));
         }
         Some(program) if program.command.first().is_none_or(String::is_empty) => {
-            return Err(refused("`spec.program.command`", "names no program"));
+            return Err(refused("`spec.program.command`", "must name a program"));
         }
         Some(_) if !spec.interfaces.is_empty() => {
-            return Err(refused("`spec.program`", "excludes `spec.interfaces`"));
+            return Err(refused(
+                "`spec.program`",
+                "cannot be combined with `spec.interfaces`",
+            ));
         }
         _ => {}
     }

@@ -1,5 +1,5 @@
-//! Tenants: several agents at one URL, told apart by a name in each request. Which one an
-//! agent of the mesh is belongs to its address; callers cannot choose another.
+//! Tenants: several agents at one URL, distinguished by a name in each request. The tenant is
+//! part of an agent's address; callers cannot choose another.
 //! Source: A2A 1.0.1, AgentInterface.tenant.
 
 use kgents_types::validate::invalid;
@@ -20,9 +20,9 @@ impl Card {
             return Ok(());
         }
         let tenant = json::clip(tenant, 64);
-        let message = format!("`tenant`: the agent's card does not lead to a tenant `{tenant}`");
+        let message = format!("`tenant`: the agent's card has no tenant `{tenant}`");
         Err(invalid(message)
-            .hint("name the agent alone; another tenant has to be registered by a card of its own"))
+            .hint("use the agent's name alone; register other tenants with their own cards"))
     }
 }
 

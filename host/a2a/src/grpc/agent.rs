@@ -1,5 +1,4 @@
-//! A2A over gRPC, towards agents: an operation to a request, its messages and the
-//! status at their end back to payloads.
+//! gRPC client codec: encodes a request to an agent, and decodes its messages and trailers.
 
 use std::collections::VecDeque;
 
@@ -31,7 +30,7 @@ pub struct AgentRequest {
 /// agent is asked.
 pub fn ask(operation: &Operation, tenant: &str, bytes_max: usize) -> Result<AgentRequest, Failure> {
     let odd = || {
-        let message = format!("`{}` is not an agent's to answer", operation.name());
+        let message = format!("`{}` cannot be forwarded to an agent", operation.name());
         Failure::new(kgents_types::FailureKind::Internal, message)
     };
     let (shape, params) = crate::upstream::asked(operation)?;
@@ -78,7 +77,7 @@ impl AgentResponses {
         } else if status != StatusCode::OK {
             self.fail(by_status(status));
         } else if !is_grpc(headers) {
-            self.fail(invalid("the agent's answer is not gRPC"));
+            self.fail(invalid("the agent's response is not gRPC"));
         }
     }
 
@@ -93,13 +92,15 @@ impl AgentResponses {
                 Ok(None) => return,
                 // Who sends messages without end is not listened to until the deadline.
                 Ok(Some(_)) if !self.method.streams && !self.ready.is_empty() => {
-                    self.fail(invalid("the agent's answer holds more than one message"));
+                    self.fail(invalid(
+                        "the agent's response contains more than one message",
+                    ));
                 }
                 Ok(Some(message)) => match self.read(message) {
                     Ok(payload) => self.ready.push_back(Ok(payload)),
                     Err(failure) => self.fail(failure),
                 },
-                Err(unread) => self.fail(invalid(format!("the agent answered {unread}"))),
+                Err(unread) => self.fail(invalid(format!("the agent sent {unread}"))),
             }
         }
     }
@@ -113,9 +114,9 @@ impl AgentResponses {
             Some(status) if status.code != 0 => self.fail(rpc_status_failure(&status)),
             Some(_) if !self.frames.is_inside() => self.is_over = true,
             Some(_) => self.fail(invalid(
-                "the agent's answer ended in the middle of a message",
+                "the agent's response ended in the middle of a message",
             )),
-            None => self.fail(invalid("the agent's answer ended without a status")),
+            None => self.fail(invalid("the agent's response ended without a status")),
         }
     }
 
@@ -131,17 +132,17 @@ impl AgentResponses {
     /// The agent's, or `InvalidAgentResponse` where there is none, or more than one.
     pub fn only(mut self) -> Result<Payload, Failure> {
         let last = self.ready.pop_back();
-        last.unwrap_or_else(|| Err(invalid("the agent's answer holds no message")))
+        last.unwrap_or_else(|| Err(invalid("the agent's response contains no message")))
     }
 
     fn read(&self, bytes: Bytes) -> Result<Payload, Failure> {
         let Some(response) = message(self.method.response) else {
             return Ok(Payload::trusted(Bytes::from_static(b"{}")));
         };
-        let odd = |what: String| invalid(format!("in the agent's answer, {what}"));
+        let odd = |what: String| invalid(format!("in the agent's response, {what}"));
         let payload = unpack(response, &bytes).map_err(|broken| odd(broken.to_string()))?;
-        let text =
-            json::text(payload.as_bytes()).map_err(|_| odd("there is no JSON".to_owned()))?;
+        let text = json::text(payload.as_bytes())
+            .map_err(|_| odd("the message is not valid JSON".to_owned()))?;
         result_metadata::check(text, self.shape).map_err(invalid)?;
         Ok(payload.translated_from(Dialect::Protobuf, bytes))
     }

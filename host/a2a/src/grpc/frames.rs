@@ -1,5 +1,5 @@
-//! Messages within a body: a byte that says whether it is compressed, four of its
-//! length, and the message. Source: gRPC over HTTP/2, "Length-Prefixed-Message".
+//! gRPC framing: a compression flag, a four-byte length and the message.
+//! Source: gRPC over HTTP/2, "Length-Prefixed-Message".
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -10,10 +10,10 @@ pub const PREFIX: usize = 5;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Its first byte says that it is compressed.
-    #[error("a compressed message, which nobody asked for")]
+    #[error("an unexpected compressed message")]
     Compressed,
     /// Its first byte is neither 0 nor 1.
-    #[error("a frame that is none of gRPC")]
+    #[error("an invalid gRPC frame")]
     NoFrame,
     /// It is longer than is read.
     #[error("a message of more than {0} bytes")]

@@ -1,6 +1,5 @@
-//! A2A over gRPC, towards callers: the head and the one message of a request to a
-//! [`Call`], payloads to messages. The messages themselves are `protobuf`'s.
-//! Source: A2A 1.0.1 §10, gRPC over HTTP/2.
+//! gRPC server codec: decodes a request to a [`Call`] and encodes payloads as messages, using
+//! `protobuf`. Source: A2A 1.0.1 §10, gRPC over HTTP/2.
 //!
 //! The agent is named by `tenant`, since gRPC has no paths of ours; without it the
 //! mesh routes.
@@ -55,14 +54,14 @@ pub fn requested_method(head: &RequestHead<'_>) -> Result<&'static Method, Failu
     if head.method != Verb::POST {
         return Err(Failure::new(
             FailureKind::MethodNotAllowed,
-            "gRPC is asked by POST",
+            "gRPC requires POST",
         ));
     }
     let found = head.path.strip_prefix(PATH).and_then(method);
     let found = found.ok_or_else(|| {
         let message = format!("no such method: `{}`", clip(head.path, 128));
         Failure::new(FailureKind::UnknownMethod, message)
-            .hint("the mesh speaks lf.a2a.v1.A2AService")
+            .hint("the mesh serves lf.a2a.v1.A2AService")
     })?;
     let kind = head
         .headers
@@ -98,22 +97,23 @@ pub fn only_message(body: &[u8], bytes_max: usize) -> Result<Bytes, Failure> {
     let message = frames.step().map_err(unread)?;
     match message {
         Some(message) if !frames.is_inside() => Ok(message),
-        Some(_) => Err(malformed("the body holds more than one message")),
-        None => Err(malformed("the body ends before its message")),
+        Some(_) => Err(malformed("the body contains more than one message")),
+        None => Err(malformed("the body ends before its message is complete")),
     }
 }
 
 fn malformed(what: &str) -> Failure {
-    Failure::new(FailureKind::Malformed, what).hint("send one frame of gRPC with one message")
+    Failure::new(FailureKind::Malformed, what).hint("send one gRPC frame with one message")
 }
 
 fn unread(why: FrameError) -> Failure {
     match why {
-        FrameError::Compressed => {
-            Failure::new(FailureKind::MediaType, "compressed messages are not read")
-                .hint("send them without compression")
-        }
-        FrameError::NoFrame => malformed("the body is no frame of gRPC"),
+        FrameError::Compressed => Failure::new(
+            FailureKind::MediaType,
+            "compressed messages are not supported",
+        )
+        .hint("send them without compression"),
+        FrameError::NoFrame => malformed("the body is not a gRPC frame"),
         FrameError::TooLarge(max) => crate::ingress::too_large(max),
     }
 }
@@ -125,7 +125,7 @@ fn unread(why: FrameError) -> Failure {
 /// is no agent's name, `TooLarge` for headers beyond what is kept of them.
 pub fn decode(head: &RequestHead<'_>, method: &Method, message: &Bytes) -> Result<Call, Failure> {
     let request = crate::protobuf::message(method.request)
-        .ok_or_else(|| Failure::new(FailureKind::Internal, "a method without a request"))?;
+        .ok_or_else(|| Failure::new(FailureKind::Internal, "the method has no request type"))?;
     let tenant = request
         .by_name("tenant")
         .map_or(0, |(_, field)| field.number);
@@ -182,7 +182,7 @@ fn target(tenant: &str) -> Result<(Target, Option<String>), Failure> {
     }
     let message = format!("no agent is named `{}`", clip(tenant, 64));
     Err(Failure::new(FailureKind::UnknownAgent, message)
-        .hint("`tenant` is an agent's name in this mesh"))
+        .hint("in this mesh, `tenant` is the agent's name"))
 }
 
 /// The answer to `method` that a payload is, in its frame.
@@ -193,11 +193,11 @@ pub fn answer(method: &Method, payload: &Payload) -> Result<Bytes, Failure> {
     let odd = |what: String| {
         Failure::new(
             FailureKind::InvalidAgentResponse,
-            format!("in the answer, {what}"),
+            format!("in the response, {what}"),
         )
     };
     let framed =
-        |message: &[u8]| frame(message).ok_or_else(|| odd("there is too much of it".to_owned()));
+        |message: &[u8]| frame(message).ok_or_else(|| odd("the message is too large".to_owned()));
     if let Some(message) = payload.in_dialect(Dialect::Protobuf) {
         return framed(message);
     }

@@ -1,5 +1,5 @@
-//! How a call ended, as headers at its end. Source: gRPC over HTTP/2, "Responses";
-//! the codes are those of the one table of failures.
+//! Encodes and decodes gRPC status trailers, with the codes of `kgents_types::error_codes`.
+//! Source: gRPC over HTTP/2, "Responses".
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! Which request a method and path are, before any byte of the body is read.
+//! Matches a request's method and path to an endpoint, before the body is read.
 
 mod route;
 
@@ -150,7 +150,7 @@ fn task_id(raw: &str) -> Result<Cow<'_, str>, Refusal> {
     query::segment(raw).ok_or_else(|| {
         let failure = Failure::new(
             FailureKind::TaskNotFound,
-            "the path holds no usable task id",
+            "the path contains an invalid task id",
         )
         .hint("percent-encode the id; `/`, `\\`, `.` and `..` cannot be part of a path");
         Refusal::new(failure, ReplyShape::new(ReplyBinding::HttpJson))
@@ -286,7 +286,10 @@ fn only<'a>(
 }
 
 fn not_allowed(method: &Method, allow: &str, reply: ReplyShape) -> Refusal {
-    let message = format!("this path does not take `{}`", clip(method.as_str(), 16));
+    let message = format!(
+        "method `{}` is not allowed on this path",
+        clip(method.as_str(), 16)
+    );
     let failure = Failure::new(FailureKind::MethodNotAllowed, message)
         .hint(format!("use {allow}"))
         .fact(ALLOW_FACT, allow);
@@ -300,9 +303,9 @@ fn unknown(path: &str, rest: &str, reply: ReplyShape) -> Refusal {
         format!("no such path: `{}`", clip(path, 128)),
     );
     let failure = if has_tenant(rest) {
-        failure.hint("this mesh has no tenants; leave the tenant out of the path")
+        failure.hint("this mesh has no tenants; remove the tenant from the path")
     } else {
-        failure.hint("see the agent card for the paths of A2A, and /v1/agents for the mesh's own")
+        failure.hint("see the agent card for the A2A paths, and /v1/agents for the mesh's REST API")
     };
     Refusal::new(failure, reply)
 }

@@ -1,4 +1,4 @@
-//! What a request can be by its method and path; `path` finds out which one is.
+//! The HTTP endpoints of the mesh.
 
 use std::borrow::Cow;
 

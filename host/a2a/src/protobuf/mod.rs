@@ -1,5 +1,5 @@
-//! A2A's protobuf messages to their JSON and back. Source: `a2a.proto` of A2A
-//! 1.0.1, verbatim beside this file and read as it is; ProtoJSON.
+//! Converts A2A messages between protobuf and ProtoJSON. Source: `a2a.proto` of A2A 1.0.1, a
+//! verbatim copy beside this file.
 //!
 //! Nothing is lost on the way. What the schema does not know travels along:
 //! protobuf fields in one member of their JSON object ([`FIELDS_MEMBER`]), members
@@ -76,8 +76,7 @@ impl<'a> Place<'a> {
     pub(crate) fn deeper(mut self) -> Result<Self, CodecError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            let what =
-                format!("is nested deeper than the {DEPTH_MAX} messages that protobuf takes");
+            let what = format!("exceeds protobuf's nesting limit of {DEPTH_MAX} messages");
             return Err(self.broken(what));
         }
         Ok(self)

@@ -23,8 +23,9 @@ const FOR_URLS: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, LENIENT);
 /// # Errors
 /// What is no JSON of this message, with the member named.
 pub fn pack(message: &Message, text: &[u8]) -> Result<Vec<u8>, CodecError> {
-    let text = json::text(text).map_err(|_| Place::TOP.broken("is no JSON"))?;
-    let raw: &RawValue = serde_json::from_str(text).map_err(|_| Place::TOP.broken("is no JSON"))?;
+    let text = json::text(text).map_err(|_| Place::TOP.broken("is not valid JSON"))?;
+    let raw: &RawValue =
+        serde_json::from_str(text).map_err(|_| Place::TOP.broken("is not valid JSON"))?;
     let mut writer = Writer::default();
     members(message, raw, &mut writer, &Place::TOP)?;
     Ok(writer.finish())
@@ -57,7 +58,7 @@ fn members(
                     return Err(here.broken("is given twice"));
                 }
                 if field.group.is_some_and(|group| groups.contains(&group)) {
-                    return Err(here.broken("is given beside another of which only one may be"));
+                    return Err(here.broken("conflicts with another field of the same oneof"));
                 }
                 groups.extend(field.group);
                 member(field, value, writer, &here)?
@@ -89,7 +90,7 @@ fn returned(
 ) -> Result<(), CodecError> {
     let odd = || {
         at.field(FIELDS_MEMBER)
-            .broken("holds no fields of protobuf")
+            .broken("does not contain valid protobuf fields")
     };
     let fields = json::string(raw).and_then(|text| PLAIN.decode(text.as_bytes()).ok());
     for record in Records::new(&fields.ok_or_else(odd)?) {
@@ -115,7 +116,7 @@ fn member(
                 serde_json::from_str(raw.get()).map_err(|_| at.broken("must be an array"))?;
             for element in elements {
                 if !one(field.kind, field.number, element, writer, at)? {
-                    return Err(at.broken("has an element that protobuf cannot hold"));
+                    return Err(at.broken("has an element that protobuf cannot represent"));
                 }
             }
         }
@@ -127,7 +128,7 @@ fn member(
                 writer.long(1, name.as_bytes());
                 let here = at.field(name).deeper()?;
                 if !one(field.kind, 2, value, writer, &here)? {
-                    return Err(here.broken("is nothing that protobuf can hold"));
+                    return Err(here.broken("cannot be represented in protobuf"));
                 }
                 writer.end(entry);
             }
@@ -201,6 +202,6 @@ fn int32(raw: &RawValue, at: &Place<'_>) -> Result<u64, CodecError> {
             number.fract() == 0.0 && (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number);
         fits.then_some(number as i64)
     });
-    let number = number.ok_or_else(|| at.broken("must be a whole number of 32 bits"))?;
+    let number = number.ok_or_else(|| at.broken("must be a 32-bit integer"))?;
     Ok(number as u64)
 }

@@ -1,5 +1,4 @@
-//! The messages, enumerations and methods of `a2a.proto`, read from its text
-//! once, when the first message comes.
+//! Parses the messages, enums and methods of `a2a.proto`, once, on first use.
 
 use std::sync::LazyLock;
 

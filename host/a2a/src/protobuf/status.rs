@@ -1,6 +1,5 @@
-//! google.rpc.Status: what a failure is in gRPC. Its details are messages of any
-//! kind; of two kinds the members are known, others are carried whole.
-//! Source: google/rpc/status.proto, code.proto; ProtoJSON for Any.
+//! Encodes and decodes google.rpc.Status. Two detail types are converted field by field; others
+//! are kept as opaque bytes. Source: google/rpc/status.proto, code.proto; ProtoJSON for Any.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -79,7 +78,8 @@ impl Status {
             match (record.number, record.value) {
                 (1, Wire::Varint(value)) => code = u32::try_from(value).unwrap_or(2),
                 (2, Wire::Long(value)) => {
-                    text = std::str::from_utf8(value).map_err(|_| at.broken("has no text"))?;
+                    text =
+                        std::str::from_utf8(value).map_err(|_| at.broken("is not valid UTF-8"))?;
                 }
                 (3, Wire::Long(any)) => {
                     if details.len() > 1 {

@@ -179,19 +179,19 @@ fn what_does_not_fit_is_refused_by_name() {
         (
             "Part",
             r#"{"text":"a","url":"b"}"#,
-            "`url` is given beside another of which only one may be",
+            "`url` conflicts with another field of the same oneof",
         ),
         ("Part", r#"{"raw":"?"}"#, "`raw` must be base64"),
         ("Part", r#"{"metadata":[]}"#, "`metadata` must be an object"),
         (
             "GetTaskRequest",
             r#"{"historyLength":1.5}"#,
-            "`historyLength` must be a whole number of 32 bits",
+            "`historyLength` must be a 32-bit integer",
         ),
         (
             "GetTaskRequest",
             r#"{"historyLength":3000000000}"#,
-            "`historyLength` must be a whole number of 32 bits",
+            "`historyLength` must be a 32-bit integer",
         ),
         (
             "TaskArtifactUpdateEvent",
@@ -203,23 +203,27 @@ fn what_does_not_fit_is_refused_by_name() {
         assert_eq!(refused(name, json), expected, "{json}");
     }
     let cases: [(&str, &[u8], &str); 7] = [
-        ("Task", b"\x0a\x05a", "the message is no protobuf message"),
-        ("Task", b"\x0a\x01a\x0a\x01b", "`id` is there twice"),
+        (
+            "Task",
+            b"\x0a\x05a",
+            "the message is not a valid protobuf message",
+        ),
+        ("Task", b"\x0a\x01a\x0a\x01b", "`id` is given twice"),
         (
             "Task",
             b"\x08\x01",
-            "`id` is of another type than A2A has it",
+            "`id` has a different type than A2A specifies",
         ),
         ("Task", b"\x0a\x01\xff", "`id` is not UTF-8"),
         (
             "Part",
             b"\x0a\x01a\x1a\x01b",
-            "`url` is there beside another of which only one may be",
+            "`url` conflicts with another field of the same oneof",
         ),
         (
             "Part",
             b"\x22\x09\x11\0\0\0\0\0\0\xf0\x7f",
-            "`data` is a number that JSON cannot hold",
+            "`data` is a number that JSON cannot represent",
         ),
         ("Part", b"\x22\x00", "`data` has no value"),
     ];

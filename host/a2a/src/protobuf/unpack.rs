@@ -1,6 +1,5 @@
-//! Protobuf to JSON. A field that is there twice, or of another type than the
-//! schema has, is refused: parsers differ in what they make of it, and the agent
-//! gets the bytes that came.
+//! Protobuf to JSON. A duplicate field or a wrong wire type is rejected: parsers disagree about
+//! them, and the agent receives the original bytes.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -124,17 +123,17 @@ fn check<'a>(
             (is_long, record.value),
             (true, Wire::Long(_)) | (false, Wire::Varint(_))
         ) {
-            return Err(here.broken("is of another type than A2A has it"));
+            return Err(here.broken("has a different type than A2A specifies"));
         }
         let is_seen = seen
             .get_mut(index)
             .is_some_and(|seen| std::mem::replace(seen, true));
         if is_seen && field.shape == Shape::One {
-            return Err(here.broken("is there twice"));
+            return Err(here.broken("is given twice"));
         }
         if let Some(group) = field.group {
             if groups.contains(&group) {
-                return Err(here.broken("is there beside another of which only one may be"));
+                return Err(here.broken("conflicts with another field of the same oneof"));
             }
             groups.push(group);
         }
@@ -225,7 +224,7 @@ fn one(kind: Kind, value: Wire<'_>, out: &mut Vec<u8>, at: &Place<'_>) -> Result
         (Kind::Struct, Wire::Long(bytes)) => unpack_struct(bytes, out, &at.deeper()?)?,
         (Kind::Value, Wire::Long(bytes)) => unpack_value(bytes, out, &at.deeper()?)?,
         (Kind::Timestamp, Wire::Long(bytes)) => json(&timestamp(bytes, at)?, out),
-        _ => return Err(at.broken("is of another type than A2A has it")),
+        _ => return Err(at.broken("has a different type than A2A specifies")),
     }
     Ok(())
 }
@@ -237,12 +236,12 @@ fn timestamp(bytes: &[u8], at: &Place<'_>) -> Result<String, CodecError> {
         match (record.number, record.value) {
             (1, Wire::Varint(value)) => moment.seconds = value as i64,
             (2, Wire::Varint(value)) => moment.nanos = value as i32,
-            _ => return Err(at.broken("is no moment")),
+            _ => return Err(at.broken("is not a valid timestamp")),
         }
     }
     moment
         .text()
-        .ok_or_else(|| at.broken("is no moment of the years 1 to 9999"))
+        .ok_or_else(|| at.broken("is not a timestamp in the years 1 to 9999"))
 }
 
 /// Members that came from JSON once. One that the schema knows is taken only where
@@ -254,7 +253,7 @@ fn returned(
     object: &mut Object<'_>,
     at: &Place<'_>,
 ) -> Result<(), CodecError> {
-    let odd = || at.broken(format!("has no members of JSON in field {MEMBERS_FIELD}"));
+    let odd = || at.broken(format!("has no valid JSON object in field {MEMBERS_FIELD}"));
     let text = [b"{", members, b"}"].concat();
     let text = json::text(&text).map_err(|_| odd())?;
     let entries: Entries<'_> = serde_json::from_str(text).map_err(|_| odd())?;

@@ -35,7 +35,7 @@ pub(crate) fn unpack_struct(
     for record in Records::new(bytes) {
         let record = record.map_err(|()| no_message(at))?;
         let (ELEMENTS, Wire::Long(entry)) = (record.number, record.value) else {
-            return Err(at.broken("is no object"));
+            return Err(at.broken("is not an object"));
         };
         let (name, value) = entry_of(entry, at)?;
         let here = at.field(name);
@@ -73,7 +73,7 @@ pub(crate) fn unpack_value(
             for (index, record) in Records::new(values).enumerate() {
                 let record = record.map_err(|()| no_message(at))?;
                 let (ELEMENTS, Wire::Long(value)) = (record.number, record.value) else {
-                    return Err(at.broken("is no list"));
+                    return Err(at.broken("is not a list"));
                 };
                 if index > 0 {
                     out.push(b',');
@@ -82,7 +82,7 @@ pub(crate) fn unpack_value(
             }
             out.push(b']');
         }
-        _ => return Err(at.broken("has a value of no known kind")),
+        _ => return Err(at.broken("has a value of an unknown kind")),
     }
     Ok(())
 }
@@ -90,7 +90,7 @@ pub(crate) fn unpack_value(
 fn unpack_number(number: f64, out: &mut Vec<u8>, at: &Place<'_>) -> Result<(), CodecError> {
     let is_whole = number.fract() == 0.0 && number.abs() < WHOLE_MAX;
     if !number.is_finite() {
-        return Err(at.broken("is a number that JSON cannot hold"));
+        return Err(at.broken("is a number that JSON cannot represent"));
     }
     if is_whole && !(number == 0.0 && number.is_sign_negative()) {
         unpack::json(&(number as i64), out);
@@ -115,7 +115,7 @@ pub(crate) fn entry_of<'a>(
                 name.replace(text).is_some()
             }
             (VALUE, found) => value.replace(found).is_some(),
-            _ => return Err(at.broken("has an entry that is none")),
+            _ => return Err(at.broken("has an invalid map entry")),
         };
         if twice {
             return Err(at.broken("has an entry with two names or values"));

@@ -1,4 +1,4 @@
-//! The encoding of protobuf, without any schema. Source: protobuf.dev, "Encoding".
+//! The protobuf wire format, without a schema. Source: protobuf.dev, "Encoding".
 
 use bytes::Bytes;
 
@@ -214,8 +214,8 @@ pub fn with_text(bytes: &Bytes, number: u32, text: &str) -> Result<(Bytes, Strin
             Wire::Long(value) => std::str::from_utf8(value).ok(),
             _ => None,
         };
-        let value =
-            value.ok_or_else(|| Place::TOP.broken(format!("has no text in field {number}")))?;
+        let value = value
+            .ok_or_else(|| Place::TOP.broken(format!("has no valid string in field {number}")))?;
         if said.replace(value).is_some() {
             return Err(Place::TOP.broken(format!("has field {number} twice")));
         }
@@ -238,5 +238,5 @@ pub fn with_text(bytes: &Bytes, number: u32, text: &str) -> Result<(Bytes, Strin
 
 /// Bytes that are no records.
 pub(crate) fn no_message(at: &Place<'_>) -> CodecError {
-    at.broken("is no protobuf message")
+    at.broken("is not a valid protobuf message")
 }

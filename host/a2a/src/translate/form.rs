@@ -1,5 +1,5 @@
-//! How a table says what becomes of an object, and the walk over it. One table serves
-//! both ways.
+//! Declarative field mappings between A2A versions, and the walker that applies them in either
+//! direction.
 
 use std::borrow::Cow;
 

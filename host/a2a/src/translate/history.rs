@@ -1,5 +1,5 @@
-//! How much of a task's history an answer has. In A2A 1.0 a length of 0 is none of it, in
-//! 0.3 it is all: an agent of 0.3 cannot be told to leave it out.
+//! Removes task history from responses. `historyLength: 0` means none in A2A 1.0 and all in
+//! 0.3, so a 0.3 agent cannot be asked to omit it.
 
 use kgents_types::Payload;
 

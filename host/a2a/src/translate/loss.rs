@@ -1,4 +1,4 @@
-//! What could not be carried over, told in the answer itself, as an extension.
+//! Lists the fields lost in translation, in an extension of the response.
 
 use std::borrow::Cow;
 

@@ -1,14 +1,10 @@
-//! A2A in its other dialects: every object of a request or an answer to what A2A 1.0
-//! makes of it, and back.
+//! Translates requests and responses between A2A 1.0 and 0.3.
 //!
-//! Reading order: `form` (how a table says what becomes of an object, and the walk over
-//! it), `v03` (the tables of A2A 0.3 as JSON-RPC has it), `v03_rest` (as its HTTP+JSON
-//! has it), `part`, `push` and `history` (what no table can say), `loss` (what is said of
-//! what has no place).
+//! Reading order: `form` (field mappings), `v03` (mappings for JSON-RPC), `v03_rest` (for
+//! HTTP+JSON), `part`, `push` and `history` (special cases), `loss` (reports dropped fields).
 //!
-//! Invariants: what is not known stays where it is, as the text it was, wherever the
-//! other side may read it; what is left out of an answer or request is named; the walk
-//! is as deep as A2A's own objects, whatever the input.
+//! Invariants: unknown fields are kept verbatim wherever the receiver accepts them. Every
+//! dropped field is reported. Recursion depth is bounded by A2A's schema, not by the input.
 
 mod form;
 mod history;

@@ -1,4 +1,4 @@
-//! Parts: A2A 0.3 keeps files in an object of their own and data always in an object.
+//! Translates parts. A2A 0.3 nests a file in its own object and requires data to be an object.
 
 use super::form::{Form, PLAIN, Record, Translation, Value, Way, inside};
 

@@ -1,5 +1,5 @@
-//! Push configurations: A2A 0.3 keeps them in an object beside the task's id, its
-//! HTTP+JSON names them by a path.
+//! Translates push configurations. A2A 0.3 nests them beside the task id, and its HTTP+JSON
+//! binding identifies them by a resource name.
 
 use super::form::{Form, PLAIN, Record, Translation, Value, Way, inside, quoted};
 

@@ -1,5 +1,5 @@
-//! Both ways of every table: by examples from the official SDKs, and for what nobody
-//! thought of.
+//! Tests every mapping in both directions, with examples from the official SDKs and with
+//! generated input.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! A2A 0.3 as JSON-RPC has it. Source: A2A 0.3.0, specification/json/a2a.json.
+//! Mappings for A2A 0.3 over JSON-RPC. Source: A2A 0.3.0, specification/json/a2a.json.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! A2A 0.3 as its HTTP+JSON has it: ProtoJSON of its own protocol buffers. Its official
-//! clients and servers refuse members that they do not know, so none are sent.
+//! Mappings for A2A 0.3 over HTTP+JSON, which uses ProtoJSON. The official clients and servers
+//! reject unknown fields, so none are sent.
 //! Source: A2A 0.3.0, specification/grpc/a2a.proto; a2a-sdk 0.3.26 for Python.
 
 use std::borrow::Cow;

@@ -1,6 +1,5 @@
-//! One pass over a JSON object that takes the members that matter, notes what is
-//! ambiguous, and skips the rest. A fault does not stop the pass, so that what is
-//! not JSON at all is still found to be that.
+//! Single-pass JSON object reader: extracts selected members, records ambiguities and skips the
+//! rest. A fault does not stop the pass, so a later syntax error is still reported.
 
 use std::fmt;
 
@@ -213,7 +212,7 @@ impl Visitor<'_> for Key {
     }
 
     fn visit_bytes<E: serde::de::Error>(self, _: &[u8]) -> Result<Found, E> {
-        Err(E::custom("a member's name is not text"))
+        Err(E::custom("a field name is not a valid string"))
     }
 }
 
@@ -294,7 +293,11 @@ impl Fault {
         match self {
             Self::Duplicate { at, name } => format!("{} is given twice", path(at, name)),
             Self::Lookalike { at, name, found } => {
-                format!("{} can be taken for {}", path(at, found), path(at, name))
+                format!(
+                    "{} could be mistaken for {}",
+                    path(at, found),
+                    path(at, name)
+                )
             }
             Self::Kind { at, name, wanted } => format!("{} must be {wanted}", path(at, name)),
         }

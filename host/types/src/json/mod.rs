@@ -1,12 +1,11 @@
-//! Reading JSON so that a field has exactly one meaning.
+//! Strict JSON reading that prevents parser differentials.
 //!
-//! The mesh judges a request by a few of its fields and sends the bytes on as
-//! they came. An agent whose parser reads those bytes another way (the last of
-//! two duplicates, `task_id` for `taskId`, Go's case-insensitive names) would do
-//! something that was never judged. So wherever a field matters, a duplicate or
-//! a name that a lenient parser would take for it is a fault.
-//! Source: our decision; RFC 8259 §4 leaves duplicates undefined, ProtoJSON
-//! accepts the proto's own snake_case names, Go's encoding/json folds case.
+//! The mesh authorizes a request by a few of its fields and forwards the original bytes. An
+//! agent whose parser reads them differently (the last of two duplicates, `task_id` for
+//! `taskId`, Go's case-insensitive names) would do something that was never authorized. So for
+//! those fields a duplicate, or a name that a lenient parser would accept, is an error.
+//! Source: our decision; RFC 8259 §4 leaves duplicates undefined, ProtoJSON accepts the proto's
+//! snake_case names, Go's encoding/json folds case.
 
 pub mod members;
 
@@ -50,7 +49,7 @@ pub fn read<'de, T: Members<'de>>(text: &'de str, members: &mut T) -> Result<(),
 /// Checks that bytes are UTF-8 and nested no deeper than [`DEPTH_MAX`].
 pub fn text(body: &[u8]) -> Result<&str, ReadError> {
     let text = std::str::from_utf8(body).map_err(|error| {
-        ReadError::Syntax(format!("not UTF-8 after byte {}", error.valid_up_to()))
+        ReadError::Syntax(format!("invalid UTF-8 after byte {}", error.valid_up_to()))
     })?;
     if depth_fits(text) {
         Ok(text)
@@ -184,7 +183,8 @@ impl<'de> Visitor<'de> for EntriesVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Entries<'de>, A::Error> {
         let mut entries = Vec::new();
         while let Some(raw) = map.next_key::<&RawValue>()? {
-            let name = string(raw).ok_or_else(|| A::Error::custom("a name is not text"))?;
+            let name = string(raw)
+                .ok_or_else(|| A::Error::custom("a field name is not a valid string"))?;
             entries.push((name, map.next_value()?));
         }
         Ok(Entries(entries))

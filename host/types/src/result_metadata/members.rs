@@ -1,4 +1,4 @@
-//! The members of an agent's answer that matter, in every shape it can have.
+//! The fields that the mesh reads from each shape of agent response.
 
 use serde::de::MapAccess;
 use serde_json::value::RawValue;

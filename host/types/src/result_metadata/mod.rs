@@ -1,4 +1,4 @@
-//! What the mesh has to know of an agent's answer; the rest passes raw.
+//! Validates an agent's response and extracts its task id, state and token usage.
 //! Source: A2A 1.0.1, SendMessageResponse, StreamResponse, Task.
 
 mod members;
@@ -66,19 +66,19 @@ pub fn check(text: &str, shape: Shape) -> Result<(), String> {
         return Ok(());
     }
     let seen = read(text).map_err(|broken| match broken {
-        ReadError::Syntax(detail) => format!("the answer is not JSON: {detail}"),
-        ReadError::Fault(fault) => format!("in the answer, {}", fault.sentence()),
+        ReadError::Syntax(detail) => format!("the response is not valid JSON: {detail}"),
+        ReadError::Fault(fault) => format!("in the response, {}", fault.sentence()),
     })?;
-    let wrong = |what: &str| Err(format!("the answer must {what}"));
+    let wrong = |what: &str| Err(format!("the response must {what}"));
     let updates = usize::from(seen.has_status) + usize::from(seen.has_artifact);
     let wholes = usize::from(seen.has_task) + usize::from(seen.has_message);
     match shape {
         Shape::Message if wholes != 1 || updates != 0 => {
-            return wrong("hold exactly one of `task` and `message`");
+            return wrong("contain exactly one of `task` and `message`");
         }
         Shape::Stream if wholes + updates != 1 => {
             return wrong(
-                "hold exactly one of `task`, `message`, `statusUpdate`, `artifactUpdate`",
+                "contain exactly one of `task`, `message`, `statusUpdate`, `artifactUpdate`",
             );
         }
         Shape::Task if wholes + updates != 0 || !seen.bare.has_status => {
@@ -98,7 +98,7 @@ pub fn check(text: &str, shape: Shape) -> Result<(), String> {
     };
     let id = raw.and_then(json::string).unwrap_or_default();
     if id.is_empty() {
-        return wrong(&format!("name its task in `{field}`"));
+        return wrong(&format!("identify its task in `{field}`"));
     }
     check_id(field, &id).map_err(|failure| failure.message)
 }
