@@ -5,7 +5,7 @@ use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Vis
 
 use crate::name::is_label;
 use crate::operation::{Amount, CONSUMERS_DEFAULT, CONSUMERS_MAX, Operation, Unclear};
-use crate::plan::unclear;
+use crate::usage::unclear;
 
 /// One operation's name and the keys it may have besides `operation`.
 struct Form {

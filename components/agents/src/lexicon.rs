@@ -1,6 +1,7 @@
 //! The word lists of the grammars. Any other word is a name or is not understood.
 
-use crate::asking::ASKING;
+use crate::question_words::ASKING;
+use crate::token::Token;
 
 /// Move tokens to an account.
 pub const ALLOCATE: [&str; 27] = [
@@ -284,4 +285,23 @@ pub fn may_name(word: &str) -> bool {
         &FUNCTION,
     ];
     !lists.iter().any(|list| list.contains(&word))
+}
+
+/// The message without "hey b-gent," in front.
+pub(crate) fn without_address<'a>(tokens: &'a [Token], agent: &str) -> &'a [Token] {
+    let bare = agent.replace('-', "");
+    let greeting = tokens
+        .iter()
+        .take_while(|token| token.is_one_of(&FILLER) || matches!(token, Token::Comma))
+        .count();
+    let named = tokens
+        .get(greeting)
+        .is_some_and(|token| token.is_one_of(&[agent, &bare]));
+    let skipped = if named { greeting + 1 } else { 0 };
+    let rest = tokens.get(skipped..).unwrap_or_default();
+    let marks = rest
+        .iter()
+        .take_while(|token| matches!(token, Token::Comma | Token::Stop))
+        .count();
+    rest.get(marks..).unwrap_or_default()
 }

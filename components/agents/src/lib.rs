@@ -14,7 +14,7 @@
 //! [`command`] (moving tokens), [`question`] (b-gent's questions), [`library`] (l-gent),
 //! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply).
 
-pub mod asking;
+pub mod command;
 pub mod exact;
 pub mod json;
 pub mod lexicon;
@@ -23,12 +23,12 @@ mod mood;
 pub mod name;
 pub mod number;
 pub mod operation;
-pub mod order;
 pub mod phrase;
 pub mod plan;
 pub mod question;
-mod slot;
+pub mod question_words;
 pub mod token;
+pub mod usage;
 
 #[cfg(target_family = "wasm")]
 mod component;

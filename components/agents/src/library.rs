@@ -1,10 +1,10 @@
 //! Parses questions to l-gent: list the agents, describe one, or otherwise search by the text.
 
-use crate::lexicon::{DETERMINER, FILLER, PRONOUN};
+use crate::lexicon::{DETERMINER, FILLER, PRONOUN, without_address};
 use crate::name::label;
 use crate::operation::{Operation, Unclear};
-use crate::plan::{LIBRARY_EXAMPLES, TEXT_BYTES_MAX, unclear, without_address};
-use crate::token::{Token, tokens};
+use crate::token::{TEXT_BYTES_MAX, Token, tokens};
+use crate::usage::{LIBRARY_EXAMPLES, unclear};
 
 /// What a directory is of.
 const AGENTS: [&str; 11] = [

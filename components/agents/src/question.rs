@@ -6,8 +6,8 @@ use crate::mood::{has_number, is_pair};
 use crate::name::label;
 use crate::number::{self, Reading};
 use crate::operation::{CONSUMERS_DEFAULT, CONSUMERS_MAX, Operation, Unclear};
-use crate::plan::unbudgeted;
 use crate::token::Token;
+use crate::usage::unclear_to_budget_agent;
 
 /// Words that ask for figures wherever they stand.
 const FIGURES: [&str; 30] = [
@@ -108,7 +108,7 @@ pub fn read(tokens: &[Token]) -> Result<Operation, Unclear> {
     } else {
         "this was not understood; b-gent tells balances and top consumers, allocates and settles tokens"
     };
-    Err(unbudgeted(refusal))
+    Err(unclear_to_budget_agent(refusal))
 }
 
 #[inline(never)]
@@ -191,7 +191,7 @@ fn count(tokens: &[Token]) -> Result<u32, Unclear> {
             .filter(|count| (1..=CONSUMERS_MAX).contains(count)),
         _ => None,
     }
-    .ok_or_else(|| unbudgeted("how many consumers? Say one number from 1 to 100"))
+    .ok_or_else(|| unclear_to_budget_agent("how many consumers? Say one number from 1 to 100"))
 }
 
 /// A run of words that no list knows.
@@ -220,7 +220,7 @@ fn account(tokens: &[Token]) -> Result<Option<String>, Unclear> {
     let is_list = all.len() > 1 && runs.iter().any(|run| run.is_joined);
     let name = match (marked.as_slice(), all.as_slice()) {
         (_, []) if is_nameless_team(tokens) => {
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 "which team? Name its account, for example `translation`",
             ));
         }
@@ -228,7 +228,7 @@ fn account(tokens: &[Token]) -> Result<Option<String>, Unclear> {
         ([name], _) if !is_list => name,
         ([], [name]) if !name.contains(' ') => name,
         ([], [_]) => {
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 &[
                     "is `",
                     &all.join(" "),
@@ -241,13 +241,13 @@ fn account(tokens: &[Token]) -> Result<Option<String>, Unclear> {
         }
         _ => {
             let found = all.join("`, `");
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 &["which account: `", &found, "`? Ask about one at a time"].concat(),
             ));
         }
     };
     label(name).map(Some).ok_or_else(|| {
-        unbudgeted(
+        unclear_to_budget_agent(
             &[
                 "`",
                 name,

@@ -1,5 +1,9 @@
 //! The tokenizer. It runs in linear time.
 
+/// Longest text in bytes that is read as a sentence; a longer one is prose.
+/// Also bounds the time of the worst text to a few milliseconds.
+pub const TEXT_BYTES_MAX: usize = 1_024;
+
 /// One piece of a message. Words are lower case in ASCII; other scripts stay
 /// as they are, so they are never mistaken for a known word.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,19 +13,19 @@
 
 #[cfg(target_family = "wasm")]
 mod component;
+mod entity;
+mod evaluate;
 mod index;
-mod judge;
 mod limits;
 mod load;
-mod party;
 mod policy_set;
 mod problem;
-mod question;
+mod query;
 mod schema;
 
 pub use limits::{DEPTH_MAX, FILE_BYTES_MAX, LINKS_MAX, POLICIES_MAX};
 pub use load::ID_BYTES_MAX;
 pub use policy_set::PolicySet;
 pub use problem::{Problem, Source};
-pub use question::{Attribute, DEFAULT_DENY, Kind, POLICY_ERROR, Query, Subject, Value, Verdict};
+pub use query::{Attribute, DEFAULT_DENY, Kind, POLICY_ERROR, Query, Subject, Value, Verdict};
 pub use schema::SCHEMA;

@@ -9,21 +9,21 @@ use miette::Diagnostic;
 
 use crate::limits::{POLICIES_MAX, outline};
 use crate::problem::{Problem, Source};
-use crate::question::{DEFAULT_DENY, POLICY_ERROR};
+use crate::query::{DEFAULT_DENY, POLICY_ERROR};
 use crate::schema::Vocabulary;
 
 /// Longest policy id in bytes: it is written into every audit event.
 pub const ID_BYTES_MAX: usize = 128;
 
 /// A policy and where it is written.
-struct Placed<'a> {
+struct LocatedPolicy<'a> {
     source: &'a Source,
     /// Its first byte in the text.
     offset: usize,
     policy: Policy,
 }
 
-impl Placed<'_> {
+impl LocatedPolicy<'_> {
     fn line(&self) -> u32 {
         self.source.line_at(self.offset)
     }
@@ -98,7 +98,7 @@ fn too_many(source: &Source) -> Problem {
 /// Parses one file and names its policies.
 ///
 /// `stem` begins the ids of policies without an `@id`.
-fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<Placed<'a>>, Vec<Problem>> {
+fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<LocatedPolicy<'a>>, Vec<Problem>> {
     let parsed: PolicySet = source
         .text
         .parse()
@@ -123,7 +123,7 @@ fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<Placed<'a>>, Vec<Probl
     for policy in parsed.policies() {
         let offset = policy.as_ref().loc().map_or(0, |loc| loc.start());
         match name(stem, policy) {
-            Ok(id) => placed.push(Placed {
+            Ok(id) => placed.push(LocatedPolicy {
                 source,
                 offset,
                 policy: policy.new_id(PolicyId::new(id)),
@@ -183,8 +183,8 @@ fn number(policy: &Policy) -> usize {
 
 /// Takes the policies of one file in, except those whose id is taken.
 fn admit<'a>(
-    placed: Vec<Placed<'a>>,
-    policies: &mut BTreeMap<String, Placed<'a>>,
+    placed: Vec<LocatedPolicy<'a>>,
+    policies: &mut BTreeMap<String, LocatedPolicy<'a>>,
     problems: &mut Vec<Problem>,
 ) {
     for placed in placed {
@@ -205,7 +205,10 @@ fn admit<'a>(
 /// What the strict validator finds. A warning refuses too when it says that the
 /// policy cannot mean what it seems to: it never applies, or its text deceives.
 /// Strings of mixed scripts pass: they are names in somebody's language.
-fn validate(vocabulary: &Vocabulary, policies: &BTreeMap<String, Placed<'_>>) -> Vec<Problem> {
+fn validate(
+    vocabulary: &Vocabulary,
+    policies: &BTreeMap<String, LocatedPolicy<'_>>,
+) -> Vec<Problem> {
     let mut set = PolicySet::new();
     let mut problems = Vec::new();
     for placed in policies.values() {

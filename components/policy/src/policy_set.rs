@@ -1,10 +1,10 @@
 //! A validated policy set, loaded once and queried many times.
 
+use crate::evaluate::Evaluator;
 use crate::index::Index;
-use crate::judge::Judge;
 use crate::load::load;
 use crate::problem::{Problem, Source};
-use crate::question::{Query, Subject, Verdict};
+use crate::query::{Query, Subject, Verdict};
 use crate::schema::Vocabulary;
 
 /// Policies that parsed and fit the schema. Immutable; the empty set denies all.
@@ -46,7 +46,7 @@ impl PolicySet {
     /// others.
     #[must_use]
     pub fn evaluate(&self, subject: &Subject, queries: &[Query]) -> Vec<Verdict> {
-        let mut judge = Judge::new(&self.vocabulary, &self.index, subject);
+        let mut judge = Evaluator::new(&self.vocabulary, &self.index, subject);
         queries.iter().map(|query| judge.judge(query)).collect()
     }
 }

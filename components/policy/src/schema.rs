@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use cedar_policy::{Entities, EntityId, EntityTypeName, EntityUid, Schema};
 
 use crate::problem::Problem;
-use crate::question::Kind;
+use crate::query::Kind;
 
 /// The Cedar schema that policies are validated against, as text.
 pub const SCHEMA: &str = include_str!("schema.cedarschema");

@@ -30,11 +30,11 @@ extern "C" fn called() -> u32 {
     CALLED.load(Relaxed)
 }
 
-struct Face;
+struct Handler;
 
-wasip2::http::proxy::export!(Face);
+wasip2::http::proxy::export!(Handler);
 
-impl wasip2::exports::http::incoming_handler::Guest for Face {
+impl wasip2::exports::http::incoming_handler::Guest for Handler {
     fn handle(request: IncomingRequest, out: ResponseOutparam) {
         let method = request.method();
         let method = match &method {

@@ -1,12 +1,12 @@
 //! The classifier stage: estimates whether a question is in scope for any agent, and the
 //! confidence in each.
 
-use crate::best::sorted;
 use crate::calibration::logistic;
-use crate::confidence::{Sure, bounded, log_odds, shares};
+use crate::confidence::{Confidence, bounded, log_odds, shares};
 use crate::model::{Calibration, Model, Sentences};
 use crate::neighbours::{NEIGHBOURS_MAX, Nearest};
-use crate::rank::{Fitting, LOGIT_MAX, Ranked, Vectors};
+use crate::rank::{CheckedVectors, LOGIT_MAX, Ranked, Vectors};
+use crate::top_k::sorted;
 use std::ops::Range;
 
 /// Most routes whose examples are compared with the question. All of 15,000 examples
@@ -93,7 +93,7 @@ impl Model {
     /// Judges among these, which are there, each once, best first.
     pub(crate) fn judged(
         &self,
-        question: &Fitting<'_>,
+        question: &CheckedVectors<'_>,
         ranked: &[(u32, f32)],
     ) -> Option<Classified> {
         let (energy, shares) = shares(ranked);
@@ -144,7 +144,11 @@ impl Model {
     }
 
     /// How the question resembles the examples of the best routes.
-    fn resemblance(&self, question: &Fitting<'_>, ranked: &[(u32, f32)]) -> Option<Features> {
+    fn resemblance(
+        &self,
+        question: &CheckedVectors<'_>,
+        ranked: &[(u32, f32)],
+    ) -> Option<Features> {
         let (best, most) = *ranked.first()?;
         let best = self.tables.routes.get(best as usize)?;
         let count = (best.examples as usize / 2).clamp(1, NEIGHBOURS_MAX);
@@ -210,7 +214,7 @@ impl Model {
         }
         let best = sorted(sums.into_iter());
         let shares: Vec<f32> = best.iter().map(|(_, share)| *share).collect();
-        let Some(sure) = Sure::of(&shares, scope, calibration) else {
+        let Some(sure) = Confidence::of(&shares, scope, calibration) else {
             return Vec::new();
         };
         let agents = best.into_iter().take(AGENTS_MAX).enumerate();

@@ -5,7 +5,7 @@
     reason = "generated from the WIT, which documents every item"
 )]
 
-mod learnt;
+mod classifier;
 
 use crate::question as pure;
 use exports::kgents::router::routing as wit;
@@ -25,7 +25,7 @@ macro_rules! same {
 use same;
 
 #[global_allocator]
-static HEAP: crate::heap::Heap = crate::heap::Heap::new();
+static HEAP: crate::allocator::FreeListAllocator = crate::allocator::FreeListAllocator::new();
 
 struct Router;
 

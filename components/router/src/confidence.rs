@@ -27,14 +27,14 @@ pub(crate) fn shares(ranked: &[(u32, f32)]) -> (f32, Vec<f32>) {
 }
 
 /// What shares make of agents of whom one is right, if any.
-pub(crate) struct Sure {
+pub(crate) struct Confidence {
     /// Calibrated probability that the best one is right.
     pub best: f32,
     /// What each other one's share is multiplied with, to be the same of it.
     pub others: f32,
 }
 
-impl Sure {
+impl Confidence {
     /// Of all agents' shares, the largest first; none of none.
     pub(crate) fn of(shares: &[f32], scope: f32, calibration: &Calibration) -> Option<Self> {
         let first = *shares.first()?;

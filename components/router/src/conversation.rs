@@ -2,10 +2,12 @@
 //! outside that agent's scope.
 
 use crate::follow_up;
-use crate::question::{Alternative, Decision, Holder, Method, Question, Step, alternatives};
+use crate::question::{
+    Alternative, Decision, Holder, Method, NearMisses, Question, Step, alternatives,
+};
 use crate::reason;
-use crate::rungs::{Near, Rungs};
 use crate::search::CONFIDENCE_MAX;
+use crate::stages::Stages;
 
 /// Probability of another agent that ends a conversation whatever is said. A follow-up
 /// ("and tomorrow?") says little by itself, and taking it from who knows what went before
@@ -49,7 +51,7 @@ pub fn chosen(holder: &Holder, question: &Question, decision: Decision) -> Decis
     let rival = (*agent != holder.agent).then_some(first.clone());
     let mut all = vec![first];
     all.extend(decision.alternatives);
-    let near = Near {
+    let near = NearMisses {
         misses: all,
         in_scope: decision.in_scope,
     };
@@ -63,7 +65,7 @@ pub fn chosen(holder: &Holder, question: &Question, decision: Decision) -> Decis
 /// first one: it says by itself what it is about, and by what was learnt that is hardly
 /// for who has the conversation.
 #[must_use]
-pub fn is_over(rungs: &Rungs<'_>, kept: &Decision) -> bool {
+pub fn is_over(rungs: &Stages<'_>, kept: &Decision) -> bool {
     // Who gives a name that the holder shares does not leave it.
     rungs.meant.is_empty()
         && rungs.in_scope().is_some()
@@ -85,7 +87,7 @@ pub fn over(holder: &Holder, step: Step) -> Step {
 
 /// Nobody was sure enough: it goes on.
 #[must_use]
-pub fn kept(holder: &Holder, question: &Question, near: Near) -> Decision {
+pub fn kept(holder: &Holder, question: &Question, near: NearMisses) -> Decision {
     let rival = near.misses.iter().find(|miss| miss.agent != holder.agent);
     let reason = reason::continued(holder, rival);
     keep(holder, question, near, |_| reason)
@@ -96,10 +98,10 @@ pub fn kept(holder: &Holder, question: &Question, near: Near) -> Decision {
 fn keep(
     holder: &Holder,
     question: &Question,
-    near: Near,
+    near: NearMisses,
     reason: impl FnOnce(f32) -> String,
 ) -> Decision {
-    let Near {
+    let NearMisses {
         misses: all,
         in_scope,
     } = near;

@@ -4,12 +4,13 @@
 //! later stages find the question more likely to belong to another agent, or to none.
 
 use crate::conversation;
-use crate::exact::{self, Exact, agents};
+use crate::exact::{self, Exact};
 use crate::question::{
-    Alternative, Decision, Evidence, Holder, Method, Question, Ruled, Rung, Step,
+    Alternative, Decision, Evidence, Holder, Method, NearMisses, Question, Ruled, Rung, Step,
+    distinct_agents,
 };
 use crate::reason;
-use crate::rungs::{Climbed, Near, Rungs};
+use crate::stages::{StageOutcome, Stages};
 
 /// Decide, or say what is missing. Never fails; nonsense ends in a visible
 /// fallback. A target that no agent bears is nobody's: who names an agent is
@@ -36,12 +37,12 @@ pub fn decide(question: &Question, evidence: &Evidence) -> Step {
             (Exact::Several(several), _) => meant = several,
             (Exact::Nobody, Some(target)) => {
                 let reason = reason::unknown_target(target);
-                return Step::Decided(nobody(reason, Near::default()));
+                return Step::Decided(nobody(reason, NearMisses::default()));
             }
             (Exact::Nobody, None) => {}
         }
     }
-    let rungs = Rungs {
+    let rungs = Stages {
         question,
         evidence,
         meant,
@@ -56,7 +57,7 @@ pub fn decide(question: &Question, evidence: &Evidence) -> Step {
         return Step::Need(Rung::Conversation);
     };
     let climbed = if is_empty {
-        Climbed::Missed(Near::default())
+        StageOutcome::Missed(NearMisses::default())
     } else {
         rungs.climb()
     };
@@ -64,13 +65,13 @@ pub fn decide(question: &Question, evidence: &Evidence) -> Step {
     let holder = holder.as_ref();
     let holder = holder.filter(|holder| rungs.is_meant(&holder.agent, &holder.cluster));
     match (surer(&rungs, climbed, holder), holder) {
-        (Climbed::Need(rung), _) => Step::Need(rung),
-        (Climbed::Chose(decision), None) => Step::Decided(decision),
-        (Climbed::Missed(near), None) => fall_back(&rungs, near),
-        (Climbed::Chose(decision), Some(holder)) => {
+        (StageOutcome::Need(rung), _) => Step::Need(rung),
+        (StageOutcome::Chose(decision), None) => Step::Decided(decision),
+        (StageOutcome::Missed(near), None) => fall_back(&rungs, near),
+        (StageOutcome::Chose(decision), Some(holder)) => {
             Step::Decided(conversation::chosen(holder, question, decision))
         }
-        (Climbed::Missed(near), Some(holder)) => {
+        (StageOutcome::Missed(near), Some(holder)) => {
             let kept = conversation::kept(holder, question, near.clone());
             if conversation::is_over(&rungs, &kept) {
                 return conversation::over(holder, fall_back(&rungs, near));
@@ -82,8 +83,8 @@ pub fn decide(question: &Question, evidence: &Evidence) -> Step {
 
 /// What was decided before may point to another agent, and not surely enough to leave the
 /// conversation. Then the rungs after it have a say too.
-fn surer(rungs: &Rungs<'_>, climbed: Climbed, holder: Option<&Holder>) -> Climbed {
-    let (Climbed::Chose(decision), Some(holder)) = (&climbed, holder) else {
+fn surer(rungs: &Stages<'_>, climbed: StageOutcome, holder: Option<&Holder>) -> StageOutcome {
+    let (StageOutcome::Chose(decision), Some(holder)) = (&climbed, holder) else {
         return climbed;
     };
     let is_remembered = matches!(decision.method, Method::Cache | Method::Similar);
@@ -92,7 +93,7 @@ fn surer(rungs: &Rungs<'_>, climbed: Climbed, holder: Option<&Holder>) -> Climbe
         return climbed;
     }
     match rungs.weigh() {
-        Climbed::Missed(_) => climbed,
+        StageOutcome::Missed(_) => climbed,
         weighed => weighed,
     }
 }
@@ -100,7 +101,7 @@ fn surer(rungs: &Rungs<'_>, climbed: Climbed, holder: Option<&Holder>) -> Climbe
 /// What an operator's rule says goes before everything that is weighed. It settles
 /// which agent is meant by words that several share as a skill's name; who names an
 /// agent gets that one.
-fn obey(rungs: &Rungs<'_>, ruled: &Ruled) -> Option<Decision> {
+fn obey(rungs: &Stages<'_>, ruled: &Ruled) -> Option<Decision> {
     let Ruled { agent, cluster, .. } = ruled;
     let is_named = rungs.question.target.is_some();
     let counts = !agent.is_empty() && (!is_named || rungs.is_meant(agent, cluster));
@@ -126,10 +127,10 @@ fn threshold(accept: f32) -> f32 {
 }
 
 /// The last rung.
-fn fall_back(rungs: &Rungs<'_>, near: Near) -> Step {
+fn fall_back(rungs: &Stages<'_>, near: NearMisses) -> Step {
     let question = rungs.question;
     let nearest = near.misses.first();
-    let shared_by = agents(&rungs.meant);
+    let shared_by = distinct_agents(&rungs.meant);
     let unclear = (shared_by > 0).then(|| reason::ambiguous(question, shared_by, nearest));
     if let (Some(reason), Some(_)) = (&unclear, &question.target) {
         return Step::Decided(nobody(reason.clone(), near));
@@ -165,7 +166,7 @@ fn cluster_of(agent: &str, evidence: &Evidence) -> Option<String> {
     searched.min().or(classed.min()).cloned()
 }
 
-fn nobody(reason: String, near: Near) -> Decision {
+fn nobody(reason: String, near: NearMisses) -> Decision {
     Decision {
         agent: None,
         cluster: None,

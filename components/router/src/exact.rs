@@ -1,8 +1,8 @@
 //! The exact stage: a matching name decides, unless several agents share it.
 
-use crate::order::ordered;
 use crate::question::{Alternative, Decision, Method, Named, alternatives};
 use crate::reason;
+use crate::sort::ordered;
 
 /// What the exact rung says.
 #[derive(Debug, Clone, PartialEq)]
@@ -60,16 +60,6 @@ fn decision(chosen: &Named, matches: &[Named]) -> Decision {
         reason: reason::exact(chosen),
         alternatives: alternatives(others.collect(), Some((&chosen.agent, &chosen.cluster))),
     }
-}
-
-/// How many different agents are meant; `meant` is in the order of names.
-#[must_use]
-pub fn agents(meant: &[&Named]) -> usize {
-    let changes = meant.windows(2).filter(|pair| match pair {
-        [a, b] => a.agent != b.agent,
-        _ => false,
-    });
-    changes.count() + usize::from(!meant.is_empty())
 }
 
 fn strength(via: &str) -> u8 {

@@ -1,10 +1,10 @@
 //! The features of the search stage's probability. Routing and calibration fitting share this
 //! implementation.
 
-use crate::best::larger;
 use crate::calibration::{Ranking, Weights};
-use crate::order::ordered;
 use crate::question::{Candidate, Found};
+use crate::sort::ordered;
+use crate::top_k::larger;
 use std::cmp::Ordering;
 
 /// Cosine margins beyond this tell nothing more: with few agents in the mesh the

@@ -11,7 +11,8 @@
 //! [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
 //! [`sort`]; `allocator`.
 
-mod best;
+#[cfg(any(target_family = "wasm", test))]
+mod allocator;
 pub mod builtin;
 pub mod calibration;
 pub mod classify;
@@ -19,21 +20,20 @@ mod confidence;
 pub mod conversation;
 pub mod decide;
 pub mod exact;
+pub mod fast_path;
 pub mod features;
 pub mod follow_up;
-#[cfg(any(target_family = "wasm", test))]
-mod heap;
 pub mod model;
 mod neighbours;
-pub mod order;
+mod quantized;
 pub mod question;
 pub mod rank;
 pub mod reason;
-pub mod rungs;
 pub mod search;
-pub mod settle;
 mod softmax;
-mod steps;
+pub mod sort;
+pub mod stages;
+mod top_k;
 
 #[cfg(target_family = "wasm")]
 mod component;

@@ -1,6 +1,6 @@
 //! The trained classifier model. It is validated on load, so inference cannot fail.
 
-use crate::steps::{BYTE_MAX, Rows};
+use crate::quantized::{BYTE_MAX, Rows};
 use std::collections::BTreeMap;
 
 /// Most numbers in one vector. It keeps sums of whole steps within 32 bits.

@@ -1,9 +1,9 @@
 //! Nearest-neighbour search over the training examples.
 
-use crate::best::{best, sorted};
 use crate::confidence::bounded;
 use crate::model::Examples;
-use crate::steps::{self, Steps};
+use crate::quantized::{self, Quantized};
+use crate::top_k::{best, sorted};
 use std::ops::Range;
 
 /// Most neighbours that a mean is over.
@@ -15,13 +15,17 @@ pub(crate) struct Nearest(Vec<(u32, f32)>);
 
 impl Nearest {
     /// The nearest among these ranges of the examples.
-    pub(crate) fn among(examples: &Examples, ranges: &[Range<usize>], question: &Steps) -> Self {
+    pub(crate) fn among(
+        examples: &Examples,
+        ranges: &[Range<usize>],
+        question: &Quantized,
+    ) -> Self {
         let mut cosines = Vec::new();
         for range in ranges {
             let (steps, scales) = examples.within(range.clone(), question);
             let mut sums = vec![0; scales.len()];
-            steps::bytes(steps, question.steps(), &mut sums);
-            steps::scaled(&sums, scales, question.scale(), &mut cosines);
+            quantized::bytes(steps, question.steps(), &mut sums);
+            quantized::scaled(&sums, scales, question.scale(), &mut cosines);
         }
         let mut nearest = best(&cosines, NEIGHBOURS_MAX);
         for (at, _) in &mut nearest {
@@ -31,11 +35,11 @@ impl Nearest {
     }
 
     /// The same examples in another encoder.
-    pub(crate) fn again(&self, examples: &Examples, question: &Steps) -> Self {
+    pub(crate) fn again(&self, examples: &Examples, question: &Quantized) -> Self {
         let cosine = |&(place, _): &(u32, f32)| {
             let (steps, scales) = examples.within(place as usize..place as usize + 1, question);
             let mut sum = 0;
-            steps::bytes(steps, question.steps(), std::slice::from_mut(&mut sum));
+            quantized::bytes(steps, question.steps(), std::slice::from_mut(&mut sum));
             let scale = scales.first().copied().unwrap_or(0.0);
             (place, sum as f32 * scale * question.scale())
         };
@@ -66,7 +70,7 @@ impl Examples {
     /// Brings these into the processor's cache. A loop that does nothing else waits for many lines
     /// of memory at once; one that multiplies them, for few at a time.
     #[inline(always)]
-    pub(crate) fn fetch(&self, range: &Range<usize>, question: &Steps) {
+    pub(crate) fn fetch(&self, range: &Range<usize>, question: &Quantized) {
         /// Bytes in a line of the cache.
         const LINE: usize = 64;
         let (steps, scales) = self.within(range.clone(), question);
@@ -81,7 +85,7 @@ impl Examples {
     }
 
     /// The steps and the scales of some, which have as many numbers as the question.
-    fn within(&self, range: Range<usize>, question: &Steps) -> (&[i8], &[f32]) {
+    fn within(&self, range: Range<usize>, question: &Quantized) -> (&[i8], &[f32]) {
         let dimensions = question.steps().len();
         let steps = range.start.saturating_mul(dimensions)..range.end.saturating_mul(dimensions);
         (
@@ -110,7 +114,7 @@ mod tests {
     #[test]
     fn the_cosines_are_those_of_the_vectors() {
         let table = examples(&[[127, 0, 0], [0, 127, 0], [-127, 0, 0], [76, 101, 0]]);
-        let question = Steps::of(&[0.6, 0.8, 0.0]).unwrap();
+        let question = Quantized::of(&[0.6, 0.8, 0.0]).unwrap();
         let nearest = Nearest::among(&table, &[0..4], &question);
         let expected = [(3, 1.0), (1, 0.8), (0, 0.6), (2, -0.6)];
         for (found, (place, cosine)) in nearest.0.iter().zip(expected) {
@@ -130,7 +134,7 @@ mod tests {
         let mut other = vec![near; 20];
         other[2..7].fill(far);
         other[12..16].fill(far);
-        let question = Steps::of(&[1.0, 0.0, 0.0]).unwrap();
+        let question = Quantized::of(&[1.0, 0.0, 0.0]).unwrap();
         let nearest = Nearest::among(&examples(&one), &[1..8, 10..17], &question);
         let again = nearest.again(&examples(&other), &question);
         assert_eq!((again.0.len(), again.0[0].0), (NEIGHBOURS_MAX, 16));
@@ -140,7 +144,7 @@ mod tests {
     #[test]
     fn only_the_given_ranges_are_looked_at() {
         let table = examples(&[[127, 0, 0], [0, 127, 0], [0, 0, 127]]);
-        let question = Steps::of(&[1.0, 0.0, 0.0]).unwrap();
+        let question = Quantized::of(&[1.0, 0.0, 0.0]).unwrap();
         assert_eq!(Nearest::among(&table, &[1..3], &question).mean(1), 0.0);
         let none = Nearest::among(&table, &[], &question);
         assert_eq!((none.mean(1), none.mean(2)), (0.0, 0.0));
@@ -151,7 +155,7 @@ mod tests {
     #[test]
     fn the_mean_is_of_the_best_alone() {
         let table = examples(&[[0, 0, 127], [127, 0, 0], [0, 127, 0], [127, 0, 0]]);
-        let question = Steps::of(&[1.0, 0.0, 0.0]).unwrap();
+        let question = Quantized::of(&[1.0, 0.0, 0.0]).unwrap();
         let mean = |count| Nearest::among(&table, &[0..4], &question).mean(count);
         assert!((mean(2) - 1.0).abs() < 1e-3 && (mean(4) - 0.5).abs() < 1e-3);
         assert!(
@@ -167,14 +171,14 @@ mod tests {
             steps: vec![-127; dimensions],
             scales: vec![f32::MAX],
         };
-        let question = Steps::of(&vec![f32::MAX; dimensions]).unwrap();
+        let question = Quantized::of(&vec![f32::MAX; dimensions]).unwrap();
         let nearest = Nearest::among(&table, &[0..1], &question);
         assert_eq!(nearest.mean(1), -1.0);
     }
 
     #[test]
     fn a_question_of_zeros_resembles_nothing() {
-        let question = Steps::of(&[0.0, -0.0, 0.0]).unwrap();
+        let question = Quantized::of(&[0.0, -0.0, 0.0]).unwrap();
         let nearest = Nearest::among(&examples(&[[127, 0, 0]]), &[0..1], &question);
         assert_eq!(nearest.mean(1), 0.0);
     }

@@ -1,7 +1,7 @@
 //! Inputs and outputs: the native form of the records in `wit/router/router.wit`.
 
 use crate::classify::Classified;
-use crate::order::ordered;
+use crate::sort::ordered;
 use std::cmp::Ordering;
 
 /// Most alternatives in one decision. Source: the WIT of [`Decision`].
@@ -256,4 +256,24 @@ pub fn alternatives(mut all: Vec<Alternative>, chosen: Option<(&str, &str)>) -> 
 fn by_confidence(a: &Alternative, b: &Alternative) -> Ordering {
     let by_name = || (&a.agent, &a.cluster).cmp(&(&b.agent, &b.cluster));
     b.confidence.total_cmp(&a.confidence).then_with(by_name)
+}
+
+/// How many different agents are meant; `meant` is in the order of names.
+#[must_use]
+pub fn distinct_agents(meant: &[&Named]) -> usize {
+    let changes = meant.windows(2).filter(|pair| match pair {
+        [a, b] => a.agent != b.agent,
+        _ => false,
+    });
+    changes.count() + usize::from(!meant.is_empty())
+}
+
+/// What came nearest where nothing was accepted.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct NearMisses {
+    /// Best first.
+    pub misses: Vec<Alternative>,
+    /// Probability, 0.0 to 1.0, that anybody does this, as far as anything tells: never
+    /// below that of the nearest.
+    pub in_scope: f32,
 }

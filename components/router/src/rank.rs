@@ -1,10 +1,10 @@
 //! Ranks the routes for a question with the model's heads.
 
-use crate::best::best;
 use crate::confidence::bounded;
 use crate::model::{Head, Model, Sentences};
+use crate::quantized::{Quantized, Rows};
 use crate::softmax;
-use crate::steps::{Rows, Steps};
+use crate::top_k::best;
 
 /// What a head's logits are multiplied with, so that unit vectors can make sharp
 /// ones. Source: the WIT of `head`.
@@ -41,15 +41,15 @@ pub struct Ranked {
 }
 
 /// A question whose vectors fit a model.
-pub(crate) struct Fitting<'a> {
-    pub words: Steps,
-    pub plain: Steps,
-    pub sentence: Option<(&'a Sentences, Steps)>,
+pub(crate) struct CheckedVectors<'a> {
+    pub words: Quantized,
+    pub plain: Quantized,
+    pub sentence: Option<(&'a Sentences, Quantized)>,
 }
 
 /// What the heads make of a question.
 pub(crate) struct Ranking<'a> {
-    pub question: Fitting<'a>,
+    pub question: CheckedVectors<'a>,
     /// One per route.
     logits: Vec<f32>,
     /// Places of the best routes with their logits, best first; those of a share at least.
@@ -128,21 +128,21 @@ impl Model {
     }
 
     /// The vectors, if they are this model's.
-    pub(crate) fn fitting(&self, vectors: &Vectors) -> Option<Fitting<'_>> {
+    pub(crate) fn fitting(&self, vectors: &Vectors) -> Option<CheckedVectors<'_>> {
         let words = fits(&self.tables.words, &vectors.words)?;
         let plain = fits(&self.tables.words, &vectors.plain)?;
         let sentence = match (&self.tables.sentences, &vectors.sentence) {
             (Some(sentences), Some(vector)) => Some((sentences, fits(&sentences.head, vector)?)),
             _ => None,
         };
-        Some(Fitting {
+        Some(CheckedVectors {
             words,
             plain,
             sentence,
         })
     }
 
-    fn logits(&self, question: &Fitting<'_>) -> Vec<f32> {
+    fn logits(&self, question: &CheckedVectors<'_>) -> Vec<f32> {
         let mut logits = logits(&self.tables.words, &self.words, &question.words);
         if let (Some((sentences, vector)), Some(rows)) = (&question.sentence, &self.sentences) {
             let full = self::logits(&sentences.head, rows, vector);
@@ -156,7 +156,7 @@ impl Model {
 
 /// One logit per route, within [`LOGIT_MAX`].
 #[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
-fn logits(head: &Head, rows: &Rows, question: &Steps) -> Vec<f32> {
+fn logits(head: &Head, rows: &Rows, question: &Quantized) -> Vec<f32> {
     let mut logits = rows.products(question);
     for (logit, bias) in logits.iter_mut().zip(&head.biases) {
         *logit = bounded(HEAD_SCALE * *logit + bias, LOGIT_MAX);
@@ -165,7 +165,7 @@ fn logits(head: &Head, rows: &Rows, question: &Steps) -> Vec<f32> {
 }
 
 /// The vector in whole steps, if it is the head's and of finite numbers.
-fn fits(head: &Head, vector: &[f32]) -> Option<Steps> {
+fn fits(head: &Head, vector: &[f32]) -> Option<Quantized> {
     let fits = vector.len() == head.dimensions as usize;
-    fits.then(|| Steps::of(vector))?
+    fits.then(|| Quantized::of(vector))?
 }

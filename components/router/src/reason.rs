@@ -1,8 +1,9 @@
 //! Formats the one-sentence explanation of a decision, with the deciding numbers.
 
 use crate::classify::{Classed, Classified, Tier};
-use crate::question::{Alternative, Holder, Named, Question, Remembered, Ruled, Similar};
-use crate::rungs::Near;
+use crate::question::{
+    Alternative, Holder, Named, NearMisses, Question, Remembered, Ruled, Similar,
+};
 use crate::search::Judgement;
 
 /// Characters of the caller's own words that a reason repeats at most.
@@ -170,7 +171,7 @@ pub fn ambiguous(question: &Question, shared_by: usize, near: Option<&Alternativ
 
 /// Nobody reached the threshold; the configured agent takes it.
 #[must_use]
-pub fn taken(fallback: &str, question: &Question, near: &Near) -> String {
+pub fn taken(fallback: &str, question: &Question, near: &NearMisses) -> String {
     let accept = hundredths(question.accept);
     let why = alike(near).map_or_else(
         || {
@@ -184,7 +185,7 @@ pub fn taken(fallback: &str, question: &Question, near: &Near) -> String {
 
 /// Nobody reached the threshold and nobody takes it.
 #[must_use]
-pub fn nobody(question: &Question, near: &Near) -> String {
+pub fn nobody(question: &Question, near: &NearMisses) -> String {
     if question.text.trim().is_empty() {
         return "the request holds no words to go by".to_owned();
     }
@@ -202,7 +203,7 @@ pub fn nobody(question: &Question, near: &Near) -> String {
 
 /// Somebody here does this, and the nearest cannot be told apart: they share the
 /// probability that one alone would have.
-fn alike(near: &Near) -> Option<String> {
+fn alike(near: &NearMisses) -> Option<String> {
     let first = near.misses.first().filter(|_| near.in_scope >= 0.5)?;
     let is_alike =
         |one: &&Alternative| one.agent != first.agent && one.confidence >= ALIKE * first.confidence;

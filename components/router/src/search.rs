@@ -1,12 +1,13 @@
 //! The search stage: turns scores into a ranked list of calibrated probabilities.
 
-use crate::best::larger;
 use crate::builtin::is_builtin;
 use crate::calibration::{ENCODER, LEXICAL, Tier, logistic};
-use crate::exact::agents;
 use crate::features::{Features, Scored, features, has_vectors, rank};
-use crate::order::ordered;
-use crate::question::{ALTERNATIVES_MAX, Alternative, Candidate, Found, Named, alternatives};
+use crate::question::{
+    ALTERNATIVES_MAX, Alternative, Candidate, Found, Named, alternatives, distinct_agents,
+};
+use crate::sort::ordered;
+use crate::top_k::larger;
 
 /// Search never claims certainty; that is the exact rung's.
 pub const CONFIDENCE_MAX: f32 = 0.999;
@@ -181,7 +182,7 @@ pub fn judge_among(meant: &[&Named], found: Found) -> Option<Judgement> {
         encoder: found.encoder,
     });
     let known = judged.as_ref().map_or_else(Vec::new, Judgement::misses);
-    let even = 1.0 / agents(meant).max(1) as f32;
+    let even = 1.0 / distinct_agents(meant).max(1) as f32;
     let mut total = 0.0;
     let mut last = None;
     for one in meant {

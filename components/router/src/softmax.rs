@@ -1,6 +1,6 @@
 //! Softmax over logits.
 
-use crate::steps::ROUNDING;
+use crate::quantized::ROUNDING;
 
 /// Makes logits their weights: e to the power of what it is below `most`, which is
 /// the largest of them: 1.0 for that one, 0.0 for what is 87 or more below. Gives what all weigh

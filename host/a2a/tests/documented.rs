@@ -28,7 +28,7 @@ fn documented() -> BTreeMap<&'static str, (u16, i64, u16)> {
 fn the_error_table_of_the_documentation_is_that_of_the_codecs() {
     let answered: BTreeMap<_, _> = FailureKind::ALL
         .into_iter()
-        .map(FailureKind::words)
+        .map(FailureKind::codes)
         .map(|words| {
             (
                 words.reason,

@@ -82,7 +82,7 @@ pub enum Refusal {
 }
 
 /// Name of one kind of error. Source: the table of reasons in docs/api.md.
-struct Words {
+struct ErrorCodes {
     status: u16,
     name: &'static str,
     reason: &'static str,
@@ -92,13 +92,13 @@ struct Words {
 const A2A: &str = "a2a-protocol.org";
 const MESH: &str = "kgents.io";
 
-const fn words(
+const fn codes(
     status: u16,
     name: &'static str,
     reason: &'static str,
     domain: &'static str,
-) -> Words {
-    Words {
+) -> ErrorCodes {
+    ErrorCodes {
         status,
         name,
         reason,
@@ -107,20 +107,20 @@ const fn words(
 }
 
 impl Refusal {
-    fn words(&self) -> Words {
+    fn codes(&self) -> ErrorCodes {
         match self {
-            Self::Path { .. } => words(404, "NOT_FOUND", "METHOD_NOT_FOUND", A2A),
-            Self::Method { .. } => words(405, "UNIMPLEMENTED", "METHOD_NOT_ALLOWED", MESH),
-            Self::TooLarge => words(413, "RESOURCE_EXHAUSTED", "REQUEST_TOO_LARGE", MESH),
+            Self::Path { .. } => codes(404, "NOT_FOUND", "METHOD_NOT_FOUND", A2A),
+            Self::Method { .. } => codes(405, "UNIMPLEMENTED", "METHOD_NOT_ALLOWED", MESH),
+            Self::TooLarge => codes(413, "RESOURCE_EXHAUSTED", "REQUEST_TOO_LARGE", MESH),
             Self::Broken
             | Self::Body {
                 wrong: Error::Syntax(_),
                 ..
-            } => words(400, "INVALID_ARGUMENT", "JSON_PARSE", A2A),
+            } => codes(400, "INVALID_ARGUMENT", "JSON_PARSE", A2A),
             Self::Query | Self::Body { .. } => {
-                words(400, "INVALID_ARGUMENT", "INVALID_PARAMS", A2A)
+                codes(400, "INVALID_ARGUMENT", "INVALID_PARAMS", A2A)
             }
-            Self::Unwritable(_) => words(500, "INTERNAL", "INTERNAL_ERROR", A2A),
+            Self::Unwritable(_) => codes(500, "INTERNAL", "INTERNAL_ERROR", A2A),
         }
     }
 
@@ -151,12 +151,12 @@ impl Refusal {
     /// The answer that says so.
     #[must_use]
     pub fn answer(&self) -> Answer {
-        let Words {
+        let ErrorCodes {
             status,
             name,
             reason,
             domain,
-        } = self.words();
+        } = self.codes();
         let allow = match self {
             Self::Method { allowed } => Some(*allowed),
             _ => None,

@@ -71,7 +71,7 @@ impl<'de> Deserializer<'de> for Node {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
         match self.tree {
             Tree::Null => visitor.visit_unit(),
-            Tree::Truth(truth) => visitor.visit_bool(truth),
+            Tree::Bool(value) => visitor.visit_bool(value),
             Tree::Number(Number::Unsigned(number)) => visitor.visit_u64(number),
             Tree::Number(Number::Negative(number)) => visitor.visit_i64(number),
             Tree::Number(Number::Real(number)) => visitor.visit_f64(number),
@@ -83,7 +83,7 @@ impl<'de> Deserializer<'de> for Node {
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
         match self.tree {
-            Tree::Truth(truth) => visitor.visit_bool(truth),
+            Tree::Bool(value) => visitor.visit_bool(value),
             _ => Err(self.must("true or false")),
         }
     }

@@ -7,7 +7,7 @@ use kgents_a2a::{ingress, passthrough};
 use kgents_types::Failure;
 use spin_sdk::http::{Fields, IncomingRequest};
 
-use super::wait::{Broke, Reader, within};
+use super::wait::{ReadError, Reader, within};
 use crate::setup::Setup;
 
 /// Everything of a request but its body.
@@ -80,26 +80,26 @@ pub async fn body(request: IncomingRequest, max: usize) -> Result<Bytes, Failure
     };
     match within(ingress::BODY_TIMEOUT, whole(&mut reader, max)).await {
         Some(Ok(body)) => Ok(Bytes::from(body)),
-        Some(Err(Unread::TooLong)) => {
+        Some(Err(BodyError::TooLong)) => {
             within(ingress::DRAIN_TIMEOUT, drain(&mut reader)).await;
             Err(ingress::too_large(max))
         }
-        Some(Err(Unread::Broken)) => Err(ingress::body_truncated()),
+        Some(Err(BodyError::Broken)) => Err(ingress::body_truncated()),
         None => Err(ingress::body_timed_out()),
     }
 }
 
 /// Why a body was not read.
-enum Unread {
+enum BodyError {
     TooLong,
     Broken,
 }
 
-async fn whole(reader: &mut Reader, max: usize) -> Result<Vec<u8>, Unread> {
+async fn whole(reader: &mut Reader, max: usize) -> Result<Vec<u8>, BodyError> {
     let mut body = Vec::new();
-    while let Some(bytes) = reader.next().await.map_err(|Broke| Unread::Broken)? {
+    while let Some(bytes) = reader.next().await.map_err(|ReadError| BodyError::Broken)? {
         if body.len() + bytes.len() > max {
-            return Err(Unread::TooLong);
+            return Err(BodyError::TooLong);
         }
         if body.is_empty() {
             body = bytes;

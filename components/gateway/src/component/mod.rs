@@ -10,7 +10,7 @@
 mod incoming;
 mod nucleus;
 mod outgoing;
-mod unread;
+mod proxy;
 mod wait;
 
 use std::io::Write as _;
@@ -40,7 +40,7 @@ async fn handle(request: IncomingRequest, out: ResponseOutparam) {
     }
     match Setup::read(variable) {
         Ok(setup) if head.path() == ingress::READY_PATH => ready(&setup, &head, out).await,
-        Ok(setup) if head.is_passed() => unread::pass(&setup, &head, request, out).await,
+        Ok(setup) if head.is_passed() => proxy::pass(&setup, &head, request, out).await,
         Ok(setup) => serve(&setup, &head, request, out).await,
         Err(fault) => {
             log(&fault);
@@ -88,11 +88,11 @@ async fn ready(setup: &Setup, head: &Head, out: ResponseOutparam) {
 async fn card(setup: &Setup, asked: ExchangeRequest) -> Result<Payload, Failure> {
     match nucleus::ask(setup, asked).await {
         Ok((_, Step::Answer(_, result))) => result,
-        Ok(_) => Err(told(
+        Ok(_) => Err(log_failure(
             setup,
             &NucleusError::BadResponse(WireError::OutOfOrder),
         )),
-        Err(fault) => Err(told(setup, &fault)),
+        Err(fault) => Err(log_failure(setup, &fault)),
     }
 }
 
@@ -118,11 +118,11 @@ async fn serve(setup: &Setup, head: &Head, request: IncomingRequest, out: Respon
         Ok((_, Step::Answer(head, result))) => once(out, &head, &shape, result).await,
         Ok((answer, Step::Begin(head))) => pass(setup, out, &head, &shape, answer).await,
         Ok(_) => {
-            let failure = told(setup, &NucleusError::BadResponse(WireError::OutOfOrder));
+            let failure = log_failure(setup, &NucleusError::BadResponse(WireError::OutOfOrder));
             once(out, &ReplyHead::default(), &shape, Err(failure)).await;
         }
         Err(fault) => {
-            let failure = told(setup, &fault);
+            let failure = log_failure(setup, &fault);
             once(out, &ReplyHead::default(), &shape, Err(failure)).await;
         }
     }
@@ -157,11 +157,11 @@ async fn pass(
             Ok(Step::Heartbeat) => events.send(&shape.heartbeat()).await,
             Ok(Step::End) => return events.finish(),
             Ok(Step::Begin(_) | Step::Answer(..)) => {
-                let failure = told(setup, &NucleusError::BadResponse(WireError::OutOfOrder));
+                let failure = log_failure(setup, &NucleusError::BadResponse(WireError::OutOfOrder));
                 return events.fail(&shape.event(Err(&failure))).await;
             }
             Err(fault) => {
-                let failure = told(setup, &fault);
+                let failure = log_failure(setup, &fault);
                 return events.fail(&shape.event(Err(&failure))).await;
             }
         };
@@ -173,7 +173,7 @@ async fn pass(
 }
 
 /// Logs a fault, and gives what the caller is told of it.
-fn told(setup: &Setup, fault: &NucleusError) -> Failure {
+fn log_failure(setup: &Setup, fault: &NucleusError) -> Failure {
     log(fault);
     fault.failure(setup.body_max)
 }

@@ -13,7 +13,7 @@ use spin_sdk::wit::wasi::http0_2_0::outgoing_handler;
 use spin_sdk::wit::wasi::http0_2_0::types::{FutureIncomingResponse, RequestOptions};
 
 use super::outgoing::fields;
-use super::wait::{Broke, Reader, Writer, wake};
+use super::wait::{ReadError, Reader, Writer, wake};
 use crate::setup::{AUTHORIZATION, Setup};
 
 /// How long a connection to the nucleus may take, in nanoseconds; it is near.
@@ -41,7 +41,7 @@ impl Answer {
             }
             match self.reader.next().await {
                 Ok(Some(bytes)) => self.reading.feed(&bytes),
-                Ok(None) | Err(Broke) => self.reading.close(),
+                Ok(None) | Err(ReadError) => self.reading.close(),
             }
         }
     }

@@ -49,7 +49,7 @@ pub struct Reader {
 }
 
 /// The body broke off.
-pub struct Broke;
+pub struct ReadError;
 
 impl Reader {
     /// The bytes of a body; `None` when it is being read already.
@@ -62,7 +62,7 @@ impl Reader {
     }
 
     /// The next bytes, never none; `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Broke> {
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ReadError> {
         let mut _token = None;
         poll_fn(|context| match self.stream.read(READ_BYTES) {
             Ok(bytes) if bytes.is_empty() => {
@@ -71,7 +71,7 @@ impl Reader {
             }
             Ok(bytes) => Poll::Ready(Ok(Some(bytes))),
             Err(StreamError::Closed) => Poll::Ready(Ok(None)),
-            Err(StreamError::LastOperationFailed(_)) => Poll::Ready(Err(Broke)),
+            Err(StreamError::LastOperationFailed(_)) => Poll::Ready(Err(ReadError)),
         })
         .await
     }

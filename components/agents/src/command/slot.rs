@@ -1,22 +1,22 @@
 //! Slot filling: assigns each word of a command to a slot, or records it as left over.
 
+use super::{Command, Named, Verb};
 use crate::lexicon::{
     ALLOCATE, BUDGET, DETERMINER, FILLER, MORE, POOL, PRONOUN, SETTLE, TEAM, TOKENS, USAGE, USED,
     is_known, may_name,
 };
 use crate::number;
-use crate::order::{Named, Order, Verb};
 use crate::token::Token;
 
 /// Words of an account's name; also what keeps reading linear.
 const NAME_WORDS_MAX: usize = 5;
 
 /// Put every word of `tokens` into its slot.
-pub(crate) fn fill(tokens: &[Token]) -> Order {
+pub(crate) fn fill(tokens: &[Token]) -> Command {
     let mut reader = Reader {
         tokens,
         at: 0,
-        order: Order::default(),
+        order: Command::default(),
     };
     while reader.at < tokens.len() {
         reader.step();
@@ -27,7 +27,7 @@ pub(crate) fn fill(tokens: &[Token]) -> Order {
 struct Reader<'a> {
     tokens: &'a [Token],
     at: usize,
-    order: Order,
+    order: Command,
 }
 
 impl Reader<'_> {

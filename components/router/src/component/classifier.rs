@@ -2,7 +2,7 @@
 
 use super::exports::kgents::router::routing as wit;
 use super::{all, same};
-use crate::{classify, model, rank, settle};
+use crate::{classify, fast_path, model, rank};
 
 impl wit::GuestModel for model::Model {
     fn load(tables: wit::Tables) -> Result<wit::Model, String> {
@@ -30,8 +30,8 @@ impl wit::GuestModel for model::Model {
         among: wit::Among,
     ) -> wit::Settled {
         let among = match among {
-            wit::Among::Best(limit) => settle::Among::Best(limit),
-            wit::Among::These(these) => settle::Among::These(all(these)),
+            wit::Among::Best(limit) => fast_path::Among::Best(limit),
+            wit::Among::These(these) => fast_path::Among::These(all(these)),
         };
         let settled = self.settle(&question.into(), evidence.into(), &vectors.into(), &among);
         wit::Settled {

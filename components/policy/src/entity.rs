@@ -4,12 +4,12 @@ use std::collections::HashMap;
 
 use cedar_policy::{Entity, EntityUid, RestrictedExpression};
 
-use crate::question::{Attribute, Query, Subject, Value};
+use crate::query::{Attribute, Query, Subject, Value};
 use crate::schema::Vocabulary;
 
 /// The query does not fit the schema.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum Misfit {
+pub(crate) enum SchemaMismatch {
     /// No such action, or a group of actions.
     #[error("there is no action `{0}` in the schema")]
     Action(String),
@@ -21,7 +21,7 @@ pub(crate) enum Misfit {
     Cedar(String),
 }
 
-impl Misfit {
+impl SchemaMismatch {
     /// What Cedar refused.
     pub fn cedar(error: &dyn std::error::Error) -> Self {
         // Some of Cedar's errors say what is wrong only in their source.
@@ -79,10 +79,11 @@ impl Party {
     }
 
     /// As an entity for Cedar's store.
-    pub fn entity(&self) -> Result<Entity, Misfit> {
+    pub fn entity(&self) -> Result<Entity, SchemaMismatch> {
         let attributes = expressions(&self.uid, &self.attributes)?;
         let groups = self.groups.iter().cloned().collect();
-        Entity::new(self.uid.clone(), attributes, groups).map_err(|error| Misfit::cedar(&error))
+        Entity::new(self.uid.clone(), attributes, groups)
+            .map_err(|error| SchemaMismatch::cedar(&error))
     }
 }
 
@@ -90,14 +91,14 @@ impl Party {
 pub(crate) fn expressions(
     owner: &dyn std::fmt::Display,
     attributes: &[Attribute],
-) -> Result<HashMap<String, RestrictedExpression>, Misfit> {
+) -> Result<HashMap<String, RestrictedExpression>, SchemaMismatch> {
     let mut expressions = HashMap::with_capacity(attributes.len());
     for Attribute { name, value } in attributes {
         if expressions
             .insert(name.clone(), expression(value))
             .is_some()
         {
-            return Err(Misfit::Twice {
+            return Err(SchemaMismatch::Twice {
                 owner: owner.to_string(),
                 name: name.clone(),
             });

@@ -15,13 +15,13 @@ const BYTES_MIN: usize = 16;
 const SIZES: usize = 9;
 
 /// For each size the blocks that are free, each beginning with the address of the next.
-pub(crate) struct Heap([Cell<*mut u8>; SIZES]);
+pub(crate) struct FreeListAllocator([Cell<*mut u8>; SIZES]);
 
 // SAFETY: a guest without atomics has one thread.
 #[cfg(all(target_family = "wasm", not(target_feature = "atomics")))]
-unsafe impl Sync for Heap {}
+unsafe impl Sync for FreeListAllocator {}
 
-impl Heap {
+impl FreeListAllocator {
     pub(crate) const fn new() -> Self {
         Self([const { Cell::new(null_mut()) }; SIZES])
     }
@@ -37,7 +37,7 @@ impl Heap {
 
 // SAFETY: a block is the system's, at least as large and as aligned as was asked for, and is
 // either with one owner or on one list: that of its size, which the same layout finds again.
-unsafe impl GlobalAlloc for Heap {
+unsafe impl GlobalAlloc for FreeListAllocator {
     #[inline(always)]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let Some((list, bytes)) = self.list(layout.size(), layout.align()) else {
@@ -100,7 +100,7 @@ mod tests {
         fn what_is_written_stays_until_it_is_given_back(
             steps in prop::collection::vec((0..8_usize, bytes(), 0..7_u32, any::<bool>()), 0..200),
         ) {
-            let heap = Heap::new();
+            let heap = FreeListAllocator::new();
             let mut held: [Option<(*mut u8, Layout)>; 8] = [None; 8];
             for (at, bytes, align, is_kept) in steps {
                 let mark = at as u8;
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_small_block_that_was_given_back_is_the_next_of_its_size() {
-        let heap = Heap::new();
+        let heap = FreeListAllocator::new();
         let layout = |bytes| Layout::from_size_align(bytes, 1).unwrap();
         // SAFETY: nothing is written, and the block is given back with its layout.
         unsafe {

@@ -17,7 +17,7 @@ pub(crate) const ROUNDING: f32 = 12_582_912.0;
 
 /// A question's vector.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Steps {
+pub(crate) struct Quantized {
     steps: Vec<i16>,
     scale: f32,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Rows {
     scales: Vec<f32>,
 }
 
-impl Steps {
+impl Quantized {
     /// None where a number is not finite.
     pub(crate) fn of(vector: &[f32]) -> Option<Self> {
         let mut steps = vec![0; vector.len()];
@@ -66,7 +66,7 @@ impl Rows {
     }
 
     /// The product of each row with the question.
-    pub(crate) fn products(&self, question: &Steps) -> Vec<f32> {
+    pub(crate) fn products(&self, question: &Quantized) -> Vec<f32> {
         let mut sums = vec![0; self.scales.len()];
         shorts(&self.steps, &question.steps, &mut sums);
         let mut products = Vec::new();
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn rounding_costs_at_most_half_a_step() {
         let vector = vector(64);
-        let steps = Steps::of(&vector).unwrap();
+        let steps = Quantized::of(&vector).unwrap();
         for (x, step) in vector.iter().zip(&steps.steps) {
             assert!((f32::from(*step) * steps.scale - x).abs() <= steps.scale * 0.51);
         }
@@ -255,7 +255,7 @@ mod tests {
             let (row, question) = (vector(dimensions + 7), vector(dimensions));
             let row = &row[7..];
             let exact: f32 = row.iter().zip(&question).map(|(a, b)| a * b).sum();
-            let products = Rows::of(row, dimensions).products(&Steps::of(&question).unwrap());
+            let products = Rows::of(row, dimensions).products(&Quantized::of(&question).unwrap());
             // Both sides are rounded by a two-thousandth of their largest number,
             // a fifth, at most.
             let bound = 1e-4 * dimensions as f32 * 0.21;
@@ -267,17 +267,17 @@ mod tests {
     fn the_largest_rows_do_not_overflow() {
         for dimensions in [1, 512, 513, crate::model::DIMENSIONS_MAX as usize] {
             let ones = vec![1.0; dimensions];
-            let products = Rows::of(&ones, dimensions).products(&Steps::of(&ones).unwrap());
+            let products = Rows::of(&ones, dimensions).products(&Quantized::of(&ones).unwrap());
             assert!((products[0] - dimensions as f32).abs() < 0.01 * dimensions as f32);
         }
     }
 
     #[test]
     fn zeros_are_zeros() {
-        let steps = Steps::of(&[0.0, -0.0, 0.0]).unwrap();
+        let steps = Quantized::of(&[0.0, -0.0, 0.0]).unwrap();
         assert_eq!((steps.steps(), steps.scale()), (&[0_i16; 3][..], 0.0));
         assert_eq!(Rows::of(&[0.0; 6], 3).products(&steps), [0.0, 0.0]);
-        let next_to_nothing = Steps::of(&[1e-40, 0.0, -1e-40]).unwrap();
+        let next_to_nothing = Quantized::of(&[1e-40, 0.0, -1e-40]).unwrap();
         assert_eq!(next_to_nothing.steps(), [0, 0, 0]);
     }
 }

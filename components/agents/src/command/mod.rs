@@ -1,16 +1,17 @@
 //! Parses the commands that move tokens: allocate and settle.
 //!
-//! An order is read slot by slot (verb, amount, account, politeness) and is
+//! A command is read slot by slot (verb, amount, account, politeness) and is
 //! only carried out when no word is left over: "do not", "up to", "unless",
 //! "and 3000 to research" have no slot, so they can never be overlooked.
+
+mod slot;
 
 use crate::mood;
 use crate::name::label;
 use crate::number::Reading;
 use crate::operation::{Amount, Operation, Unclear};
-use crate::plan::unbudgeted;
-use crate::slot;
 use crate::token::Token;
+use crate::usage::unclear_to_budget_agent;
 
 /// Words of a refusal's reason: enough to find the place.
 const LEFTOVERS_SHOWN_MAX: usize = 5;
@@ -33,7 +34,7 @@ pub(crate) struct Named {
 
 /// What was read so far.
 #[derive(Default)]
-pub(crate) struct Order {
+pub(crate) struct Command {
     pub(crate) verb: Option<Verb>,
     pub(crate) amounts: Vec<Reading>,
     pub(crate) names: Vec<Named>,
@@ -54,12 +55,12 @@ pub fn read(tokens: &[Token]) -> Option<Result<Operation, Unclear>> {
     mood::is_order(tokens).then(|| slot::fill(tokens).operation())
 }
 
-impl Order {
+impl Command {
     /// The operation, if the order is whole.
     fn operation(self) -> Result<Operation, Unclear> {
         let tokens = self.tokens()?;
         let Some(verb) = self.verb else {
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 "nothing says what to do with the tokens; say `allocate` or `settle`, for example `translation used 300 tokens, settle it`",
             ));
         };
@@ -71,7 +72,7 @@ impl Order {
                 )
             });
         if is_nameless {
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 "which account? Name it, for example `to translation`",
             ));
         }
@@ -84,7 +85,7 @@ impl Order {
                 .map(String::as_str)
                 .collect();
             let words = shown.join("`, `");
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 &[
                     "nothing was done, because this part was not understood: `",
                     &words,
@@ -94,12 +95,12 @@ impl Order {
             ));
         }
         if self.is_used && verb == Verb::Allocate {
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 "tokens that were used are settled, tokens that will be used are allocated; say which",
             ));
         }
         if self.is_question && !self.is_requested {
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 "this is a question about moving tokens; to move them, say it without the question mark",
             ));
         }
@@ -131,7 +132,7 @@ impl Order {
             }
             _ => "there is more than one number; ask for one amount for one account at a time",
         };
-        Err(unbudgeted(message))
+        Err(unclear_to_budget_agent(message))
     }
 
     /// Allocations come from the free pool, not from another account.
@@ -147,15 +148,17 @@ impl Order {
                 .is_some_and(|preposition| !allowed.contains(&preposition.as_str()))
         });
         match stray {
-            Some(named) if named.preposition.as_deref() == Some("from") => Err(unbudgeted(
-                &[
-                    "tokens are allocated from the mesh's free pool and cannot be taken from `",
-                    &named.words,
-                    "`",
-                ]
-                .concat(),
-            )),
-            Some(named) => Err(unbudgeted(
+            Some(named) if named.preposition.as_deref() == Some("from") => {
+                Err(unclear_to_budget_agent(
+                    &[
+                        "tokens are allocated from the mesh's free pool and cannot be taken from `",
+                        &named.words,
+                        "`",
+                    ]
+                    .concat(),
+                ))
+            }
+            Some(named) => Err(unclear_to_budget_agent(
                 &[
                     "is `",
                     &named.words,
@@ -172,12 +175,12 @@ impl Order {
     /// The one account.
     fn account(&self) -> Result<String, Unclear> {
         let Some((first, others)) = self.names.split_first() else {
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 "which account? Name it, for example `to translation`",
             ));
         };
         if let Some(other) = others.iter().find(|other| other.words != first.words) {
-            return Err(unbudgeted(
+            return Err(unclear_to_budget_agent(
                 &[
                     "both `",
                     &first.words,
@@ -190,9 +193,9 @@ impl Order {
         }
         match label(&first.words) {
             Some(account) if first.is_closed => Ok(account),
-            Some(account) => Err(unbudgeted(&["is `", &account, "` the account? Write its name as one word, or say `the ", &first.words, " team`"].concat(),
+            Some(account) => Err(unclear_to_budget_agent(&["is `", &account, "` the account? Write its name as one word, or say `the ", &first.words, " team`"].concat(),
             )),
-            None => Err(unbudgeted(&["`", &first.words, "` is not an account's name; a name has a-z, 0-9 and inner `-`, at most 63 characters"].concat(),
+            None => Err(unclear_to_budget_agent(&["`", &first.words, "` is not an account's name; a name has a-z, 0-9 and inner `-`, at most 63 characters"].concat(),
             )),
         }
     }

@@ -1,17 +1,16 @@
 //! The stages that use the content of a question: cache, similar, classifier and search.
 
-use crate::best::larger;
 use crate::builtin::{self, LIBRARY, is_builtin};
 use crate::classify::{Classed, Classified};
-use crate::exact::agents;
 use crate::features::has_vectors;
-use crate::order::ordered;
 use crate::question::{
-    Alternative, Candidate, Decision, Evidence, Found, Method, Named, Question, Remembered, Rung,
-    Similar, alternatives, probability,
+    Alternative, Candidate, Decision, Evidence, Found, Method, Named, NearMisses, Question,
+    Remembered, Rung, Similar, alternatives, distinct_agents, probability,
 };
 use crate::reason;
 use crate::search::{Judgement, judge, judge_among};
+use crate::sort::ordered;
+use crate::top_k::larger;
 
 /// Static-encoder cosine from which a request counts as a paraphrase of an example. Operators
 /// can teach a built-in agent requests that have none of its keywords.
@@ -22,28 +21,18 @@ const SAME_MIN: f32 = 0.98;
 
 /// How far they led.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Climbed {
+pub enum StageOutcome {
     /// This one has not been asked yet.
     Need(Rung),
     /// One of them decided.
     Chose(Decision),
     /// None of them did.
-    Missed(Near),
-}
-
-/// What came nearest where nothing was accepted.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Near {
-    /// Best first.
-    pub misses: Vec<Alternative>,
-    /// Probability, 0.0 to 1.0, that anybody does this, as far as anything tells: never
-    /// below that of the nearest.
-    pub in_scope: f32,
+    Missed(NearMisses),
 }
 
 /// A question with its evidence and what its names say.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Rungs<'a> {
+pub struct Stages<'a> {
     /// With a threshold from 0.0 to 1.0.
     pub question: &'a Question,
     /// Everything gathered so far.
@@ -53,46 +42,48 @@ pub struct Rungs<'a> {
     pub meant: Vec<&'a Named>,
 }
 
-impl Rungs<'_> {
+impl Stages<'_> {
     /// Climbs them in their order.
     #[must_use]
-    pub fn climb(&self) -> Climbed {
+    pub fn climb(&self) -> StageOutcome {
         let Some(cache) = &self.evidence.cache else {
-            return Climbed::Need(Rung::Cache);
+            return StageOutcome::Need(Rung::Cache);
         };
         if let Some(decision) = cache.as_ref().and_then(|found| self.recall(found)) {
-            return Climbed::Chose(decision);
+            return StageOutcome::Chose(decision);
         }
         let Some(similar) = &self.evidence.similar else {
-            return Climbed::Need(Rung::Similar);
+            return StageOutcome::Need(Rung::Similar);
         };
         // "who can translate this?" and "translate this" are similar, and go to different agents.
         let similar = similar.as_ref().filter(|_| self.discovery().is_none());
         if let Some(decision) = similar.and_then(|found| self.liken(found)) {
-            return Climbed::Chose(decision);
+            return StageOutcome::Chose(decision);
         }
         self.weigh()
     }
 
     /// Climbs those that weigh the question itself: classifier and search.
     #[must_use]
-    pub fn weigh(&self) -> Climbed {
+    pub fn weigh(&self) -> StageOutcome {
         let Some(classified) = &self.evidence.classifier else {
-            return Climbed::Need(Rung::Classifier);
+            return StageOutcome::Need(Rung::Classifier);
         };
         let chosen = classified.as_ref().and_then(|all| self.classify(all));
         let chosen = match chosen {
-            Some(decision) if !self.needs_search(&decision) => return Climbed::Chose(decision),
+            Some(decision) if !self.needs_search(&decision) => {
+                return StageOutcome::Chose(decision);
+            }
             chosen => chosen,
         };
         let Some(found) = &self.evidence.search else {
-            return Climbed::Need(Rung::Search);
+            return StageOutcome::Need(Rung::Search);
         };
         if let Some(decision) = self.discover(found) {
-            return Climbed::Chose(decision);
+            return StageOutcome::Chose(decision);
         }
         let found = &self.on_topic(found);
-        let judged = match agents(&self.meant) {
+        let judged = match distinct_agents(&self.meant) {
             0 => judge(found),
             _ => judge_among(&self.meant, found.clone()),
         };
@@ -108,11 +99,11 @@ impl Rungs<'_> {
                     && !self.is_off_topic(&judged.agent)
                     && !self.is_settled(found, &judged.agent, &judged.cluster) =>
             {
-                Climbed::Chose(self.search(judged))
+                StageOutcome::Chose(self.search(judged))
             }
             judged => chosen.map_or_else(
-                || Climbed::Missed(self.near(found, judged.as_ref())),
-                Climbed::Chose,
+                || StageOutcome::Missed(self.near(found, judged.as_ref())),
+                StageOutcome::Chose,
             ),
         }
     }
@@ -289,7 +280,7 @@ impl Rungs<'_> {
     }
 
     fn search(&self, judged: Judgement) -> Decision {
-        let reason = match agents(&self.meant) {
+        let reason = match distinct_agents(&self.meant) {
             0 => reason::accepted(&judged),
             shared_by => reason::told_apart(self.question, shared_by, &judged),
         };
@@ -346,7 +337,7 @@ impl Rungs<'_> {
     /// An agent that the model was not taught by examples would not
     /// have been accepted by it at any probability, so where such a one is its best
     /// it puts nobody forward but who has the conversation.
-    fn near(&self, found: &Found, judged: Option<&Judgement>) -> Near {
+    fn near(&self, found: &Found, judged: Option<&Judgement>) -> NearMisses {
         let classified = self.evidence.classifier.iter().flatten();
         let classes = classified.flat_map(|all| self.classes(all));
         let on_topic = classes.filter(|one| !self.is_off_topic(&one.agent));
@@ -361,7 +352,7 @@ impl Rungs<'_> {
         all.extend(listed(&classes));
         let misses = alternatives(all, None);
         let nearest = misses.first().map_or(0.0, |nearest| nearest.confidence);
-        Near {
+        NearMisses {
             in_scope: larger(self.in_scope().unwrap_or(0.0), nearest),
             misses,
         }

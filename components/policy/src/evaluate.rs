@@ -4,13 +4,13 @@ use std::collections::HashMap;
 
 use cedar_policy::{Authorizer, Context, Decision, Entities, Request, Response};
 
+use crate::entity::{Party, SchemaMismatch, expressions};
 use crate::index::{Class, Index, Keys};
-use crate::party::{Misfit, Party, expressions};
-use crate::question::{DEFAULT_DENY, POLICY_ERROR, Query, Subject, Verdict};
+use crate::query::{DEFAULT_DENY, POLICY_ERROR, Query, Subject, Verdict};
 use crate::schema::{Action, Vocabulary};
 
 /// Judges the queries of one subject and keeps what they share.
-pub(crate) struct Judge<'a> {
+pub(crate) struct Evaluator<'a> {
     vocabulary: &'a Vocabulary,
     index: &'a Index,
     authorizer: Authorizer,
@@ -18,10 +18,10 @@ pub(crate) struct Judge<'a> {
     keys: Keys,
     /// By the number of the action: Cedar's store with the action and the
     /// subject in it, or why the subject does not fit the schema.
-    stores: HashMap<usize, Result<Entities, Misfit>>,
+    stores: HashMap<usize, Result<Entities, SchemaMismatch>>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Evaluator<'a> {
     /// For this subject.
     pub fn new(vocabulary: &'a Vocabulary, index: &'a Index, subject: &Subject) -> Self {
         let subject = Party::subject(vocabulary, subject);
@@ -46,10 +46,10 @@ impl<'a> Judge<'a> {
         })
     }
 
-    fn ask(&mut self, query: &Query) -> Result<Verdict, Misfit> {
+    fn ask(&mut self, query: &Query) -> Result<Verdict, SchemaMismatch> {
         let vocabulary = self.vocabulary;
         let action = vocabulary.action(&query.action);
-        let action = action.ok_or_else(|| Misfit::Action(query.action.clone()))?;
+        let action = action.ok_or_else(|| SchemaMismatch::Action(query.action.clone()))?;
         let mut resource = Party::resource(vocabulary, query);
         let request = self.request(action, &resource, query)?;
         // An agent that asks about itself is one entity, not two.
@@ -63,12 +63,12 @@ impl<'a> Judge<'a> {
             store
                 .or_insert_with(with_subject)
                 .as_ref()
-                .map_err(Misfit::clone)?
+                .map_err(SchemaMismatch::clone)?
         };
         let entities = enter(vocabulary, store, &resource)?;
         let keys = self.index.keys(&resource.uid, &resource.groups);
         let principal = if reflexive { &keys } else { &self.keys };
-        let mut opinions = Opinions::default();
+        let mut opinions = PartialVerdict::default();
         for class in self.index.matching(action.number, principal, &keys) {
             let response = self
                 .authorizer
@@ -78,28 +78,38 @@ impl<'a> Judge<'a> {
         Ok(opinions.verdict())
     }
 
-    fn request(&self, action: &Action, resource: &Party, query: &Query) -> Result<Request, Misfit> {
+    fn request(
+        &self,
+        action: &Action,
+        resource: &Party,
+        query: &Query,
+    ) -> Result<Request, SchemaMismatch> {
         let context = expressions(&"the context", &query.context)?;
-        let context = Context::from_pairs(context).map_err(|error| Misfit::cedar(&error))?;
+        let context =
+            Context::from_pairs(context).map_err(|error| SchemaMismatch::cedar(&error))?;
         let (principal, resource) = (self.subject.uid.clone(), resource.uid.clone());
         let schema = Some(&self.vocabulary.schema);
         Request::new(principal, action.uid.clone(), resource, context, schema)
-            .map_err(|error| Misfit::cedar(&error))
+            .map_err(|error| SchemaMismatch::cedar(&error))
     }
 }
 
 /// The store with the party in it, if the party fits the schema.
-fn enter(vocabulary: &Vocabulary, store: &Entities, party: &Party) -> Result<Entities, Misfit> {
+fn enter(
+    vocabulary: &Vocabulary,
+    store: &Entities,
+    party: &Party,
+) -> Result<Entities, SchemaMismatch> {
     let entity = party.entity()?;
     let added = store
         .clone()
         .add_entities([entity], Some(&vocabulary.schema));
-    added.map_err(|error| Misfit::cedar(&error))
+    added.map_err(|error| SchemaMismatch::cedar(&error))
 }
 
 /// What the classes of policies say, as it comes in.
 #[derive(Default)]
-struct Opinions {
+struct PartialVerdict {
     /// The first forbid by id that matched.
     forbid: Option<String>,
     /// The first permit by id that matched.
@@ -108,7 +118,7 @@ struct Opinions {
     errors: Vec<String>,
 }
 
-impl Opinions {
+impl PartialVerdict {
     fn hear(&mut self, class: &Class, response: &Response) {
         self.checked.extend(&class.members);
         let diagnostics = response.diagnostics();

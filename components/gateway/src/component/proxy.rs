@@ -12,8 +12,8 @@ use spin_sdk::wit::wasi::http0_2_0::types::FutureIncomingResponse;
 
 use super::incoming::{Head, headers};
 use super::outgoing::{self, Events};
-use super::wait::{Broke, Reader, Writer, within};
-use super::{nucleus, once, told};
+use super::wait::{ReadError, Reader, Writer, within};
+use super::{log_failure, nucleus, once};
 use crate::setup::Setup;
 
 /// Passes one request on, and its answer back.
@@ -35,7 +35,7 @@ async fn ask(
     head: &Head,
     request: &IncomingRequest,
 ) -> Result<IncomingResponse, Failure> {
-    let told = |fault: NucleusError| told(setup, &fault);
+    let log_failure = |fault: NucleusError| log_failure(setup, &fault);
     let host = head.host.as_deref();
     let mut headers = passthrough::toward_nucleus(&head.headers, host, &setup.authorization);
     let has_body = head.method == Method::POST;
@@ -43,13 +43,13 @@ async fn ask(
         headers.remove(header::CONTENT_LENGTH);
     }
     let outgoing = nucleus::request(setup, &request.method(), &head.target, &headers);
-    let outgoing = outgoing.map_err(told)?;
+    let outgoing = outgoing.map_err(log_failure)?;
     let pending = if has_body {
         send_with_body(setup, outgoing, request).await?
     } else {
-        nucleus::send(outgoing).map_err(told)?
+        nucleus::send(outgoing).map_err(log_failure)?
     };
-    nucleus::answered(pending).await.map_err(told)
+    nucleus::answered(pending).await.map_err(log_failure)
 }
 
 /// Sends a request with the body of another. Its first piece, mostly all there is, leaves
@@ -59,20 +59,20 @@ async fn send_with_body(
     outgoing: OutgoingRequest,
     request: &IncomingRequest,
 ) -> Result<FutureIncomingResponse, Failure> {
-    let told = |fault: NucleusError| told(setup, &fault);
+    let log_failure = |fault: NucleusError| log_failure(setup, &fault);
     let reader = request.consume().ok().and_then(Reader::new);
     let writer = outgoing.body().ok().and_then(Writer::new);
     let (Some(mut reader), Some(mut writer)) = (reader, writer) else {
         let fault = nucleus::unreachable("the runtime did not provide a body to forward");
-        return Err(told(fault));
+        return Err(log_failure(fault));
     };
     let first = match within(ingress::BODY_TIMEOUT, reader.next()).await {
         Some(Ok(first)) => first.unwrap_or_default(),
-        Some(Err(Broke)) => return Err(ingress::body_truncated()),
+        Some(Err(ReadError)) => return Err(ingress::body_truncated()),
         None => return Err(ingress::body_timed_out()),
     };
     let written = writer.begin(&first).unwrap_or_default();
-    let pending = nucleus::send(outgoing).map_err(told)?;
+    let pending = nucleus::send(outgoing).map_err(log_failure)?;
     let rest = first.get(written..).unwrap_or_default();
     let carrying = carry(&mut reader, &mut writer, rest);
     // Else the nucleus did not want it all, or sees that it was cut off.
@@ -101,7 +101,7 @@ fn headed(setup: &Setup, response: &IncomingResponse) -> Result<(StatusCode, Hea
     let status = StatusCode::from_u16(response.status()).unwrap_or(StatusCode::BAD_GATEWAY);
     let mut headers = headers(&response.headers());
     if headers.contains_key(passthrough::GATEWAY) {
-        return Err(told(setup, &NucleusError::Refused(status)));
+        return Err(log_failure(setup, &NucleusError::Refused(status)));
     }
     strip_hop(&mut headers);
     Ok((status, headers))
