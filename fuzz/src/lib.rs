@@ -11,19 +11,20 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use kgents_a2a::exchange_reader::ExchangeReader;
+use kgents_a2a::exchange_wire::ExchangeRequest;
+use kgents_a2a::{
+    Card, Decoded, Interface, Refusal, RequestHead, decode, grpc, protobuf, upstream,
+};
 use kgents_app::{LockedApp, RuntimeConfig, manifest};
 use kgents_document::{Node, shape};
-use kgents_gateway::carry::Carried;
-use kgents_gateway::reading::Reading;
-use kgents_gateway::{
-    Arrived, Binding, Card, Interface, Refusal, RequestHead, decode, grpc, protobuf, upstream,
-};
 use kgents_mcp::message::{self, Message};
 use kgents_mcp::offer::Offer;
 use kgents_mcp::{item, mirror};
 use kgents_registry::registry::endpoint::answer;
 use kgents_routing::decisions::shared;
 use kgents_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
+use kgents_types::Binding;
 
 /// Longest line of an answer that is fuzzed, in bytes.
 const LINE_BYTES_MAX: usize = 4096;
@@ -81,7 +82,7 @@ pub fn documents(bytes: &[u8]) {
         .iter()
         .flatten()
     {
-        let card = kgents_gateway::call::Payload::of(node);
+        let card = kgents_types::Payload::of(node);
         let source = Some("http://agent.example/a/.well-known/agent.json");
         let _ = Card::parse(kgents_upstream::endpoint::resolve(card, source, None));
     }
@@ -121,10 +122,12 @@ pub fn request(bytes: &[u8]) {
         // What the gateway would send on is read by the nucleus, and as the same
         // once the space around documents is gone.
         Some(Ok(arrived)) => {
-            let carried = Carried::new(None, "http://mesh.example".to_owned(), arrived.call);
-            let read = Carried::read(&carried.to_bytes());
-            let again =
-                read.map(|read| Carried::read(&read.to_bytes()).is_ok_and(|again| again == read));
+            let carried =
+                ExchangeRequest::new(None, "http://mesh.example".to_owned(), arrived.call);
+            let read = ExchangeRequest::read(&carried.to_bytes());
+            let again = read.map(|read| {
+                ExchangeRequest::read(&read.to_bytes()).is_ok_and(|again| again == read)
+            });
             assert_eq!(again.ok(), Some(true), "another call");
         }
         Some(Err(refusal)) => drop(refusal.reply.unary(Err(&refusal.failure))),
@@ -132,7 +135,7 @@ pub fn request(bytes: &[u8]) {
 }
 
 /// What the codec makes of a request; `None` for what no server would hand on.
-fn arrive(bytes: &[u8]) -> Option<Result<Arrived, Refusal>> {
+fn arrive(bytes: &[u8]) -> Option<Result<Decoded, Refusal>> {
     let end = bytes.windows(2).position(|two| two == b"\n\n");
     let (head, body) = bytes.split_at(end.unwrap_or(bytes.len()));
     let body = body.strip_prefix(b"\n\n").unwrap_or(body);
@@ -202,12 +205,12 @@ pub fn grpc(bytes: &[u8]) {
 
 /// What a gateway sends to the nucleus.
 pub fn gateway(bytes: &[u8]) {
-    let _ = Carried::read(bytes);
+    let _ = ExchangeRequest::read(bytes);
 }
 
 /// What a nucleus answers a gateway, in two pieces.
 pub fn answer(bytes: &[u8]) {
-    let mut reading = Reading::new(LINE_BYTES_MAX);
+    let mut reading = ExchangeReader::new(LINE_BYTES_MAX);
     let (first, second) = bytes.split_at(bytes.len() / 2);
     for piece in [first, second] {
         reading.feed(piece);

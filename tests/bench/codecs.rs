@@ -6,8 +6,9 @@ use std::time::Instant;
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use kgents_gateway::upstream::{self, Events};
-use kgents_gateway::{Binding, Interface, RequestHead, ResultFacts, decode};
+use kgents_a2a::upstream::{self, Events};
+use kgents_a2a::{Interface, RequestHead, decode};
+use kgents_types::{Binding, ResultMetadata};
 
 use crate::Settings;
 use crate::load::MESSAGE;
@@ -103,7 +104,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         answer.len(),
         rounds,
         &mut || {
-            black_box(ResultFacts::of(&payload));
+            black_box(ResultMetadata::of(&payload));
         },
     );
     time("write it to the caller", answer.len(), rounds, &mut || {
@@ -115,7 +116,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         let mut events = Events::new(sent.expect.clone());
         events.feed(frame.as_bytes());
         for event in events.flatten() {
-            black_box(ResultFacts::of(&event));
+            black_box(ResultMetadata::of(&event));
             black_box(arrived.reply.event(Ok(&event)));
         }
     });

@@ -1,7 +1,7 @@
 //! What callers get wrong: each gets its protocol's own error with a hint, and
 //! the next request is served.
 
-use kgents_gateway::grpc;
+use kgents_a2a::grpc;
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Client, Mesh};
 use serde_json::json;

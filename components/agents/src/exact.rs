@@ -1,11 +1,11 @@
-//! The exact form of an operation: a JSON object in the message's data part,
+//! Parses a structured operation from the message's data part:
 //! `{"operation":"allocate","account":"translation","tokens":2000}`.
 
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::name::is_label;
 use crate::operation::{Amount, CONSUMERS_DEFAULT, CONSUMERS_MAX, Operation, Unclear};
-use crate::plan::unclear;
+use crate::usage::unclear;
 
 /// One operation's name and the keys it may have besides `operation`.
 struct Form {

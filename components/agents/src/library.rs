@@ -1,11 +1,10 @@
-//! Questions to l-gent: who can do this, who is there, who is that? Anything
-//! that is neither of the last two is a search in the asker's words.
+//! Parses questions to l-gent: list the agents, describe one, or otherwise search by the text.
 
-use crate::lexicon::{DETERMINER, FILLER, PRONOUN};
+use crate::lexicon::{DETERMINER, FILLER, PRONOUN, without_address};
 use crate::name::label;
 use crate::operation::{Operation, Unclear};
-use crate::plan::{LIBRARY_EXAMPLES, TEXT_BYTES_MAX, unclear, without_address};
-use crate::token::{Token, tokens};
+use crate::token::{TEXT_BYTES_MAX, Token, tokens};
+use crate::usage::{LIBRARY_EXAMPLES, unclear};
 
 /// What a directory is of.
 const AGENTS: [&str; 11] = [

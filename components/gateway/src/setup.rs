@@ -1,9 +1,8 @@
-//! What the operator of a gateway says: its variables.
+//! Parses and validates the gateway's Spin variables.
 
 use http::uri::{Authority, Scheme, Uri};
 use http::{HeaderValue, header};
-
-use crate::door::Fault;
+use kgents_a2a::ingress::NucleusError;
 
 /// Where the nucleus is: `http://host:port`.
 pub const NUCLEUS_URL: &str = "nucleus_url";
@@ -44,7 +43,7 @@ impl Setup {
     /// repeat the value.
     pub fn read(
         get: impl Fn(&'static str) -> Result<Option<String>, String>,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, NucleusError> {
         let text = |variable| match get(variable) {
             Ok(value) => Ok(value.unwrap_or_default()),
             Err(why) => Err(fault(variable, format!("cannot be read: {why}"))),
@@ -60,16 +59,16 @@ impl Setup {
     }
 }
 
-fn fault(variable: &'static str, why: impl Into<std::borrow::Cow<'static, str>>) -> Fault {
+fn fault(variable: &'static str, why: impl Into<std::borrow::Cow<'static, str>>) -> NucleusError {
     let why = why.into();
-    Fault::Variable { variable, why }
+    NucleusError::Variable { variable, why }
 }
 
-fn nucleus(text: &str) -> Result<(Scheme, Authority), Fault> {
+fn nucleus(text: &str) -> Result<(Scheme, Authority), NucleusError> {
     let wrong = || {
         fault(
             NUCLEUS_URL,
-            "has to be like http://host:port, without a path",
+            "must be a URL such as `http://host:port`, without a path",
         )
     };
     let uri: Uri = text.parse().map_err(|_| wrong())?;
@@ -87,11 +86,11 @@ fn nucleus(text: &str) -> Result<(Scheme, Authority), Fault> {
     }
 }
 
-fn authorization(token: &str) -> Result<HeaderValue, Fault> {
+fn authorization(token: &str) -> Result<HeaderValue, NucleusError> {
     let wrong = || {
         fault(
             GATEWAY_TOKEN,
-            "has to be a token: kgents token --gateway NAME",
+            "must be a token from `kgents token --gateway NAME`",
         )
     };
     if token.is_empty() || token.contains(char::is_whitespace) {
@@ -102,17 +101,17 @@ fn authorization(token: &str) -> Result<HeaderValue, Fault> {
     Ok(value)
 }
 
-fn body_max(text: &str) -> Result<usize, Fault> {
+fn body_max(text: &str) -> Result<usize, NucleusError> {
     if text.is_empty() {
         return Ok(BODY_BYTES_DEFAULT);
     }
     text.parse()
         .ok()
         .filter(|bytes| BODY_BYTES.contains(bytes))
-        .ok_or_else(|| fault(BODY_MAX, "has to be a number of bytes, 1024 to 67108864"))
+        .ok_or_else(|| fault(BODY_MAX, "must be a number of bytes from 1024 to 67108864"))
 }
 
-fn public_url(text: &str) -> Result<Option<String>, Fault> {
+fn public_url(text: &str) -> Result<Option<String>, NucleusError> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -121,7 +120,7 @@ fn public_url(text: &str) -> Result<Option<String>, Fault> {
         matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none()
     });
     if !fits {
-        let why = "has to be empty, or like https://host";
+        let why = "must be empty or a URL such as `https://host`";
         return Err(fault(PUBLIC_URL, why));
     }
     Ok(Some(text.trim_end_matches('/').to_owned()))
@@ -136,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    fn read(url: &str, token: &str, max: &str, public: &str) -> Result<Setup, Fault> {
+    fn read(url: &str, token: &str, max: &str, public: &str) -> Result<Setup, NucleusError> {
         let values = [url, token, max, public].map(str::to_owned);
         Setup::read(|name| {
             let names = [NUCLEUS_URL, GATEWAY_TOKEN, BODY_MAX, PUBLIC_URL];
@@ -145,9 +144,9 @@ mod tests {
         })
     }
 
-    fn refused(read: Result<Setup, Fault>) -> &'static str {
+    fn refused(read: Result<Setup, NucleusError>) -> &'static str {
         match read.err() {
-            Some(Fault::Variable { variable, why }) => {
+            Some(NucleusError::Variable { variable, why }) => {
                 assert!(!why.contains("secret"), "{why}");
                 variable
             }

@@ -1,5 +1,4 @@
-//! From policy files to validated policies, or to everything that is wrong
-//! with them.
+//! Parses and validates policy files, collecting every problem.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,21 +9,21 @@ use miette::Diagnostic;
 
 use crate::limits::{POLICIES_MAX, outline};
 use crate::problem::{Problem, Source};
-use crate::question::{DEFAULT_DENY, POLICY_ERROR};
+use crate::query::{DEFAULT_DENY, POLICY_ERROR};
 use crate::schema::Vocabulary;
 
 /// Longest policy id in bytes: it is written into every audit event.
 pub const ID_BYTES_MAX: usize = 128;
 
 /// A policy and where it is written.
-struct Placed<'a> {
+struct LocatedPolicy<'a> {
     source: &'a Source,
     /// Its first byte in the text.
     offset: usize,
     policy: Policy,
 }
 
-impl Placed<'_> {
+impl LocatedPolicy<'_> {
     fn line(&self) -> u32 {
         self.source.line_at(self.offset)
     }
@@ -91,15 +90,15 @@ pub(crate) fn load(
 }
 
 fn too_many(source: &Source) -> Problem {
-    let message = format!("with this file there are more than {POLICIES_MAX} policies");
-    let hint = "name groups instead of single principals: one policy then serves many";
+    let message = format!("this file brings the total above {POLICIES_MAX} policies");
+    let hint = "use groups instead of individual principals, so that one policy covers many";
     Problem::new(source, None, message, hint)
 }
 
 /// Parses one file and names its policies.
 ///
 /// `stem` begins the ids of policies without an `@id`.
-fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<Placed<'a>>, Vec<Problem>> {
+fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<LocatedPolicy<'a>>, Vec<Problem>> {
     let parsed: PolicySet = source
         .text
         .parse()
@@ -117,14 +116,14 @@ fn read<'a>(source: &'a Source, stem: &str) -> Result<Vec<Placed<'a>>, Vec<Probl
             .as_ref()
             .loc()
             .map(|loc| source.line_at(loc.start()));
-        let message = "a template cannot be used: nothing fills in its slots".to_owned();
+        let message = "policy templates are not supported".to_owned();
         let hint = "write `==` or `in` and an entity instead of `?principal` and `?resource`";
         problems.push(Problem::new(source, line, message, hint));
     }
     for policy in parsed.policies() {
         let offset = policy.as_ref().loc().map_or(0, |loc| loc.start());
         match name(stem, policy) {
-            Ok(id) => placed.push(Placed {
+            Ok(id) => placed.push(LocatedPolicy {
                 source,
                 offset,
                 policy: policy.new_id(PolicyId::new(id)),
@@ -152,11 +151,11 @@ fn name(stem: &str, policy: &Policy) -> Result<String, (String, &'static str)> {
         let message = "the `@id` is empty".to_owned();
         return Err((
             message,
-            "give it a name, `@id(\"allow-translator\")`, or take it away",
+            "give it a name, such as `@id(\"allow-translator\")`, or remove the annotation",
         ));
     }
     if id.len() > ID_BYTES_MAX {
-        let message = format!("the id `{id}` has more than {ID_BYTES_MAX} bytes");
+        let message = format!("the id `{id}` is longer than {ID_BYTES_MAX} bytes");
         return Err((message, "give the policy a shorter `@id`"));
     }
     if id.chars().any(char::is_control) {
@@ -184,8 +183,8 @@ fn number(policy: &Policy) -> usize {
 
 /// Takes the policies of one file in, except those whose id is taken.
 fn admit<'a>(
-    placed: Vec<Placed<'a>>,
-    policies: &mut BTreeMap<String, Placed<'a>>,
+    placed: Vec<LocatedPolicy<'a>>,
+    policies: &mut BTreeMap<String, LocatedPolicy<'a>>,
     problems: &mut Vec<Problem>,
 ) {
     for placed in placed {
@@ -195,8 +194,8 @@ fn admit<'a>(
             continue;
         };
         let (file, line) = (&first.source.name, first.line());
-        let message = format!("the id `{id}` is taken by the policy at {file}:{line}");
-        let hint = "ids name policies in audit events: give each its own `@id`";
+        let message = format!("the id `{id}` is already used by the policy at {file}:{line}");
+        let hint = "ids identify policies in audit events: give each policy a unique `@id`";
         let mut problem = Problem::new(placed.source, Some(placed.line()), message, hint);
         problem.policy = Some(id);
         problems.push(problem);
@@ -206,7 +205,10 @@ fn admit<'a>(
 /// What the strict validator finds. A warning refuses too when it says that the
 /// policy cannot mean what it seems to: it never applies, or its text deceives.
 /// Strings of mixed scripts pass: they are names in somebody's language.
-fn validate(vocabulary: &Vocabulary, policies: &BTreeMap<String, Placed<'_>>) -> Vec<Problem> {
+fn validate(
+    vocabulary: &Vocabulary,
+    policies: &BTreeMap<String, LocatedPolicy<'_>>,
+) -> Vec<Problem> {
     let mut set = PolicySet::new();
     let mut problems = Vec::new();
     for placed in policies.values() {
@@ -237,7 +239,7 @@ fn validate(vocabulary: &Vocabulary, policies: &BTreeMap<String, Placed<'_>>) ->
     }
     for warning in found.validation_warnings() {
         if let ValidationWarning::InvalidActionApplication(_) = warning {
-            let hint = "the schema says which principals and resources an action takes";
+            let hint = "the schema lists the principal and resource types of each action";
             if blamed.insert(warning.policy_id()) {
                 blame(warning.policy_id(), warning, Some(hint.to_owned()));
             }
@@ -246,8 +248,8 @@ fn validate(vocabulary: &Vocabulary, policies: &BTreeMap<String, Placed<'_>>) ->
     for warning in found.validation_warnings() {
         let hint = match warning {
             ValidationWarning::MixedScriptString(_) => continue,
-            ValidationWarning::ImpossiblePolicy(_) => "mend the condition or delete the policy",
-            _ => "write it so that it reads as what it is",
+            ValidationWarning::ImpossiblePolicy(_) => "fix the condition or delete the policy",
+            _ => "rewrite it without confusable or invisible characters",
         };
         if blamed.insert(warning.policy_id()) {
             blame(warning.policy_id(), warning, Some(hint.to_owned()));

@@ -1,5 +1,5 @@
-//! The door of Spin: a request in, an answer out. All reflexes stand behind one import;
-//! what is put there calls the one whose place [`called`] tells.
+//! The Spin HTTP handler. All reflexes are behind one import, which dispatches to the reflex
+//! whose index [`called`] returns.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -30,11 +30,11 @@ extern "C" fn called() -> u32 {
     CALLED.load(Relaxed)
 }
 
-struct Face;
+struct Handler;
 
-wasip2::http::proxy::export!(Face);
+wasip2::http::proxy::export!(Handler);
 
-impl wasip2::exports::http::incoming_handler::Guest for Face {
+impl wasip2::exports::http::incoming_handler::Guest for Handler {
     fn handle(request: IncomingRequest, out: ResponseOutparam) {
         let method = request.method();
         let method = match &method {

@@ -13,7 +13,7 @@ use kgents_engine::deciders::policy::{Query, Source, Verdict};
 use kgents_engine::{LoadError, PolicySet};
 use kgents_exchange::ports::{Ask, Judgement, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 
 use crate::renewal::Renewal;
 use crate::signature::Standing;
-use kgents_gateway::call::{Failure, FailureKind};
-use kgents_gateway::card::Card;
+use kgents_a2a::card::Card;
 use kgents_search::Availability;
+use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! Source: A2A 1.0.1 §8.6.2, RFC 9110 §13.1, RFC 9111 §5.2.2.1.
 
 use http::{HeaderMap, HeaderValue, header};
-use kgents_gateway::call::{Failure, Payload};
+use kgents_types::{Failure, Payload};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

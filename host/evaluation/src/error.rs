@@ -46,7 +46,7 @@ pub enum Error {
     Less(String),
     /// The mesh's routing.
     #[error("a question is not decided: {0}")]
-    Routing(#[from] kgents_gateway::call::Failure),
+    Routing(#[from] kgents_types::Failure),
 }
 
 impl Error {

@@ -1,6 +1,6 @@
 //! Which threshold reaches a precision, and what does it cost?
 
-use kgents_gateway::Card;
+use kgents_a2a::Card;
 use kgents_learn::Table;
 use kgents_learn::measures::wilson;
 use kgents_routing::routing::Climb;

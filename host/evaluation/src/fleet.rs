@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use kgents_a2a::{BuiltinAgentInfo, Card, Skill, builtin_card};
 use kgents_directory::{Directory, all_texts};
-use kgents_gateway::{Card, OwnAgent, Skill, own_card};
 use kgents_registry::registry::{Embedder, Encode, Registry, Step as Caught};
 use kgents_store::store::Store;
 
@@ -175,9 +175,9 @@ pub fn of_descriptions(agents: &[Described]) -> Result<Vec<(String, Card)>, Erro
 
 /// A card as it is in the mesh, whatever letters its name has.
 fn card(name: &str, description: String, skills: Vec<Skill>) -> Result<(String, Card), Error> {
-    let payload = own_card(
+    let payload = builtin_card(
         NOWHERE,
-        &OwnAgent {
+        &BuiltinAgentInfo {
             name: "agent",
             description: "",
             version: "",

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kgents_a2a::Skill;
 use kgents_directory::Agent;
-use kgents_gateway::Skill;
 use kgents_learn::RouteReport;
 
 use crate::lines::clipped;

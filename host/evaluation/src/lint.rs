@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kgents_a2a::Skill;
 use kgents_directory::successor;
 use kgents_directory::{Agent, Directory};
-use kgents_gateway::Skill;
 use kgents_learn::{Lesson, Route, RouteReport, Table};
 use kgents_learning::learning::lesson::EXAMPLES_TAUGHT;
 use serde::Serialize;
@@ -276,9 +276,9 @@ mod tests {
     use crate::Fleet;
     use crate::fleet::of_descriptions;
     use crate::lines::Described;
-    use kgents_gateway::Card;
-    use kgents_gateway::call::Payload;
+    use kgents_a2a::Card;
     use kgents_learn::{Line, TakenBy};
+    use kgents_types::Payload;
     use serde_json::{Value, json};
 
     fn route(held_out: usize, taker: &str, lines: usize) -> RouteReport {

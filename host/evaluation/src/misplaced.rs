@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use kgents_a2a::Skill;
 use kgents_directory::Agent;
-use kgents_gateway::Skill;
 use kgents_learn::Table;
 
 use crate::likeness::{description, dot, mean, unit};

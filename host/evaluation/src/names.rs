@@ -50,7 +50,7 @@ mod tests {
     use crate::Fleet;
     use crate::fleet::of_descriptions;
     use crate::lines::Described;
-    use kgents_gateway::Skill;
+    use kgents_a2a::Skill;
 
     #[test]
     fn a_sentence_for_an_id_is_told() {

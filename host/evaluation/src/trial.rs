@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kgents_a2a::Card;
 use kgents_engine::Router;
 use kgents_engine::deciders::router::Decision;
 use kgents_exchange::ownership::caller;
 use kgents_exchange::ports::{Asking, Rule};
 use kgents_exchange::ports::{Evidence as _, Policy};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Card;
 use kgents_learn::{Model, Table};
 use kgents_learning::learning::rejections::rejections;
 use kgents_learning::learning::{Feedback, Given, Taught, Teacher};

@@ -1,7 +1,7 @@
 //! Which caller owns a task, a conversation or an MCP session.
 
 use crate::principal::Principal;
-use kgents_gateway::message::ID_BYTES_MAX;
+use kgents_types::validate::ID_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

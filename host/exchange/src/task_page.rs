@@ -2,9 +2,8 @@
 //! the last task of the page before, wherever others went meanwhile.
 //! Source: A2A 1.0.1, ListTasks: newest status first.
 
-use kgents_gateway::Timestamp;
-use kgents_gateway::call::{Failure, FailureKind, Payload, TaskList};
-use kgents_gateway::facts::{ResultFacts, TaskState};
+use kgents_a2a::Timestamp;
+use kgents_types::{Failure, FailureKind, Payload, ResultMetadata, TaskList, TaskState};
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;
 
@@ -33,7 +32,7 @@ pub struct Told {
 impl Told {
     /// Reads a task of `agent`; none if it is no task.
     pub fn of(agent: &str, task: Payload) -> Option<Self> {
-        let facts = ResultFacts::of(&task);
+        let facts = ResultMetadata::of(&task);
         let id = facts.task_id?;
         task.member("status")?;
         let digest = Sha256::new()
@@ -85,7 +84,7 @@ impl Told {
 
 /// How the task is doing that an answer or event tells of, if it says that.
 pub fn standing(told: &Payload) -> Option<Standing> {
-    let state = ResultFacts::of(told).state?;
+    let state = ResultMetadata::of(told).state?;
     let whole = ["task", "statusUpdate"]
         .into_iter()
         .find_map(|name| told.member(name));

@@ -1,7 +1,7 @@
 //! W3C trace context: continues a caller's trace or starts one.
 //! Source: W3C Trace Context, Level 1, section 3.2.
 
-use kgents_gateway::head::{PROPAGATED, PROPAGATED_BYTES_MAX};
+use kgents_a2a::head::{PROPAGATED, PROPAGATED_BYTES_MAX};
 
 /// Where one interaction stands in its trace.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use kgents_exchange::ports::SvidIssuer;
 use kgents_exchange::principal;
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, FailureKind, Payload};
+use kgents_types::{Failure, FailureKind, Payload};
 use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};

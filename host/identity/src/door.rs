@@ -4,7 +4,7 @@ use crate::authority::Authority;
 use crate::issuer::Issuer;
 use kgents_exchange::ports::Identity;
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, Payload};
+use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 
 /// Whom the mesh knows.
@@ -26,7 +26,7 @@ impl Identity for Door {
                 strange.unwrap_or(failure)
             }),
             (None, _) if self.anonymous => Ok(Principal::anonymous(self.authority.trust_domain())),
-            (None, _) => Err(kgents_gateway::door::no_identity()),
+            (None, _) => Err(kgents_a2a::ingress::no_identity()),
         }
     }
 

@@ -11,10 +11,10 @@ use jsonwebtoken::dangerous::insecure_decode_claims;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
+use kgents_a2a::passthrough;
 use kgents_exchange::ports::Dial;
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, FailureKind};
-use kgents_gateway::pass;
+use kgents_types::{Failure, FailureKind};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -265,7 +265,7 @@ impl Issuer {
     fn means_us(&self, audience: &str) -> bool {
         let is_below = |address: &String| {
             let path = audience.strip_prefix(address.as_str());
-            path.is_some_and(|path| matches!(path, "" | "/") || pass::server(path).is_some())
+            path.is_some_and(|path| matches!(path, "" | "/") || passthrough::server(path).is_some())
         };
         self.settings.audience.as_deref() == Some(audience)
             || self.settings.addresses.iter().any(is_below)

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
-use kgents_gateway::resource::Credentials;
+use kgents_resources::Credentials;
 use kgents_upstream::dial::{ACCEPT_DOCUMENT, Poster, stored_header};
 use std::path::PathBuf;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //! too, so that neither a signature nor a key set that somebody has kept is ever worthless.
 
 use arc_swap::ArcSwap;
-use kgents_gateway::call::Payload;
 use kgents_signing::{PrivateKey, jwks};
+use kgents_types::Payload;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kgents_gateway::resource::AgentCard;
+use kgents_resources::AgentCard;
 
 use crate::config::MESH_FILE;
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use http::StatusCode;
-use kgents_gateway::call::{AgentError, Failure, FailureKind, McpCall, Payload};
+use kgents_types::{AgentError, Failure, FailureKind, McpCall, Payload};
 
 use crate::ask::{Ask, Client, Event};
 use crate::fault::{self, Fault};

@@ -153,7 +153,7 @@ pub fn is_batch(body: &[u8]) -> bool {
 }
 
 fn text(body: &[u8]) -> Result<&str, Unread> {
-    kgents_gateway::json_text(body)
+    kgents_types::json::json_text(body)
         .map_err(|detail| Unread::nameless(fault::PARSE, format!("this is no JSON: {detail}")))
 }
 

@@ -4,7 +4,7 @@
 //! only a tool that is marked read-only.
 
 use futures_util::stream::StreamExt;
-use kgents_gateway::call::{Failure, FailureKind, Message, Payload};
+use kgents_types::{Failure, FailureKind, Message, Payload};
 use serde_json::json;
 
 use crate::ask::{Ask, Client, Event, INPUT_REQUIRED, RESULT_TYPE, Service};
@@ -240,7 +240,7 @@ fn part(block: &Object) -> Option<Object> {
 mod tests {
     use super::*;
     use crate::ask::{Events, once};
-    use kgents_gateway::call::Operation;
+    use kgents_types::Operation;
 
     /// Says back which tool was called and with what.
     struct Mirror;

@@ -4,10 +4,10 @@
 use kgents_directory::{Asked, Directory};
 use kgents_exchange::ownership::{Owned, TaskOwner};
 use kgents_exchange::ports::Evidence;
-use kgents_gateway::call::{Failure, FailureKind};
 use kgents_registry::registry::Registry;
 use kgents_routing::conversations::Conversations;
 use kgents_store::tasks::Tasks;
+use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
 /// What this nucleus knows of agents, conversations and tasks.

@@ -3,7 +3,7 @@
 use crate::record::KeptSignal;
 use kgents_engine::deciders::pheromone::Pheromone;
 use kgents_exchange::lineage::Lineage;
-use kgents_gateway::call::Payload;
+use kgents_types::Payload;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

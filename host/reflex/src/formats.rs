@@ -1,8 +1,8 @@
 //! Texts of a ReflexSpec that have a form, each with what would be right.
 
+use kgents_a2a::head::may_be_kept;
 use kgents_engine::deciders::pheromone::KINDS;
 use kgents_engine::reflexes::{Cron, Moment};
-use kgents_gateway::head::may_be_kept;
 
 use crate::cel::types::unknown;
 use crate::time;

@@ -14,11 +14,11 @@ use kgents_directory::Standing;
 
 use crate::registry::Registry;
 use bytes::Bytes;
+use kgents_a2a::card::{Card, is_passed_on};
 use kgents_exchange::ports::Dial;
-use kgents_gateway::call::{Failure, FailureKind, Payload};
-use kgents_gateway::card::{Card, is_passed_on};
 use kgents_identity::keyring::{Error, Keyring};
 use kgents_signing::{NAMED_MAX, sign, with_signatures};
+use kgents_types::{Failure, FailureKind, Payload};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +91,7 @@ impl Cards {
     /// that it was made from.
     pub fn served(&self, mut card: Payload, standing: &Standing, base_url: &str) -> Payload {
         if self.omit_legacy {
-            card = kgents_gateway::without_legacy(&card);
+            card = kgents_a2a::without_legacy(&card);
         }
         let base_url = base_url.trim_end_matches('/');
         if !self.addresses.iter().any(|own| own == base_url) {

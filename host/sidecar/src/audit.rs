@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Config, FsDisk, Intent, Keys, Log, Outcome, Record};
 use kgents_exchange::clock::{Clock as _, SystemClock};
 use kgents_exchange::ports::{Audit, Effects, Place, Reservation};
-use kgents_gateway::call::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind};
 use std::path::Path;
 use std::sync::Arc;
 

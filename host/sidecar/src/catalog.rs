@@ -3,8 +3,8 @@
 use kgents_directory::{Asked, Directory};
 use kgents_exchange::ownership::{Owned, TaskOwner};
 use kgents_exchange::ports::Evidence;
-use kgents_gateway::call::Failure;
 use kgents_routing::conversations::Conversations;
+use kgents_types::Failure;
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
 use std::sync::Arc;

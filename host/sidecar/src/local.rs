@@ -2,15 +2,15 @@
 //! model, and refuses whatever needs the control plane or a signing key.
 
 use futures_util::future::{BoxFuture, ready};
+use kgents_a2a::Address;
 use kgents_directory::Agent;
 use kgents_exchange::exchange::{ChangeCounts, ControlPlane, Done, Exchange, Interaction, Wanted};
 use kgents_exchange::ports::{
     Budget, Held, Identity, Interceptor, Refused, Reservation, Route, Seen, SvidIssuer, Verdict,
 };
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Address;
-use kgents_gateway::call::{Call, Failure, FailureKind, Message, Payload};
 use kgents_routing::model::{Learnt, ModelSource, Rejections};
+use kgents_types::{Call, Failure, FailureKind, Message, Payload};
 use std::sync::Arc;
 use std::time::Duration;
 

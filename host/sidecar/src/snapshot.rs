@@ -1,9 +1,9 @@
 //! The snapshot: what a sidecar knows of its mesh.
 
 use anyhow::{Context as _, anyhow, ensure};
+use kgents_a2a::card::Card;
 use kgents_directory::{Agent, Directory, KeywordsOnly, Origin, Standing};
-use kgents_gateway::call::Payload;
-use kgents_gateway::card::Card;
+use kgents_types::Payload;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,7 +48,7 @@ impl Snapshot {
         let mut agents = Vec::new();
         for (name, card) in &self.cards {
             ensure!(
-                kgents_gateway::is_label(name),
+                kgents_types::is_label(name),
                 "`cards`: `{name}` is not an RFC 1123 label"
             );
             let card =

@@ -1,7 +1,7 @@
 //! Resolves the endpoints of a card that cannot be called as written (missing, relative, or on a
 //! wildcard address) against the card's own URL, and applies an endpoint given by the user.
 
-use kgents_gateway::call::Payload;
+use kgents_types::Payload;
 use serde_json::json;
 use url::Url;
 
@@ -199,7 +199,7 @@ fn text(value: &Payload) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_gateway::Card;
+    use kgents_a2a::Card;
 
     const SOURCE: &str = "https://a.example:8443/team/.well-known/agent-card.json";
 

@@ -14,10 +14,10 @@ use kgents_exchange::exchange::{Arrival, ReplyBody};
 use kgents_exchange::lineage::Lineage;
 use kgents_exchange::ports::Seen;
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Call, Message, Operation, Payload, PheromoneDraft, Target};
 use kgents_history::Limits;
 use kgents_identity::Grant;
 use kgents_nucleus::nucleus::{Kept, Nucleus, Settings as Parts};
+use kgents_types::{Call, Message, Operation, Payload, PheromoneDraft, Target};
 use kgents_upstream::dial::{Allow, Timeouts};
 
 use super::{Room, compiled, shipped};

@@ -5,10 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use anyhow::Result;
+use kgents_a2a::Skill;
 use kgents_encoder::Embedding;
 use kgents_evaluation::lines::Described;
 use kgents_evaluation::{Tier, fleet};
-use kgents_gateway::Skill;
 use kgents_registry::registry::{Encode, EncodeError};
 
 use super::Mesh;

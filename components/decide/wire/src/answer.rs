@@ -1,6 +1,5 @@
-//! Statuses and errors, in the form and the words of the mesh's REST. Tests of
-//! `components/decide` hold them against the encoder of `components/gateway`, which is
-//! not linked here: it is a component of its own.
+//! HTTP statuses and error bodies, in the format of the mesh's REST API. `kgents-a2a` is not
+//! linked here; the tests of `components/decide` compare these with its encoder.
 
 use crate::{BODY_BYTES_MAX, Error, to_json};
 
@@ -83,7 +82,7 @@ pub enum Refusal {
 }
 
 /// Name of one kind of error. Source: the table of reasons in docs/api.md.
-struct Words {
+struct ErrorCodes {
     status: u16,
     name: &'static str,
     reason: &'static str,
@@ -93,13 +92,13 @@ struct Words {
 const A2A: &str = "a2a-protocol.org";
 const MESH: &str = "kgents.io";
 
-const fn words(
+const fn codes(
     status: u16,
     name: &'static str,
     reason: &'static str,
     domain: &'static str,
-) -> Words {
-    Words {
+) -> ErrorCodes {
+    ErrorCodes {
         status,
         name,
         reason,
@@ -108,41 +107,43 @@ const fn words(
 }
 
 impl Refusal {
-    fn words(&self) -> Words {
+    fn codes(&self) -> ErrorCodes {
         match self {
-            Self::Path { .. } => words(404, "NOT_FOUND", "METHOD_NOT_FOUND", A2A),
-            Self::Method { .. } => words(405, "UNIMPLEMENTED", "METHOD_NOT_ALLOWED", MESH),
-            Self::TooLarge => words(413, "RESOURCE_EXHAUSTED", "REQUEST_TOO_LARGE", MESH),
+            Self::Path { .. } => codes(404, "NOT_FOUND", "METHOD_NOT_FOUND", A2A),
+            Self::Method { .. } => codes(405, "UNIMPLEMENTED", "METHOD_NOT_ALLOWED", MESH),
+            Self::TooLarge => codes(413, "RESOURCE_EXHAUSTED", "REQUEST_TOO_LARGE", MESH),
             Self::Broken
             | Self::Body {
                 wrong: Error::Syntax(_),
                 ..
-            } => words(400, "INVALID_ARGUMENT", "JSON_PARSE", A2A),
+            } => codes(400, "INVALID_ARGUMENT", "JSON_PARSE", A2A),
             Self::Query | Self::Body { .. } => {
-                words(400, "INVALID_ARGUMENT", "INVALID_PARAMS", A2A)
+                codes(400, "INVALID_ARGUMENT", "INVALID_PARAMS", A2A)
             }
-            Self::Unwritable(_) => words(500, "INTERNAL", "INTERNAL_ERROR", A2A),
+            Self::Unwritable(_) => codes(500, "INTERNAL", "INTERNAL_ERROR", A2A),
         }
     }
 
     fn message(&self) -> String {
         match self {
-            Self::Path { .. } => "there is nothing under this path".to_owned(),
-            Self::Method { allowed } => format!("this path takes {allowed} only"),
-            Self::Query => "nothing here takes a query".to_owned(),
-            Self::TooLarge => format!("the body is above {BODY_BYTES_MAX} bytes"),
-            Self::Broken => "the body broke off".to_owned(),
+            Self::Path { .. } => "no such path".to_owned(),
+            Self::Method { allowed } => format!("this path only allows {allowed}"),
+            Self::Query => "query parameters are not supported".to_owned(),
+            Self::TooLarge => format!("the body exceeds {BODY_BYTES_MAX} bytes"),
+            Self::Broken => "the body was truncated".to_owned(),
             Self::Body { wrong, .. } | Self::Unwritable(wrong) => wrong.to_string(),
         }
     }
 
     fn hint(&self) -> Option<String> {
         match self {
-            Self::Path { list } => Some(format!("GET {list} lists what is there")),
-            Self::Query => Some("all that is asked goes into the body".to_owned()),
-            Self::TooLarge => Some("ask with less, for example in several requests".to_owned()),
+            Self::Path { list } => Some(format!("GET {list} lists the available paths")),
+            Self::Query => Some("put all arguments in the body".to_owned()),
+            Self::TooLarge => {
+                Some("send a smaller body, or split it into several requests".to_owned())
+            }
             Self::Body { hint, .. } => Some(hint.clone()),
-            Self::Broken => Some("send it again".to_owned()),
+            Self::Broken => Some("retry the request".to_owned()),
             Self::Method { .. } | Self::Unwritable(_) => None,
         }
     }
@@ -150,12 +151,12 @@ impl Refusal {
     /// The answer that says so.
     #[must_use]
     pub fn answer(&self) -> Answer {
-        let Words {
+        let ErrorCodes {
             status,
             name,
             reason,
             domain,
-        } = self.words();
+        } = self.codes();
         let allow = match self {
             Self::Method { allowed } => Some(*allowed),
             _ => None,

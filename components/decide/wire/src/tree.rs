@@ -1,4 +1,4 @@
-//! A JSON document in which every member of an object is given once.
+//! A JSON value tree that rejects duplicate keys.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ const NAME_CHARS_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Tree {
     Null,
-    Truth(bool),
+    Bool(bool),
     Number(Number),
     Text(String),
     List(Vec<Tree>),
@@ -35,7 +35,7 @@ impl Tree {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
-            Self::Truth(_) => "true or false",
+            Self::Bool(_) => "true or false",
             Self::Number(_) => "a number",
             Self::Text(_) => "text",
             Self::List(_) => "a list",
@@ -91,8 +91,8 @@ impl<'de> Visitor<'de> for TreeVisitor {
         Ok(Tree::Null)
     }
 
-    fn visit_bool<E>(self, truth: bool) -> Result<Tree, E> {
-        Ok(Tree::Truth(truth))
+    fn visit_bool<E>(self, value: bool) -> Result<Tree, E> {
+        Ok(Tree::Bool(value))
     }
 
     fn visit_u64<E>(self, number: u64) -> Result<Tree, E> {
@@ -132,7 +132,7 @@ impl<'de> Visitor<'de> for TreeVisitor {
             // No record has more than a dozen members, and an object with more is
             // refused by its first unknown one: counting beyond would only cost.
             if object.len() < MEMBERS_COMPARED && object.iter().any(|(known, _)| *known == name) {
-                let message = format!("the member `{}` is given twice", clip(&name));
+                let message = format!("the field `{}` is given twice", clip(&name));
                 return Err(A::Error::custom(message));
             }
             object.push((name, members.next_value()?));

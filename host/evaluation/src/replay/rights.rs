@@ -1,10 +1,10 @@
 //! Who may be led to whom, by policies that are at hand.
 
 use crate::Error;
+use kgents_a2a::Card;
 use kgents_directory::Directory;
 use kgents_exchange::ports::{Ask, Policy, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Card;
 use kgents_registry::registry::{Embedder, Registry};
 use kgents_routing::routing::NEEDED;
 use kgents_store::store::Store;

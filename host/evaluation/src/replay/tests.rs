@@ -9,10 +9,10 @@ use kgents_engine::deciders::router::{
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_exchange::ports::{Ask, Judgement, Policy, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, Verdict};
 use kgents_history::{History, Id, Limits};
 use kgents_learning::learning::Given;
 use kgents_routing::routing::kept::{Led, Revisions, Why, Without};
+use kgents_types::{Failure, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};

@@ -9,7 +9,7 @@ use kgents_audit::{
     Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Intent, Routing, Trace, event_name,
     timestamp,
 };
-use kgents_gateway::call::{Call, Operation, Payload, ReplyHead, Target};
+use kgents_types::{Call, Operation, Payload, ReplyHead, Target};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -96,7 +96,7 @@ impl Case {
         let target = match &call.target {
             Target::Mesh => "mesh",
             // What callers make up stays out of the trail.
-            Target::Agent(name) if !kgents_gateway::is_label(name) => NO_NAME,
+            Target::Agent(name) if !kgents_types::is_label(name) => NO_NAME,
             Target::Agent(name) => name,
         };
         Self {

@@ -8,9 +8,9 @@ use crate::ports::Route;
 use crate::principal::Principal;
 use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
+use kgents_a2a::Address;
 use kgents_directory::Agent;
-use kgents_gateway::Address;
-use kgents_gateway::call::{Call, Failure, Message, Payload};
+use kgents_types::{Call, Failure, Message, Payload};
 use std::sync::Arc;
 
 /// A caller's request for push notifications about a task.

@@ -8,8 +8,7 @@ use crate::metrics::Interaction as Labels;
 use crate::ownership::TaskOwner;
 use crate::ports::{Effects, Place};
 use kgents_audit::DecisionOutcome;
-use kgents_gateway::call::{Failure, FailureKind};
-use kgents_gateway::facts::ResultFacts;
+use kgents_types::{Failure, FailureKind, ResultMetadata};
 use std::ops::{Deref, DerefMut};
 use tracing::Span;
 
@@ -65,7 +64,7 @@ impl Interaction {
 
     /// Takes in what an answer, or one event of it, tells: tokens used, and a
     /// task that has an owner from now on.
-    pub fn note(&mut self, facts: &ResultFacts) {
+    pub fn note(&mut self, facts: &ResultMetadata) {
         if !self.case.is_message {
             return;
         }
@@ -111,7 +110,7 @@ impl Interaction {
     /// Remembers who answers in a conversation, for its next question. Where the answer
     /// names none it is the caller's own, unless a later event tells another. Who takes what
     /// nobody takes has no conversation by that: the next question is anybody's again.
-    pub fn converse(&mut self, facts: &ResultFacts) {
+    pub fn converse(&mut self, facts: &ResultMetadata) {
         let is_fallback = self.case.routing.as_ref().is_some_and(|it| it.fallback);
         if self.has_context || is_fallback {
             return;
@@ -142,7 +141,7 @@ impl Interaction {
             self.count_as_used();
         }
         let outcome = outcome_of(&self.case, failure);
-        self.close(outcome, Some(failure.words().reason))
+        self.close(outcome, Some(failure.codes().reason))
     }
 
     /// It ended well, and the record of that is appended already.

@@ -14,8 +14,9 @@ use crate::principal::Principal;
 use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
-use kgents_gateway::ResultFacts;
-use kgents_gateway::call::{Call, Failure, FailureKind, Notice, Operation, Payload, Target};
+use kgents_types::{
+    Call, Failure, FailureKind, Operation, Payload, PushNotification, ResultMetadata, Target,
+};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -175,7 +176,7 @@ impl Late {
     }
 
     async fn take_in(self, answer: Payload) {
-        let facts = ResultFacts::of(&answer);
+        let facts = ResultMetadata::of(&answer);
         let Some(task) = &facts.task_id else {
             return;
         };
@@ -203,7 +204,7 @@ impl Late {
     /// Notes whose the task is, in the trail too. What it cost was settled with the call.
     fn record(&self, answer: &Payload, task: &str, context: Option<&str>) -> Interaction {
         let exchange = &self.exchange;
-        let notice = Notice {
+        let notice = PushNotification {
             secret: String::new(),
             event: answer.clone(),
         };

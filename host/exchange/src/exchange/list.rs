@@ -10,9 +10,7 @@ use crate::principal::Principal;
 use crate::task_page::{Told, page};
 use futures_util::stream::{self, StreamExt};
 use kgents_directory::Agent;
-use kgents_gateway::call::{
-    Call, Failure, FailureKind, Operation, Payload, Target, TaskCall, TaskList,
-};
+use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target, TaskCall, TaskList};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,7 +164,7 @@ impl Exchange {
             match read {
                 Ok(task) => heard.tasks.extend(Told::of(&agent.name, task)),
                 // The agent has forgotten it.
-                Err(failure) if failure.words().reason == FailureKind::TaskNotFound.code() => {}
+                Err(failure) if failure.codes().reason == FailureKind::TaskNotFound.code() => {}
                 Err(failure) => {
                     let is_lost = failure.kind != FailureKind::Agent;
                     heard.lacks = Some(failure);

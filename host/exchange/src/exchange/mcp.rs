@@ -9,7 +9,7 @@ use crate::ports::Action;
 use crate::principal::Principal;
 use futures_util::{StreamExt, TryStreamExt};
 use kgents_directory::Agent;
-use kgents_gateway::call::{Call, Failure, FailureKind, McpCall, Message, Operation, Target};
+use kgents_types::{Call, Failure, FailureKind, McpCall, Message, Operation, Target};
 use std::sync::Arc;
 
 impl Exchange {

@@ -13,8 +13,7 @@ use crate::principal::Principal;
 use futures_util::StreamExt;
 use futures_util::stream;
 use kgents_directory::Agent;
-use kgents_gateway::call::{Call, Failure, FailureKind, Message, Operation, Target};
-use kgents_gateway::facts::ResultFacts;
+use kgents_types::{Call, Failure, FailureKind, Message, Operation, ResultMetadata, Target};
 use std::sync::{Arc, OnceLock};
 use tracing::Instrument;
 
@@ -46,7 +45,7 @@ impl Exchange {
                 .builtin(self, it, who, &agent.name, message)
                 .await?;
             if let Done::Once(payload) = &done {
-                it.converse(&ResultFacts::of(payload));
+                it.converse(&ResultMetadata::of(payload));
             }
             return Ok(done);
         }
@@ -182,7 +181,7 @@ impl Exchange {
         match self.call_agent(it, who, call, agent).await? {
             Answer::Once(payload) => {
                 began(call, &payload)?;
-                it.note(&ResultFacts::of(&payload));
+                it.note(&ResultMetadata::of(&payload));
                 Ok(Done::Once(payload))
             }
             Answer::Events(mut events) => match events.next().await {
@@ -191,7 +190,7 @@ impl Exchange {
                 Some(Ok(first)) => {
                     began(call, &first)?;
                     // It has an owner before anybody asks for it, or is notified of it.
-                    it.note(&ResultFacts::of(&first));
+                    it.note(&ResultMetadata::of(&first));
                     let events = stream::iter([Ok(first)]).chain(events);
                     Ok(Done::Events(events.boxed()))
                 }

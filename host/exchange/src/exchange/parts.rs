@@ -6,8 +6,8 @@ use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::ports::{Audit, Budget, Dial, Evidence, Identity, Policy, Random};
 use crate::ports::{Interceptor, Router};
-use kgents_gateway::Address;
-use kgents_gateway::call::{Call, Failure, Payload, ReplyHead};
+use kgents_a2a::Address;
+use kgents_types::{Call, Failure, Payload, ReplyHead};
 use std::sync::Arc;
 use std::time::Duration;
 

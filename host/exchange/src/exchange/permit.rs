@@ -8,8 +8,7 @@ use crate::ports::{Action, Ask, Judgement, Resource};
 use crate::principal::Principal;
 use kgents_directory::Agent;
 use kgents_directory::unknown;
-use kgents_gateway::call::Target;
-use kgents_gateway::call::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind, Target};
 use std::sync::Arc;
 
 impl Exchange {

@@ -9,9 +9,9 @@ use crate::ports::Judgement;
 use crate::ports::Rule;
 use crate::ports::{Led, Refused, Seen};
 use crate::principal::Principal;
+use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_directory::Agent;
-use kgents_gateway::call::{Call, Failure, FailureKind, Operation, Target};
-use kgents_gateway::reply::RETRY_AFTER_FACT;
+use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 
 impl Exchange {

@@ -3,7 +3,7 @@
 //! caller, server and state, and takes back only what has the right one. Nothing is kept, so a
 //! state outlives a restart.
 
-use kgents_gateway::call::{Failure, FailureKind, Payload};
+use kgents_types::{Failure, FailureKind, Payload};
 
 const STATE: &str = "requestState";
 /// Stands between the hash, which has none, and the server's state.

@@ -4,7 +4,7 @@
 use super::Exchange;
 use super::case::Case;
 use crate::ports::Action;
-use kgents_gateway::call::{Call, Failure, Operation};
+use kgents_types::{Call, Failure, Operation};
 use std::time::Duration;
 
 /// How often it is looked while nothing is told. That costs little: a token that is remembered

@@ -1,7 +1,7 @@
 //! The end of what is under way when the mesh stops.
 
 use super::Exchange;
-use kgents_gateway::call::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind};
 use tokio::sync::watch;
 
 /// Whether it has come.

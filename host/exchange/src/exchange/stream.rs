@@ -24,8 +24,9 @@ use crate::activity::until_idle;
 use crate::ports::Place;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use kgents_gateway::call::{Call, Failure, FailureKind, McpCall, Operation, Payload};
-use kgents_gateway::facts::{ResultFacts, TaskState};
+use kgents_types::{
+    Call, Failure, FailureKind, McpCall, Operation, Payload, ResultMetadata, TaskState,
+};
 use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
@@ -39,7 +40,7 @@ pub(super) struct Course {
     /// Between two events no more than this may pass.
     idle: Duration,
     /// Whether an event is the last.
-    ends: fn(&Payload, &ResultFacts) -> bool,
+    ends: fn(&Payload, &ResultMetadata) -> bool,
     /// The task that an event begins, where that is none of A2A's.
     begins: fn(&Payload) -> Option<String>,
     /// Its task, once the request or an event has named it.
@@ -155,7 +156,7 @@ impl EventStream {
         };
         match event {
             Ok(payload) => {
-                let facts = ResultFacts::of(&payload);
+                let facts = ResultMetadata::of(&payload);
                 self.interaction.note(&facts);
                 if let Some(task) = (self.course.begins)(&payload) {
                     self.interaction.own(&task);
@@ -224,7 +225,7 @@ impl EventStream {
     }
 
     /// Whether an event tells how another task is doing.
-    fn is_of_another(&mut self, facts: &ResultFacts) -> bool {
+    fn is_of_another(&mut self, facts: &ResultMetadata) -> bool {
         let Some(task) = &facts.task_id else {
             return false;
         };
@@ -302,6 +303,6 @@ fn continued(operation: &Operation) -> Option<String> {
     }
 }
 
-fn ends_stream(facts: &ResultFacts) -> bool {
+fn ends_stream(facts: &ResultMetadata) -> bool {
     facts.terminal || facts.state == Some(TaskState::InputRequired)
 }

@@ -8,11 +8,12 @@ use crate::principal::Principal;
 use crate::trace::TraceContext;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use kgents_a2a::upstream;
 use kgents_directory::Agent;
-use kgents_gateway::call::{Call, Dialect, Failure, FailureKind, Operation, Payload, TaskCall};
-use kgents_gateway::facts::ResultFacts;
-use kgents_gateway::notice::body_of_task;
-use kgents_gateway::upstream;
+use kgents_types::push::body_of_task;
+use kgents_types::{
+    Call, Dialect, Failure, FailureKind, Operation, Payload, ResultMetadata, TaskCall,
+};
 use std::future::ready;
 use std::sync::Arc;
 
@@ -80,7 +81,7 @@ impl Exchange {
             ("status", task.member("status")),
         ]);
         let event = empty.amended(&[("statusUpdate", Some(update))]);
-        ResultFacts::of(&event).terminal.then_some(event)
+        ResultMetadata::of(&event).terminal.then_some(event)
     }
 }
 
@@ -90,11 +91,11 @@ fn unrepeated(
     first: &Payload,
     events: BoxStream<'static, Result<Payload, Failure>>,
 ) -> BoxStream<'static, Result<Payload, Failure>> {
-    let state = ResultFacts::of(first).state;
+    let state = ResultMetadata::of(first).state;
     let kept = events.enumerate().filter_map(move |(index, event)| {
         let is_repeated = index == 0
             && event.as_ref().is_ok_and(|event| {
-                event.member("task").is_some() && ResultFacts::of(event).state == state
+                event.member("task").is_some() && ResultMetadata::of(event).state == state
             });
         ready((!is_repeated).then_some(event))
     });
@@ -110,7 +111,7 @@ pub(super) fn lacks_task(call: &Call, agent: &Agent) -> bool {
 
 /// Fails where a subscription begins with a task that had ended before.
 pub(super) fn began(call: &Call, first: &Payload) -> Result<(), Failure> {
-    let is_over = || first.member("task").is_some() && ResultFacts::of(first).terminal;
+    let is_over = || first.member("task").is_some() && ResultMetadata::of(first).terminal;
     if !matches!(call.operation, Operation::SubscribeToTask(_)) || !is_over() {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use crate::ownership::conversations_with;
 use crate::ports::Action;
 use crate::principal::Principal;
 use kgents_directory::Agent;
-use kgents_gateway::call::{Call, Failure, FailureKind, Operation, Target};
+use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 
 impl Exchange {

@@ -2,7 +2,7 @@
 
 use crate::lineage::Lineage;
 use crate::principal::Principal;
-use kgents_gateway::call::Call;
+use kgents_types::Call;
 use std::sync::Arc;
 use std::time::Duration;
 

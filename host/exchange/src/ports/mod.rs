@@ -18,7 +18,7 @@ use crate::ownership::{Owned, TaskOwner};
 use crate::principal::Principal;
 use futures_util::future::BoxFuture;
 use kgents_directory::{Agent, Asked, Directory};
-use kgents_gateway::call::{Failure, Payload};
+use kgents_types::{Failure, Payload};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 
 use crate::principal::Principal;
 use kgents_directory::Agent;
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use std::sync::Arc;
 
 /// What someone wants to do, as policies name it. A closed list.

@@ -3,7 +3,7 @@
 use crate::principal::Principal;
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use std::sync::Arc;
 
 /// What somebody wants to know.

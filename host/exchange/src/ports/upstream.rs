@@ -6,7 +6,7 @@ use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use kgents_directory::{Agent, Freshness, Newer};
-use kgents_gateway::call::{Failure, Operation, Payload, PushTarget};
+use kgents_types::{Failure, Operation, Payload, PushTarget};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use kgents_gateway::resource::{EnvValue, HeaderCredential};
+use kgents_resources::{EnvValue, HeaderCredential};
 
 use crate::config::values::{HttpUrl, Label};
 

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use http::StatusCode;
-use kgents_gateway::call::FailureKind;
+use kgents_types::FailureKind;
 use serde_json::Value;
 
 use crate::exit::{Exit, Failure};

@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use super::error::Error;
 use super::mesh::Mesh;
 
-pub use kgents_gateway::pass::MCP_PATH;
+pub use kgents_a2a::passthrough::MCP_PATH;
 
 const ACCEPTED: HeaderValue = HeaderValue::from_static("application/json, text/event-stream");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use kgents_gateway::resource::AgentCard;
+use kgents_resources::AgentCard;
 
 use super::folder::Card;
 
@@ -16,7 +16,7 @@ pub fn cards(cards: &[Card]) -> Vec<String> {
             continue;
         };
         let shown = path.display();
-        let parsed = kgents_gateway::Card::try_from(bytes::Bytes::from(json.clone()));
+        let parsed = kgents_a2a::Card::try_from(bytes::Bytes::from(json.clone()));
         if let Some(name) = parsed.ok().and_then(|card| card.label())
             && let Some(first) = files.insert(name.clone(), path)
         {

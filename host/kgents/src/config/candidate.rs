@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use kgents_a2a::Card;
 use kgents_document::{Mistake, distance};
-use kgents_gateway::Card;
-use kgents_gateway::call::Payload;
+use kgents_types::Payload;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 

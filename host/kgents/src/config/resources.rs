@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use kgents_a2a::card::Card;
 use kgents_document::{Mistake, Value};
-use kgents_gateway::call::Payload;
-use kgents_gateway::card::Card;
-pub use kgents_gateway::resource::AgentCard;
+pub use kgents_resources::AgentCard;
+use kgents_types::Payload;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

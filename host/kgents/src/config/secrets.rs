@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kgents_gateway::resource::{AgentCard, CredentialList, Credentials, EnvValue, Program};
+use kgents_resources::{AgentCard, CredentialList, Credentials, EnvValue, Program};
 
 /// The files of the credentials that a card names; the card is JSON text.
 pub fn files(json: &str) -> Vec<PathBuf> {

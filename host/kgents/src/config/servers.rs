@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use kgents_document::Mistake;
-use kgents_gateway::Binding;
-use kgents_gateway::resource::{
+use kgents_resources::{
     AgentCard, ApiVersion, CredentialList, Credentials, EnvValue, HeaderCredential, Kind, Metadata,
     Program, Spec, SpecInterface,
 };
+use kgents_types::Binding;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -10,10 +10,10 @@ use crate::config::{Card, FileMistake, MeshFile};
 use kgents_budget as ledger;
 use kgents_budget::Budget;
 use kgents_directory::OWN_AGENTS;
-use kgents_gateway::call::{Failure, FailureKind};
 use kgents_nucleus::nucleus::Nucleus;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Entry;
+use kgents_types::{Failure, FailureKind};
 use notify::event::{EventKind, ModifyKind};
 use notify::{RecursiveMode, Watcher as _};
 use std::path::{Path, PathBuf};
@@ -284,7 +284,7 @@ pub async fn fetch(nucleus: Arc<Nucleus>, cards: Vec<Card>) {
 
 async fn fetch_one(nucleus: &Arc<Nucleus>, url: &str) -> Result<(), Failure> {
     let raw = nucleus.admin.fetch_card(url, None).await?;
-    let card = kgents_gateway::Card::parse(raw)?;
+    let card = kgents_a2a::Card::parse(raw)?;
     nucleus.admin.services.cards.admit(&card).await?;
     // A fetched resource may not name programs or credentials either.
     let card = nucleus.admin.foreign_card(card.raw().clone());
@@ -305,15 +305,11 @@ async fn fetch_one(nucleus: &Arc<Nucleus>, url: &str) -> Result<(), Failure> {
 /// # Errors
 /// Why the card is left out.
 pub fn entry(nucleus: &Nucleus, path: &Path, json: &str) -> Result<Entry, Failure> {
-    let card = kgents_gateway::Card::try_from(bytes::Bytes::from(json.to_owned()))?;
+    let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json.to_owned()))?;
     admitted(nucleus, card, format!("file:{}", path.display()))
 }
 
-fn admitted(
-    nucleus: &Nucleus,
-    card: kgents_gateway::Card,
-    source: String,
-) -> Result<Entry, Failure> {
+fn admitted(nucleus: &Nucleus, card: kgents_a2a::Card, source: String) -> Result<Entry, Failure> {
     let refused = |message: String| {
         Failure::new(FailureKind::Refused, message).hint("give the card another name")
     };

@@ -4,10 +4,10 @@
 //! taken back: without them nothing could be learnt. Before that they are in
 //! memory alone, for the latest decisions, and for nobody but whoever asked.
 
-use kgents_gateway::call::{Failure, FailureKind, FeedbackDraft, Verdict};
 use kgents_search::words::normalise;
 use kgents_store::store;
 use kgents_store::store::Store;
+use kgents_types::{Failure, FailureKind, FeedbackDraft, Verdict};
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

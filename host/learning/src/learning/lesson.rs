@@ -11,8 +11,8 @@ use super::disputes::{Heard, Party, find_disputes};
 use super::feedback::Given;
 use super::taught::{Taught, Unknown};
 use super::voices::{AUTHOR_LINES_MAX, Author, Said, bounded};
+use kgents_a2a::card::Skill;
 use kgents_directory::{Agent, Directory, Origin};
-use kgents_gateway::card::Skill;
 use kgents_learn::{LINES_MAX, Lesson, Line, Route};
 use kgents_routing::model::Rejections;
 use kgents_search::words::{clip, normalise, words};
@@ -362,10 +362,10 @@ mod tests {
     use super::super::rejections::rejections;
     use super::super::voices::AUTHOR_WEIGHT_MAX;
     use super::*;
-    use kgents_gateway::call::{Payload, Verdict};
-    use kgents_gateway::card::Card;
+    use kgents_a2a::card::Card;
     use kgents_registry::registry::{Embedder, Entry, Registry};
     use kgents_store::store::Store;
+    use kgents_types::{Payload, Verdict};
     use serde_json::{Value, json};
 
     fn lessons(directory: &Directory, taught: &[Taught], given: &[Given]) -> Lessons {

@@ -9,9 +9,9 @@
 use super::feedback::Given;
 use super::taught::Taught;
 use kgents_directory::Directory;
-use kgents_gateway::call::Verdict;
 use kgents_routing::model::{LeftOut, Own, Rejections};
 use kgents_search::words::normalise;
+use kgents_types::Verdict;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 

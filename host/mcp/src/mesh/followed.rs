@@ -6,8 +6,9 @@
 use std::collections::HashMap;
 
 use futures_util::stream::{BoxStream, StreamExt};
-use kgents_gateway::call::{Failure, FailureKind, Operation, Payload, Target, TaskCall};
-use kgents_gateway::facts::{ResultFacts, TaskState};
+use kgents_types::{
+    Failure, FailureKind, Operation, Payload, ResultMetadata, Target, TaskCall, TaskState,
+};
 use serde_json::json;
 
 use super::{Answered, Mesh, Replied, agent_part, call};
@@ -78,7 +79,7 @@ async fn whole(
 ) -> Result<Payload, Failure> {
     let (mut sum, mut bytes) = (Sum::default(), 0);
     while let Some(event) = events.next().await.transpose()? {
-        let facts = ResultFacts::of(&event);
+        let facts = ResultMetadata::of(&event);
         let told: Object = serde_json::from_slice(event.as_bytes()).unwrap_or_default();
         if task.is_none() && told.has("message") {
             return Ok(event);
@@ -166,7 +167,7 @@ mod tests {
     use crate::mesh::{Exchange, Known, Revision, Words, say, speech};
     use futures_util::future::{BoxFuture, FutureExt};
     use futures_util::stream;
-    use kgents_gateway::call::{Call, ReplyHead};
+    use kgents_types::{Call, ReplyHead};
     use parking_lot::Mutex;
     use serde_json::Value;
     use std::sync::Arc;

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use kgents_gateway::call::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, Target};
+use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead, Target};
 use serde_json::json;
 
 use crate::ask::{self, Ask, Events, META, SERVER_INFO, Service, TASKS};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
-use kgents_gateway::call::{Operation, Target};
+use kgents_types::{Operation, Target};
 
 use super::{Exchange, Replied, agent_part, call, speech, tasks};
 use crate::ask::{self, Ask, Event, Events, Service};
@@ -101,7 +101,7 @@ impl Service for Passed {
 mod tests {
     use super::*;
     use crate::mesh::{Answered, Known, Revision};
-    use kgents_gateway::call::{Call, Payload, ReplyHead};
+    use kgents_types::{Call, Payload, ReplyHead};
     use serde_json::json;
 
     /// The server `files`, which tells of changes of its tools alone and agrees to everything.

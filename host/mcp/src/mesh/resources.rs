@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kgents_gateway::call::{FailureKind, Operation, Payload, SenseFilter, Target};
+use kgents_types::{FailureKind, Operation, Payload, SenseFilter, Target};
 use serde::Deserialize;
 use serde_json::json;
 

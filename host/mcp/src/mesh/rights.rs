@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::offer::Offer;
 
-/// The answer to [`kgents_gateway::call::Operation::Rights`]. What is not in it, the caller
+/// The answer to [`kgents_types::Operation::Rights`]. What is not in it, the caller
 /// may not do, or not see.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct Rights {

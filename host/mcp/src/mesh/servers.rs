@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::stream::{self, StreamExt};
-use kgents_gateway::call::{Failure, FailureKind, Payload};
+use kgents_types::{Failure, FailureKind, Payload};
 
 use super::rights::Rights;
 use super::skills::{agent_part, may_be_digest, name, split};
@@ -279,7 +279,7 @@ mod tests {
     use crate::fault::Fault;
     use crate::mesh::{Answered, Mesh};
     use futures_util::future::BoxFuture;
-    use kgents_gateway::call::{Call, Operation, ReplyHead};
+    use kgents_types::{Call, Operation, ReplyHead};
     use serde_json::json;
     use std::sync::Arc;
 

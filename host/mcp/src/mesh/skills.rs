@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::mesh::{Answered, Known, Replied};
     use futures_util::future::BoxFuture;
-    use kgents_gateway::call::{Call, ReplyHead};
+    use kgents_types::{Call, ReplyHead};
     use proptest::prelude::*;
 
     /// One agent, and nothing comes of calling it.

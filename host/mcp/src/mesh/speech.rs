@@ -1,8 +1,9 @@
 //! Between the messages of agents (A2A) and the contents of tools.
 
 use futures_util::StreamExt;
-use kgents_gateway::call::{Failure, FailureKind, Message, Operation, Payload, ReplyHead};
-use kgents_gateway::facts::{ResultFacts, TaskState};
+use kgents_types::{
+    Failure, FailureKind, Message, Operation, Payload, ReplyHead, ResultMetadata, TaskState,
+};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -191,7 +192,7 @@ struct Part<'a> {
 pub(super) fn answered(payload: &Payload) -> Object {
     let text = std::str::from_utf8(payload.as_bytes()).unwrap_or_default();
     let answer: Answer<'_> = serde_json::from_str(text).unwrap_or_default();
-    let facts = ResultFacts::of(payload);
+    let facts = ResultMetadata::of(payload);
     let mut content = Vec::new();
     let mut structured = None;
     let artifacts = answer.task.iter().flat_map(|task| &task.artifacts);
@@ -229,7 +230,7 @@ pub(super) fn answered(payload: &Payload) -> Object {
 }
 
 /// What is left to do for whoever asked, which is not in the agent's own words.
-fn left(facts: &ResultFacts) -> Option<serde_json::Value> {
+fn left(facts: &ResultMetadata) -> Option<serde_json::Value> {
     let state = facts.state?;
     let task = facts.task_id.as_deref()?;
     let what = if state.is_interrupted() {

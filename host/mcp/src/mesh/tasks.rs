@@ -6,8 +6,9 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kgents_gateway::call::{Failure, FailureKind, Operation, Payload, Target, TaskCall};
-use kgents_gateway::facts::{ResultFacts, TaskState};
+use kgents_types::{
+    Failure, FailureKind, Operation, Payload, ResultMetadata, Target, TaskCall, TaskState,
+};
 use serde_json::{Value, json};
 
 use super::{Answered, Mesh, Replied, refusal, speech};
@@ -157,7 +158,7 @@ impl Mesh {
 
 /// The task that an answer is about, if it is still worked on.
 fn begun(agent: &str, answer: &Payload) -> Option<Place> {
-    let task = ResultFacts::of(answer).task_id?;
+    let task = ResultMetadata::of(answer).task_id?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     (status(answer) == WORKING).then(|| Place {
         agent: agent.to_owned(),
@@ -167,7 +168,7 @@ fn begun(agent: &str, answer: &Payload) -> Option<Place> {
 }
 
 fn status(answer: &Payload) -> &'static str {
-    match ResultFacts::of(answer).state {
+    match ResultMetadata::of(answer).state {
         Some(TaskState::Submitted | TaskState::Working) => WORKING,
         Some(TaskState::Canceled) => "cancelled",
         // What went wrong at work, and what the agent wants to know, is a result too.
@@ -197,7 +198,7 @@ fn shown(place: &Place, answer: Option<&Payload>, status: &str) -> Object {
 }
 
 fn is(failure: &Failure, kind: FailureKind) -> bool {
-    failure.words().reason == kind.code()
+    failure.codes().reason == kind.code()
 }
 
 fn refused(failure: &Failure) -> Fault {
@@ -217,7 +218,7 @@ mod tests {
     use super::*;
     use crate::mesh::{Exchange, Known};
     use futures_util::future::BoxFuture;
-    use kgents_gateway::call::{Call, ReplyHead};
+    use kgents_types::{Call, ReplyHead};
     use parking_lot::Mutex;
     use std::sync::Arc;
 

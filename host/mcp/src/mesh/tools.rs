@@ -1,7 +1,7 @@
 //! The mesh's own tools. Their arguments are types, and what a model is told of them is made
 //! from these.
 
-use kgents_gateway::call::{FailureKind, Operation, Payload, PheromoneDraft, RouteCall, Target};
+use kgents_types::{FailureKind, Operation, Payload, PheromoneDraft, RouteCall, Target};
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

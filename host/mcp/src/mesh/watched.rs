@@ -167,7 +167,7 @@ mod tests {
     use crate::mesh::{Answered, Exchange, Known, Replied, Revision};
     use futures_util::FutureExt;
     use futures_util::future::{BoxFuture, join_all};
-    use kgents_gateway::call::{Call, Failure, FailureKind, ReplyHead};
+    use kgents_types::{Call, Failure, FailureKind, ReplyHead};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
     use tokio::sync::Notify;

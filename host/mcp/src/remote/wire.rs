@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use kgents_gateway::sse::{Decoder, Event, Resume};
+use kgents_a2a::sse::{Decoder, Event, Resume};
 
 use super::{Outgoing, Received, Wire, broke_off};
 use crate::fault::{self, Fault};

@@ -20,10 +20,10 @@
 
 mod thin;
 
+use kgents_a2a::card::{Card, Skill};
+use kgents_a2a::{BuiltinAgentInfo, builtin_card};
 use kgents_directory::Directory;
 use kgents_encoder::{Embedding, Encoder};
-use kgents_gateway::card::{Card, Skill};
-use kgents_gateway::{OwnAgent, own_card};
 use kgents_registry::registry::{Embedder, Registry, Step};
 use kgents_routing::routing::CANDIDATES;
 use kgents_search::words::clip;
@@ -235,9 +235,9 @@ fn card(described: Described) -> Result<(String, Card), Box<dyn Error>> {
             ..Skill::default()
         });
     }
-    let payload = own_card(
+    let payload = builtin_card(
         &format!("http://mesh.invalid/agents/{name}"),
-        &OwnAgent {
+        &BuiltinAgentInfo {
             name: &name,
             description: &description,
             version: "",

@@ -3,12 +3,12 @@
 
 use super::Admin;
 use super::operation::mesh_card;
+use kgents_a2a::{Address, Card, Skill};
 use kgents_directory::Standing;
 use kgents_exchange::exchange::Interaction;
 use kgents_exchange::ports::About;
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Call, Failure, FailureKind, Operation, Payload, Target};
-use kgents_gateway::{Address, Card, Skill};
+use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 
 impl Admin {
     pub(super) async fn extended_card(

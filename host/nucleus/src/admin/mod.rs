@@ -18,11 +18,10 @@ pub(crate) use shown::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 
 use crate::own::Own;
 use futures_util::future::BoxFuture;
+use kgents_a2a::Address;
 use kgents_exchange::exchange::{ChangeCounts, ControlPlane, Done, Exchange, Interaction, Wanted};
 use kgents_exchange::ports::{Identity, Route};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Address;
-use kgents_gateway::call::{Call, Failure, Message, Payload};
 use kgents_learning::learning::{Decided, Teacher};
 use kgents_pheromone_store::Pheromones;
 use kgents_push::push::Push;
@@ -31,6 +30,7 @@ use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;
 use kgents_routing::routing::Routing;
+use kgents_types::{Call, Failure, Message, Payload};
 use std::sync::Arc;
 
 /// The subsystems that admin operations work on. Cheap to clone.

@@ -5,6 +5,7 @@ use super::Admin;
 use super::Services;
 use super::shown::AgentList;
 use crate::admin::openapi;
+use kgents_a2a::Address;
 use kgents_directory::Agent;
 use kgents_directory::Standing;
 use kgents_exchange::exchange::Interaction;
@@ -15,8 +16,7 @@ use kgents_exchange::ports::Asking;
 use kgents_exchange::ports::Route;
 use kgents_exchange::ports::{Action, Ask, Judgement, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Address;
-use kgents_gateway::call::{
+use kgents_types::{
     Call, Failure, FailureKind, Operation, Payload, PheromoneDraft, RouteCall, SenseFilter, Target,
 };
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const EVERY_KIND: &str = "*";
 /// The mesh's own card, unsigned.
 pub(super) fn mesh_card(base_url: &Address) -> Payload {
     let version = env!("CARGO_PKG_VERSION");
-    kgents_gateway::mesh_card(base_url.clone(), "kgents", MESH_DESCRIPTION, version)
+    kgents_a2a::mesh_card(base_url.clone(), "kgents", MESH_DESCRIPTION, version)
 }
 
 impl Services {

@@ -10,8 +10,8 @@ use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::denied;
 use kgents_exchange::ports::Asking;
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, Message};
 use kgents_routing::routing::method_name;
+use kgents_types::{Failure, Message};
 use std::sync::Arc;
 
 impl Admin {

@@ -13,12 +13,11 @@ use kgents_exchange::ports::{About, Action};
 use kgents_exchange::principal::Principal;
 use kgents_exchange::task_page::{Standing, standing};
 use kgents_exchange::trace::TraceContext;
-use kgents_gateway::ResultFacts;
-use kgents_gateway::call::{
-    Call, Failure, FailureKind, Message, Notice, Operation, Payload, PushCall, PushTarget,
-    PushVerb, TaskCall,
-};
 use kgents_push::push::{Key, identified};
+use kgents_types::{
+    Call, Failure, FailureKind, Message, Operation, Payload, PushCall, PushNotification,
+    PushTarget, PushVerb, ResultMetadata, TaskCall,
+};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -44,7 +43,7 @@ impl Admin {
             PushVerb::Create => {
                 self.services
                     .push
-                    .admits(&PushTarget::asked(&push.params)?.url)?;
+                    .admits(&PushTarget::from_request(&push.params)?.url)?;
                 let config = identified(&push.params)?;
                 self.intend(it).await?;
                 let wanted = Wanted {
@@ -58,7 +57,7 @@ impl Admin {
                 let get = Operation::GetTask(TaskCall { task_id, params });
                 let about = self.about(&it.trace);
                 let task = self.tell(&agent, &get, &about).await?;
-                let is_over = ResultFacts::of(&task).terminal;
+                let is_over = ResultMetadata::of(&task).terminal;
                 self.notify_of(wanted, key, (standing(&task), is_over))
                     .await?
             }
@@ -92,7 +91,9 @@ impl Admin {
         call: &Call,
         (message, config): (&Message, &Payload),
     ) -> Result<Done, Failure> {
-        self.services.push.admits(&PushTarget::asked(config)?.url)?;
+        self.services
+            .push
+            .admits(&PushTarget::from_request(config)?.url)?;
         let message = message.without_push();
         let operation = match call.operation {
             Operation::StreamMessage(_) => Operation::StreamMessage(message.clone()),
@@ -150,7 +151,7 @@ impl Admin {
         wanted: Wanted<'_>,
         answer: &Payload,
     ) -> Result<bool, Failure> {
-        let facts = ResultFacts::of(answer);
+        let facts = ResultMetadata::of(answer);
         let (Some(task), Some(_)) = (facts.task_id, facts.state) else {
             return Ok(false);
         };
@@ -214,7 +215,7 @@ impl Admin {
         &self,
         it: &mut Interaction,
         who: &Principal,
-        notice: &Notice,
+        notice: &PushNotification,
     ) -> Result<Done, Failure> {
         let (_, key) = self
             .services
@@ -228,7 +229,7 @@ impl Admin {
         it.target.clone_from(&agent.name);
         self.permit(it, who, agent, Action::ReadTask)?;
         it.agent = Some(agent.name.clone());
-        if ResultFacts::of(&notice.event).task_id.as_ref() != Some(&key.task) {
+        if ResultMetadata::of(&notice.event).task_id.as_ref() != Some(&key.task) {
             let message = "the notification is not of the task that this address is for";
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }

@@ -4,8 +4,8 @@ use super::Admin;
 use kgents_exchange::exchange::{Interaction, ReplyBody, blocking};
 use kgents_exchange::ports::{Action, Ask, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, Payload};
 use kgents_reflex_host::reflexes::Errand;
+use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -42,7 +42,7 @@ impl Admin {
         let ask = Ask::new(Action::Overrule, Resource::Mesh);
         self.allow(it, who, ask, "reflexes")?;
         // What callers make up stays out of the trail.
-        if kgents_gateway::is_label(name) {
+        if kgents_types::is_label(name) {
             it.target = format!("reflex:{name}");
         }
         self.intend(it).await?;

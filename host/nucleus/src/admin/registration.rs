@@ -2,16 +2,15 @@
 
 use super::Admin;
 use super::shown::{RegisteredAgent, RemovedAgent};
+use kgents_a2a::card::Card;
+use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_directory::Freshness;
 use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::blocking;
 use kgents_exchange::ports::{Action, Ask, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Binding;
-use kgents_gateway::call::{Failure, FailureKind, Payload, Registration, Target};
-use kgents_gateway::card::Card;
-use kgents_gateway::interface::STARTED;
 use kgents_registry::registry::Entry;
+use kgents_types::{Binding, Failure, FailureKind, Payload, Registration, Target};
 use kgents_upstream::endpoint;
 use std::sync::Arc;
 
@@ -61,7 +60,11 @@ impl Admin {
         for interface in &card.interfaces {
             self.dial.admits(&interface.url)?;
         }
-        if card.interfaces.iter().any(|i| i.url.starts_with(STARTED)) {
+        if card
+            .interfaces
+            .iter()
+            .any(|i| i.url.starts_with(STDIO_SCHEME))
+        {
             return Err(refused("`program` would be started on the mesh's machine")
                 .hint("put such a card into agents/ of the mesh folder"));
         }
@@ -129,7 +132,7 @@ impl Admin {
                     .hint("give one: --name NAME")
             })?,
         };
-        if !kgents_gateway::is_label(&name) {
+        if !kgents_types::is_label(&name) {
             return Err(
                 refused(&format!("`name`: `{name}` is not an RFC 1123 label"))
                     .hint("lower-case letters, digits and `-`, at most 63, for example `my-agent`"),

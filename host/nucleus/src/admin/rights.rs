@@ -2,13 +2,13 @@
 //! know beforehand. It grants nothing; each call is judged when it comes.
 
 use super::Admin;
+use kgents_a2a::Skill;
 use kgents_directory::Agent;
 use kgents_engine::deciders::pheromone::KINDS;
 use kgents_exchange::exchange::Interaction;
 use kgents_exchange::ports::{Action, Ask, Judgement, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Skill;
-use kgents_gateway::call::{Failure, Payload};
+use kgents_types::{Failure, Payload};
 use serde_json::json;
 use std::sync::Arc;
 

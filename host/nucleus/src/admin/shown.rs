@@ -1,9 +1,10 @@
 //! Agents as REST shows them to whoever may see them.
 
 use super::Admin;
+use kgents_a2a::{Interface, Skill};
 use kgents_directory::Signature;
 use kgents_directory::{Agent, Origin, Status};
-use kgents_gateway::{Binding, Interface, Skill};
+use kgents_types::Binding;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -9,10 +9,10 @@ use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::blocking;
 use kgents_exchange::ports::{Action, Ask, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, FeedbackDraft, Payload};
 use kgents_learning::learning::feedback::FeedbackList;
 use kgents_learning::learning::{Given, Saying};
 use kgents_routing::routing::NEEDED;
+use kgents_types::{Failure, FeedbackDraft, Payload};
 use std::sync::Arc;
 
 impl Admin {

@@ -5,10 +5,11 @@ use super::Admin;
 use kgents_exchange::exchange::{ReplyBody, blocking};
 use kgents_exchange::lineage::Lineage;
 use kgents_exchange::task_page::standing;
-use kgents_gateway::ResultFacts;
-use kgents_gateway::call::{Call, Failure, FailureKind, Operation, Payload, Target, TaskCall};
-use kgents_gateway::notice::body_of_task;
 use kgents_push::push::{Begun, Deliveries, Key, Waiting};
+use kgents_types::push::body_of_task;
+use kgents_types::{
+    Call, Failure, FailureKind, Operation, Payload, ResultMetadata, Target, TaskCall,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -116,7 +117,7 @@ impl Admin {
                 }
             };
             known = standing(&waiting.event).or(known);
-            let is_last = ResultFacts::of(&waiting.event).terminal;
+            let is_last = ResultMetadata::of(&waiting.event).terminal;
             let is_cut = !waiting.is_task() && (!is_whole || deliveries.has_gap());
             deliveries.add(waiting);
             if is_last {
@@ -154,7 +155,7 @@ impl Admin {
             tokio::time::sleep(wait).await;
             let task = self.so_far(key, events).await;
             // An agent may tell of the end before its task has it.
-            let ended = task.filter(|task| ResultFacts::of(&task.event).terminal);
+            let ended = task.filter(|task| ResultMetadata::of(&task.event).terminal);
             if ended.is_some() {
                 return ended;
             }
@@ -199,5 +200,5 @@ impl Admin {
 
 /// Whether the agent has forgotten the task, or the mesh whose it is.
 fn is_gone(failure: &Failure) -> bool {
-    failure.words().reason == FailureKind::TaskNotFound.code()
+    failure.codes().reason == FailureKind::TaskNotFound.code()
 }

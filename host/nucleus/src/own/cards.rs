@@ -1,8 +1,8 @@
 //! What the cards of the mesh's own agents say.
 
-use kgents_gateway::call::Failure;
-use kgents_gateway::card::{Card, Skill};
-use kgents_gateway::{OwnAgent, own_card};
+use kgents_a2a::card::{Card, Skill};
+use kgents_a2a::{BuiltinAgentInfo, builtin_card};
+use kgents_types::Failure;
 
 /// Cards of the mesh's own agents, by name.
 ///
@@ -27,9 +27,9 @@ pub fn cards() -> Result<Vec<(String, Card)>, Failure> {
         .map(|(name, description, skills)| {
             let version = env!("CARGO_PKG_VERSION");
             // Where it listens is written into each served card; this is a stand-in.
-            let payload = own_card(
+            let payload = builtin_card(
                 &format!("http://mesh.invalid/agents/{name}"),
-                &OwnAgent {
+                &BuiltinAgentInfo {
                     name,
                     description,
                     version,

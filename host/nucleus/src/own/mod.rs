@@ -15,9 +15,9 @@ use kgents_engine::deciders::agents::{
 };
 use kgents_exchange::ports::{Action, Ask, Evidence, Policy, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, FailureKind, Message, Payload};
 use kgents_routing::routing::Routed;
 use kgents_store::journal::{Changed, Journal, Unchanged};
+use kgents_types::{Failure, FailureKind, Message, Payload};
 use std::sync::Arc;
 
 /// Agents that l-gent names at most when it is asked who can do something.

@@ -4,16 +4,16 @@
 mod grpc;
 
 use futures_util::StreamExt;
+use kgents_a2a::Card;
 use kgents_directory::{Agent, Freshness};
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::clock::{Clock, SystemClock};
 use kgents_exchange::ports::{About, Answer, Dial};
 use kgents_exchange::trace::TraceContext;
-use kgents_gateway::Card;
-use kgents_gateway::call::{FailureKind, McpCall, Message, Operation, Payload};
 use kgents_identity::Authority;
 use kgents_registry::registry::{Embedder, Entry, Registry};
 use kgents_store::store::Store;
+use kgents_types::{FailureKind, McpCall, Message, Operation, Payload};
 use kgents_upstream::Probe;
 use kgents_upstream::dial::{Allow, Dialler, Rule, Timeouts};
 use std::path::Path;
@@ -159,7 +159,7 @@ impl World {
         &self,
         operation: &Operation,
         within: Duration,
-    ) -> Result<Answer, kgents_gateway::call::Failure> {
+    ) -> Result<Answer, kgents_types::Failure> {
         let trace = TraceContext::new(
             Some("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"),
             [7; 24],

@@ -1,16 +1,16 @@
 //! Learning with the true router: what cards, files and feedback teach comes into
 //! force in the background, and what serves meanwhile is the last good model.
 
+use kgents_a2a::Card;
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
-use kgents_gateway::Card;
-use kgents_gateway::call::{FeedbackDraft, Payload, Verdict};
 use kgents_learn::RANKED_MAX;
 use kgents_learning::learning::{Feedback, Saying, State, Taught, Teacher};
 use kgents_registry::registry::{Embedder, Encode, EncodeError, Entry, Registry};
 use kgents_routing::model::Learnt;
 use kgents_routing::model::ModelSource;
 use kgents_store::store::Store;
+use kgents_types::{FeedbackDraft, Payload, Verdict};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};

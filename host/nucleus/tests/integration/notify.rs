@@ -2,7 +2,7 @@
 //! the mesh does not go, however it is asked to.
 
 use kgents_exchange::ports::{Notify, Unsent};
-use kgents_gateway::call::{Payload, PushTarget};
+use kgents_types::{Payload, PushTarget};
 use kgents_upstream::dial::{Allow, Courier, Rule};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,17 +1,17 @@
 //! The nucleus as a whole, with the true deciders: started, used, killed and
 //! started again.
 
+use kgents_a2a::Card;
 use kgents_budget::{Budget, MESH_ACCOUNT, Window};
 use kgents_directory::Status;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig};
 use kgents_exchange::clock::{Clock, SystemClock};
 use kgents_exchange::exchange::{Arrival, ReplyBody};
-use kgents_gateway::Card;
-use kgents_gateway::call::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 use kgents_identity::Grant;
 use kgents_nucleus::nucleus::{Nucleus, Settings};
 use kgents_registry::registry::Entry;
+use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
 use kgents_upstream::dial::{Allow, Rule, Timeouts};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

@@ -1,6 +1,7 @@
 //! Routing with the true deciders: what the router is told, what the policies
 //! let through, and what the caller learns of it.
 
+use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
 use kgents_directory::Status;
 use kgents_encoder::{DIMENSIONS, Embedding};
@@ -10,8 +11,6 @@ use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_exchange::ports::{Action, Ask, Evidence as _, Policy, Resource};
 use kgents_exchange::ports::{Asking, Rule};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Card;
-use kgents_gateway::call::{FailureKind, FeedbackDraft, Payload, Verdict};
 use kgents_history::{History, Limits, Told};
 use kgents_learn::Table;
 use kgents_learning::learning::{Feedback, Saying, Taught, Teacher};
@@ -25,6 +24,7 @@ use kgents_routing::routing::{Keeping, Parts, Routed, Routing, method_name};
 use kgents_store::store::Store;
 use kgents_store::store::TaskStore;
 use kgents_store::tasks::Tasks;
+use kgents_types::{FailureKind, FeedbackDraft, Payload, Verdict};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};

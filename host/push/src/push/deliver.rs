@@ -4,9 +4,9 @@
 use super::share::{Share, Waiting};
 use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
+use kgents_a2a::push::task_of_old;
 use kgents_exchange::ports::Unsent;
-use kgents_gateway::call::{Payload, PushTarget};
-use kgents_gateway::notice::task_of_old;
+use kgents_types::{Payload, PushTarget};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

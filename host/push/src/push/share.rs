@@ -1,7 +1,7 @@
 //! What one caller may take up: events that wait, and notifications on their way. Each
 //! caller has a share of its own, so that nobody holds up the others or fills the memory.
 
-use kgents_gateway::call::Payload;
+use kgents_types::Payload;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

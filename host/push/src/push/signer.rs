@@ -6,9 +6,9 @@
 
 use super::Key;
 use kgents_exchange::clock::Clock;
-use kgents_gateway::call::Payload;
 use kgents_identity::keyring::{Error, Keyring};
 use kgents_signing::SignError;
+use kgents_types::Payload;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 use std::path::Path;

@@ -2,7 +2,7 @@ use super::*;
 use futures_util::future::BoxFuture;
 use kgents_exchange::clock::SystemClock;
 use kgents_exchange::ports::Unsent;
-use kgents_gateway::call::PushTarget;
+use kgents_types::PushTarget;
 use serde_json::json;
 
 struct Nobody;

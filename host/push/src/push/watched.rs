@@ -3,8 +3,8 @@
 use super::too_many;
 use kgents_exchange::principal::Principal;
 use kgents_exchange::task_page::Standing;
-use kgents_gateway::call::{Failure, FailureKind, Payload, PushTarget};
-use kgents_gateway::notice::unmarked;
+use kgents_types::push::unmarked;
+use kgents_types::{Failure, FailureKind, Payload, PushTarget};
 use serde::{Deserialize, Serialize};
 
 /// Configurations of one task, at most.

@@ -4,8 +4,8 @@
 use super::rule::moment;
 use kgents_engine::reflexes::{Cause, GroupBy, Pheromone, SENSED_MAX, Stimulus};
 use kgents_exchange::lineage::Lineage;
-use kgents_gateway::call::Failure;
 use kgents_pheromone_store::{Airborne, Pheromones};
+use kgents_types::Failure;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 

@@ -11,8 +11,8 @@ use super::shown::{self, ForgottenReflex};
 use super::version::Version;
 use kgents_engine::reflexes::{self as wit, Cron, Deed, Manifest, Schedule, Trigger};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, FailureKind};
 use kgents_store::store;
+use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -232,7 +232,7 @@ fn is_listed(manifest: &Manifest) -> bool {
 
 /// What a component may say of itself that no reflex can be.
 fn check(manifest: &Manifest) -> Result<(), Error> {
-    if !kgents_gateway::is_label(&manifest.name) {
+    if !kgents_types::is_label(&manifest.name) {
         return Err(Error::Name(manifest.name.chars().take(64).collect()));
     }
     if let Trigger::Schedule(Schedule::Cron(line)) = &manifest.trigger {

@@ -5,7 +5,7 @@ use super::deployed::{Deployed, Now, Refusal};
 use kgents_engine::reflexes::{Emission, Message, Span};
 use kgents_exchange::lineage::Lineage;
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Call, Failure, Operation, Payload, PheromoneDraft, Target};
+use kgents_types::{Call, Failure, Operation, Payload, PheromoneDraft, Target};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -97,7 +97,7 @@ impl Errands {
         let params = serde_json::json!({ "message": {
             "messageId": id, "role": "ROLE_USER", "parts": [{ "text": message.text }],
         } });
-        let operation = Operation::SendMessage(kgents_gateway::call::Message {
+        let operation = Operation::SendMessage(kgents_types::Message {
             params: Payload::of(&params),
             text: message.text.clone(),
             data: None,

@@ -9,8 +9,8 @@ use super::rule::moment;
 use kgents_engine::reflexes::{Cause, Deed, Request, Stimulus, Trigger};
 use kgents_exchange::ports::{Held, Interceptor, Led, Refused, Seen, Verdict};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Call, Operation, Payload, Target};
 use kgents_mcp::Object;
+use kgents_types::{Call, Operation, Payload, Target};
 use std::collections::HashMap;
 use std::sync::Arc;
 

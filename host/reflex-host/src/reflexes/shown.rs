@@ -4,7 +4,7 @@ use super::Reflexes;
 use super::deployed::{Deployed, Now};
 use super::diary::{Came, ShownReaction};
 use kgents_engine::reflexes::{self as wit, Deed, Manifest, Trigger};
-use kgents_gateway::call::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 

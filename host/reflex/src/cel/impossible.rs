@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use kgents_engine::reflexes::Trigger;
-use kgents_gateway::call::{McpCall, PushVerb};
+use kgents_types::{McpCall, PushVerb};
 
 use crate::program::{Expr, Field, Function, Kind, Literal, Type};
 

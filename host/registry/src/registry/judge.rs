@@ -3,9 +3,9 @@
 
 use super::{Agent, Origin, Registry};
 use crate::trust::Trust;
+use kgents_a2a::card::Card;
 use kgents_directory::Standing;
-use kgents_gateway::call::{Failure, FailureKind};
-use kgents_gateway::card::Card;
+use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
 /// Where an agent comes from, with what the signatures of its card say.

@@ -3,11 +3,11 @@
 mod anew;
 
 use super::*;
+use kgents_a2a::card::Card;
 use kgents_directory::heirless;
-use kgents_gateway::call::Payload;
-use kgents_gateway::card::Card;
 use kgents_registry::registry::{Embedder, Entry as CardEntry, Registry};
 use kgents_store::store::Store;
+use kgents_types::Payload;
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 use super::{Climb, Routing};
 use crate::decisions::{Decided, Lead, Lookup, Next, Served};
 use kgents_engine::deciders::router::{Alternative, Remembered, Similar};
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use std::time::Duration;
 
 /// How long to wait for whoever decides the same question: as long as deciding takes

@@ -7,8 +7,8 @@ use kgents_classifier::RANKED_MAX;
 use kgents_directory::successor;
 use kgents_directory::{Agent, Directory, OWN_AGENTS, Via};
 use kgents_engine::deciders::router::{Candidate, Found, Ranked};
-use kgents_gateway::call::Failure;
 use kgents_search::Hit;
+use kgents_types::Failure;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -250,10 +250,10 @@ pub(super) fn is_one(directory: &Directory, one: &str, other: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_gateway::call::Payload;
-    use kgents_gateway::card::Card;
+    use kgents_a2a::card::Card;
     use kgents_registry::registry::{Embedder, Entry, Registry};
     use kgents_store::store::Store;
+    use kgents_types::Payload;
     use serde_json::json;
 
     /// `new` takes over from `old`, and `other` has nothing to do with them.

@@ -8,7 +8,7 @@ use crate::model::{Learnt, Rejections};
 use kgents_directory::{Agent, Via};
 use kgents_encoder::Embedding;
 use kgents_engine::deciders::router::{Classified, Evidence, Named, Ruled, Rung, Similar, Vectors};
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

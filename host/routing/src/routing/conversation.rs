@@ -3,7 +3,7 @@
 use super::candidates::is_one;
 use super::{Asked, Climb, Routing};
 use kgents_engine::deciders::router::{Decision, Evidence, Holder};
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 
 impl Routing {
     /// Name of the agent that has the conversation.

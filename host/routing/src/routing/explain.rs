@@ -10,7 +10,7 @@ use kgents_engine::deciders::router::{
     Candidate, Decision, Evidence, Method, Question, Rung, Step,
 };
 use kgents_exchange::ports::rounded;
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};

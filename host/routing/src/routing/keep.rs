@@ -10,8 +10,8 @@ use super::routed::method_name;
 use super::{Climb, Routed, Routing};
 use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::router::{Evidence, Rung, Step};
-use kgents_gateway::call::Failure;
 use kgents_history::{Book, History, Id};
+use kgents_types::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

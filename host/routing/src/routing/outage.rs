@@ -7,7 +7,7 @@ use super::{Climb, Routing};
 use crate::model::Learnt;
 use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::router::{Decision, Method, Ranked};
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use std::sync::Arc;
 
 /// Why a decision without that agent rests on less than it should.

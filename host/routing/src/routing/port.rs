@@ -6,7 +6,7 @@ use kgents_directory::Agent;
 use kgents_exchange::exchange::blocking;
 use kgents_exchange::ports::{Asking, Route, Router};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use std::sync::Arc;
 
 impl Routing {

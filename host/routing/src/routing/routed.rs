@@ -8,7 +8,7 @@ use kgents_directory::Agent;
 use kgents_engine::deciders::router::{Alternative, Decision, Method, Tier};
 use kgents_exchange::ports::rounded;
 use kgents_exchange::ports::{Action, Ask, Judgement, Resource};
-use kgents_gateway::call::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::sync::{Arc, LazyLock};

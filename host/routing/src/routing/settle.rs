@@ -7,7 +7,7 @@ use crate::decisions::Served;
 use crate::model::Learnt;
 use kgents_engine::Origin;
 use kgents_engine::deciders::router::{Among, Question, Rung, Settled, Similar, Step};
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 
 impl Routing {
     /// Gathers the rung *similar*, and decides by what the model makes of the question, or

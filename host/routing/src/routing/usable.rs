@@ -2,12 +2,12 @@
 //! of it, so that no decision, alternative or reason tells of a hidden agent.
 
 use super::{Asked, Climb, Routing};
+use kgents_a2a::Deprecation;
 use kgents_directory::{Agent, Status, Via};
 use kgents_directory::{CHAIN_MAX, succession, successor};
 use kgents_exchange::ports::{Action, Ask, Judgement, Policy, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::Deprecation;
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use std::sync::Arc;
 
 /// What a caller must be allowed of an agent that it is led to.

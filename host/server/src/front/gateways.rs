@@ -2,7 +2,7 @@
 //! elsewhere and decode requests there. Internal: only a principal
 //! `spiffe://<trust domain>/gateways/<name>` may call it. The token of the caller
 //! it speaks for travels inside and is verified here. The format is
-//! `kgents_gateway::carry`'s. And requests that gateways pass on unread.
+//! `kgents_a2a::exchange_wire`'s. And requests that gateways pass on unread.
 
 use super::{Body, Front, elsewhere, refused, streamed, text, whole};
 use crate::heartbeat::beating;
@@ -11,12 +11,12 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
+use kgents_a2a::exchange_wire::{ExchangeRequest, LINES, Line};
+use kgents_a2a::ingress::{HEARTBEAT_AFTER, bearer, bearer_in};
+use kgents_a2a::{Encoded, passthrough};
 use kgents_exchange::exchange::{Arrival, Reply, ReplyBody};
 use kgents_exchange::principal::PrincipalKind;
-use kgents_gateway::call::{Failure, FailureKind, Payload, ReplyHead};
-use kgents_gateway::carry::{Carried, LINES, Line};
-use kgents_gateway::door::{HEARTBEAT_AFTER, bearer, shown};
-use kgents_gateway::{Encoded, pass};
+use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use std::time::Duration;
 
 /// Answers a gateway.
@@ -30,12 +30,12 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
     if let Err(failure) = admit(front, bearer(request.headers()).as_deref()) {
         return refused(&failure);
     }
-    let max = Carried::bytes_max(front.body_max);
+    let max = ExchangeRequest::bytes_max(front.body_max);
     let body = match front.read(request.into_body(), max).await {
         Ok(body) => body,
         Err(failure) => return refused(&failure),
     };
-    let carried = match Carried::read(&body) {
+    let carried = match ExchangeRequest::read(&body) {
         Ok(carried) => carried,
         Err(failure) => return refused(&failure),
     };
@@ -57,21 +57,21 @@ pub fn unpacked(
     front: &Front,
     mut request: Request<Incoming>,
 ) -> Result<Request<Incoming>, Box<Response<Body>>> {
-    if !request.headers().contains_key(pass::GATEWAY) {
+    if !request.headers().contains_key(passthrough::GATEWAY) {
         return match front.gateway_only {
             true => Err(Box::new(refused(&elsewhere()))),
             false => Ok(request),
         };
     }
-    let token = shown(request.headers(), pass::GATEWAY);
+    let token = bearer_in(request.headers(), passthrough::GATEWAY);
     if let Err(failure) = admit(front, token.as_deref()) {
         let mut response = refused(&failure);
         // Tells the gateway that this is about itself, and not for its caller.
         let no = HeaderValue::from_static("refused");
-        response.headers_mut().insert(pass::GATEWAY, no);
+        response.headers_mut().insert(passthrough::GATEWAY, no);
         return Err(Box::new(response));
     }
-    pass::arrived(request.headers_mut());
+    passthrough::arrived(request.headers_mut());
     Ok(request)
 }
 
@@ -158,7 +158,7 @@ fn once(head: ReplyHead, result: Result<Payload, Failure>) -> Bytes {
 mod tests {
     use super::*;
     use http_body_util::BodyExt;
-    use kgents_gateway::reading::{Reading, Step};
+    use kgents_a2a::exchange_reader::{ExchangeReader, Step};
     use std::future::pending;
     use tokio::sync::oneshot;
 
@@ -181,7 +181,7 @@ mod tests {
     async fn what_is_there_soon_leaves_in_one_piece_and_reads_back() {
         let mut response = respond(async { reply() }, NEVER).await;
         let whole = response.body_mut().frame().await.unwrap().unwrap();
-        let mut reading = Reading::new(1000);
+        let mut reading = ExchangeReader::new(1000);
         reading.feed(whole.data_ref().unwrap());
         let expected = match reply().body {
             ReplyBody::Once(result) => Step::Answer(reply().head, result),

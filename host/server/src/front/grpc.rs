@@ -8,10 +8,10 @@ use futures_util::stream::{self, BoxStream};
 use http::{HeaderMap, HeaderValue, Request, Response, Version};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
+use kgents_a2a::protobuf::Method;
+use kgents_a2a::{RequestHead, grpc, ingress};
 use kgents_exchange::exchange::{Arrival, EventStream, Reply, ReplyBody};
-use kgents_gateway::call::{Failure, FailureKind, Payload, ReplyHead};
-use kgents_gateway::protobuf::Method;
-use kgents_gateway::{RequestHead, door, grpc};
+use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use tokio::time::{Instant, timeout_at};
 
 /// Whether a request is one of gRPC, whatever it asks for.
@@ -21,7 +21,7 @@ pub fn is_call(request: &Request<Incoming>) -> bool {
 
 /// Answers a call of gRPC.
 pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body> {
-    let token = door::bearer(request.headers());
+    let token = ingress::bearer(request.headers());
     let base_url = front.base_url(&request);
     let (parts, body) = request.into_parts();
     let deadline = grpc::timeout(&parts.headers).and_then(|time| Instant::now().checked_add(time));
@@ -31,7 +31,7 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
         query: parts.uri.query(),
         headers: &parts.headers,
     };
-    let (method, call) = match grpc::asked(&head) {
+    let (method, call) = match grpc::requested_method(&head) {
         Ok(method) => {
             let max = front.body_bytes(token.as_deref(), "");
             let call = read(front, body, max).await;
@@ -135,7 +135,7 @@ fn framed(
 }
 
 fn headers(head: &ReplyHead) -> HeaderMap {
-    let mut headers = door::stream_headers(head, grpc::CONTENT);
+    let mut headers = ingress::stream_headers(head, grpc::CONTENT);
     headers.insert(
         grpc::ACCEPT_ENCODING,
         HeaderValue::from_static(grpc::IDENTITY),

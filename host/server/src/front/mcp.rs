@@ -12,17 +12,17 @@ use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
+use kgents_a2a::ingress::bearer;
+use kgents_a2a::{Address, RequestHead, passthrough};
 use kgents_directory::Agent;
 use kgents_exchange::exchange::{Arrival, Exchange, ReplyBody};
-use kgents_gateway::call::{Call, Failure, FailureKind};
-use kgents_gateway::door::bearer;
-use kgents_gateway::{Address, RequestHead, pass};
 use kgents_mcp::guard::share;
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
     Answered, Exchange as _, Known, Mesh, Passed, Replied, Revision, agent_part,
 };
 use kgents_mcp::{Fault, Reply, fault};
+use kgents_types::{Call, Failure, FailureKind};
 use std::sync::Arc;
 
 /// The exchange, for whoever shows this token.
@@ -58,7 +58,7 @@ async fn serve(front: &Front, request: Request<Incoming>) -> Response<Body> {
     let base_url = front.base_url(&request);
     let (parts, body) = request.into_parts();
     let path = parts.uri.path();
-    if let Some(server) = pass::described(path) {
+    if let Some(server) = passthrough::described(path) {
         let resource = format!("{base_url}{server}");
         return metadata(&parts.method, &resource, front.oauth.as_ref());
     }
@@ -90,7 +90,7 @@ async fn serve(front: &Front, request: Request<Incoming>) -> Response<Body> {
                     .status(StatusCode::SERVICE_UNAVAILABLE);
                 return refuse(front, body, Reply::fault(None, fault)).await;
             }
-            let metadata = format!("{base_url}{}{path}", pass::METADATA_PATH);
+            let metadata = format!("{base_url}{}{path}", passthrough::METADATA_PATH);
             let oauth = front.oauth.as_ref();
             let reply = unauthorized(&failure, &metadata, token.is_some(), oauth);
             return refuse(front, body, reply).await;
@@ -109,8 +109,8 @@ async fn serve(front: &Front, request: Request<Incoming>) -> Response<Body> {
     };
     let to = Serving {
         caller: who.svid().to_owned(),
-        service: match pass::server(path) {
-            Some(pass::Server::Agent(agent)) => {
+        service: match passthrough::server(path) {
+            Some(passthrough::Server::Agent(agent)) => {
                 Arc::new(Passed::new(Arc::new(caller), agent.to_owned()))
             }
             _ => Arc::new(Mesh::new(Arc::new(caller))),
@@ -157,7 +157,7 @@ fn metadata(method: &Method, resource: &str, oauth: Option<&OAuth>) -> Response<
 /// Answers a request that is not taken. Its body is read all the same: a connection that is
 /// closed on unread bytes is reset, and the answer with it.
 async fn refuse(front: &Front, body: Incoming, reply: Reply) -> Response<Body> {
-    let bytes = kgents_gateway::door::body_bytes(front.body_max, false);
+    let bytes = kgents_a2a::ingress::body_bytes(front.body_max, false);
     let _ = front.read(body, bytes).await;
     respond(reply)
 }
@@ -182,7 +182,7 @@ fn unauthorized(
 }
 
 fn unreadable(failure: &Failure) -> Reply {
-    let status = StatusCode::from_u16(failure.words().status).unwrap_or(StatusCode::BAD_REQUEST);
+    let status = StatusCode::from_u16(failure.codes().status).unwrap_or(StatusCode::BAD_REQUEST);
     Reply::fault(
         None,
         Fault::new(fault::PARSE, failure.to_string()).status(status),

@@ -1,6 +1,6 @@
 //! The listener's handler: an HTTP request through codec and exchange and back.
 //! It knows no protocol rule and makes no decision; what it does as every front
-//! door does stands in `kgents_gateway::door`.
+//! door does stands in `kgents_a2a::ingress`.
 
 mod gateways;
 mod grpc;
@@ -15,12 +15,14 @@ use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
+use kgents_a2a::ingress::{self, UnaryReply};
+use kgents_a2a::reply::EVENT_STREAM;
+use kgents_a2a::{
+    Address, Encoded, ReplyBinding, ReplyShape, RequestHead, exchange_wire, passthrough,
+};
 use kgents_authorization::{PolicyStatus, PolicyStore};
 use kgents_exchange::exchange::{Arrival, EventStream, Exchange, Reply, ReplyBody};
-use kgents_gateway::call::{Failure, FailureKind, ReplyHead};
-use kgents_gateway::door::{self, Once};
-use kgents_gateway::reply::EVENT_STREAM;
-use kgents_gateway::{Address, Encoded, ReplyBinding, ReplyShape, RequestHead, carry, pass};
+use kgents_types::{Failure, FailureKind, ReplyHead};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -61,19 +63,19 @@ impl Front {
     /// Answers one request.
     pub async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         match request.uri().path() {
-            door::HEALTH_PATH => return text(StatusCode::OK, "ok\n"),
-            door::READY_PATH => return self.ready(),
-            carry::PATH => return gateways::answer(self, request).await,
-            path if pass::is_passed(path) => return mcp::answer(self, request).await,
+            ingress::HEALTH_PATH => return text(StatusCode::OK, "ok\n"),
+            ingress::READY_PATH => return self.ready(),
+            exchange_wire::PATH => return gateways::answer(self, request).await,
+            path if passthrough::is_passed(path) => return mcp::answer(self, request).await,
             // Agents tell of tasks where the mesh itself is.
-            path if self.gateway_only && !path.starts_with(door::NOTIFICATIONS_PATH) => {
+            path if self.gateway_only && !path.starts_with(ingress::NOTIFICATIONS_PATH) => {
                 return refused(&elsewhere());
             }
             // No browser speaks it, so there are no pages to look for.
             _ if grpc::is_call(&request) => return grpc::answer(self, request).await,
             _ => {}
         }
-        let token = door::bearer(request.headers());
+        let token = ingress::bearer(request.headers());
         let base_url = self.base_url(&request);
         let (parts, body) = request.into_parts();
         let head = RequestHead {
@@ -83,7 +85,7 @@ impl Front {
             headers: &parts.headers,
         };
         let read = || self.read(body, self.body_bytes(token.as_deref(), head.path));
-        let (call, shape) = door::arrive(head, read).await;
+        let (call, shape) = ingress::read_request(head, read).await;
         let call = self.check_page(token.as_deref(), &parts).and(call);
         let reply = self
             .exchange
@@ -117,23 +119,23 @@ impl Front {
         let tells = |secret| self.exchange.control.webhook_owner(secret).is_some();
         let known = self.exchange.identity.identify(token, now).is_ok()
             || path
-                .strip_prefix(door::NOTIFICATIONS_PATH)
+                .strip_prefix(ingress::NOTIFICATIONS_PATH)
                 .is_some_and(tells);
-        door::body_bytes(self.body_max, known)
+        ingress::body_bytes(self.body_max, known)
     }
 
     /// Reads a whole body of at most `max` bytes. What is beyond is read too and
     /// thrown away, within bounds, before that is said: a connection that is
     /// closed on unread bytes is reset, and the answer with it.
     pub(super) async fn read(&self, mut body: Incoming, max: usize) -> Result<Bytes, Failure> {
-        match tokio::time::timeout(door::BODY_TIMEOUT, within(&mut body, max)).await {
+        match tokio::time::timeout(ingress::BODY_TIMEOUT, within(&mut body, max)).await {
             Ok(Ok(whole)) => Ok(whole),
             Ok(Err(TooLong)) => {
-                let _ = tokio::time::timeout(door::DRAIN_TIMEOUT, drain(&mut body)).await;
-                Err(door::too_large(max))
+                let _ = tokio::time::timeout(ingress::DRAIN_TIMEOUT, drain(&mut body)).await;
+                Err(ingress::too_large(max))
             }
-            Ok(Err(Broken)) => Err(door::broke_off()),
-            Err(_) => Err(door::too_slow()),
+            Ok(Err(Broken)) => Err(ingress::body_truncated()),
+            Err(_) => Err(ingress::body_timed_out()),
         }
     }
 
@@ -142,7 +144,7 @@ impl Front {
         let host = request.headers().get(header::HOST);
         let host = host.and_then(|value| value.to_str().ok());
         let host = host.or_else(|| request.uri().authority().map(|a| a.as_str()));
-        let url = door::base_url(self.public_url.as_deref(), host, &self.listen_url);
+        let url = ingress::base_url(self.public_url.as_deref(), host, &self.listen_url);
         Address::with_grpc(url)
     }
 
@@ -220,7 +222,7 @@ async fn within(body: &mut Incoming, max: usize) -> Result<Bytes, Unread> {
 
 /// Reads on and throws away.
 async fn drain(body: &mut Incoming) {
-    let mut left = door::DRAIN_BYTES_MAX;
+    let mut left = ingress::DRAIN_BYTES_MAX;
     while let Some(Ok(frame)) = body.frame().await {
         let bytes = frame.data_ref().map_or(0, Bytes::len);
         left = match left.checked_sub(bytes) {
@@ -235,12 +237,14 @@ fn respond(reply: Reply, shape: ReplyShape) -> Response<Body> {
     let head = reply.head;
     match reply.body {
         ReplyBody::Once(result) => match shape.once(result.as_ref()) {
-            Once::Whole(encoded) => whole(&head, encoded),
-            Once::Event(event) => streamed(&head, EVENT_STREAM, stream::iter([event]).boxed()),
+            UnaryReply::Whole(encoded) => whole(&head, encoded),
+            UnaryReply::Event(event) => {
+                streamed(&head, EVENT_STREAM, stream::iter([event]).boxed())
+            }
         },
         ReplyBody::Events(events) => {
             let beat = shape.heartbeat();
-            let pieces = beating(framed(events, shape), beat, door::HEARTBEAT_AFTER);
+            let pieces = beating(framed(events, shape), beat, ingress::HEARTBEAT_AFTER);
             streamed(&head, EVENT_STREAM, pieces)
         }
     }
@@ -248,7 +252,7 @@ fn respond(reply: Reply, shape: ReplyShape) -> Response<Body> {
 
 /// A response whose body is there.
 pub(super) fn whole(head: &ReplyHead, encoded: Encoded) -> Response<Body> {
-    let headers = door::whole_headers(head, &encoded);
+    let headers = ingress::whole_headers(head, &encoded);
     let mut response = Response::new(Either::Left(Full::new(encoded.body)));
     *response.status_mut() = encoded.status;
     *response.headers_mut() = headers;
@@ -281,7 +285,7 @@ pub(super) fn streamed(
 ) -> Response<Body> {
     let frames = pieces.map(|piece| Ok(Frame::data(piece))).boxed();
     let mut response = Response::new(Either::Right(StreamBody::new(frames)));
-    *response.headers_mut() = door::stream_headers(head, content_type);
+    *response.headers_mut() = ingress::stream_headers(head, content_type);
     response
 }
 
@@ -297,7 +301,7 @@ pub fn json(value: &serde_json::Value) -> Response<Body> {
 
 /// A short answer in words.
 pub fn text(status: StatusCode, words: &str) -> Response<Body> {
-    whole(&ReplyHead::default(), door::plain(status, words))
+    whole(&ReplyHead::default(), ingress::plain(status, words))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use kgents_budget::{Entry, Ledger};
 use kgents_exchange::ownership::TaskOwner;
 use kgents_exchange::ports::Place;
 use kgents_exchange::ports::Reservation;
-use kgents_gateway::call::Failure;
+use kgents_types::Failure;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;

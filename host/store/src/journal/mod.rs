@@ -26,7 +26,7 @@ use kgents_exchange::ports;
 use kgents_exchange::ports::Reservation;
 use kgents_exchange::ports::{Audit, Effects, Place};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{Failure, FailureKind};
+use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

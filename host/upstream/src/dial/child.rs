@@ -7,9 +7,9 @@ use super::group::Group;
 use super::launch::{self, LastOutput};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use kgents_gateway::resource::Program;
 use kgents_mcp::message::Message;
 use kgents_mcp::remote::{Outgoing, Received, Wire};
+use kgents_resources::Program;
 
 use kgents_mcp::{Fault, fault};
 
@@ -297,9 +297,9 @@ fn gone(name: &str) -> Fault {
 mod tests {
     use super::*;
     use futures_util::StreamExt;
-    use kgents_gateway::resource::EnvValue;
     use kgents_mcp::Object;
     use kgents_mcp::message::{self, Id};
+    use kgents_resources::EnvValue;
     use std::collections::BTreeMap;
 
     /// Answers once, and ends.

@@ -7,7 +7,7 @@ use crate::endpoint::{card_urls, is_card};
 use http::StatusCode;
 use kgents_directory::{Freshness, Newer};
 use kgents_exchange::ports::Dial as _;
-use kgents_gateway::call::{Failure, FailureKind, Payload};
+use kgents_types::{Failure, FailureKind, Payload};
 
 /// Largest card that is fetched.
 const CARD_BYTES_MAX: usize = 1024 * 1024;

@@ -5,14 +5,13 @@ use super::{ANSWER_BYTES_MAX, Dialler, heed, millis, not_asked, timed_out};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::BodyExt;
+use kgents_a2a::grpc::agent::{AgentRequest, AgentResponses, ask};
+use kgents_a2a::upstream::EVENT_BYTES_MAX;
+use kgents_a2a::{Interface, grpc};
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::{About, Answer};
-use kgents_gateway::Interface;
-use kgents_gateway::call::{Failure, Operation, Payload};
-use kgents_gateway::grpc;
-use kgents_gateway::grpc::agent::{Answers, Asking, ask};
-use kgents_gateway::upstream::EVENT_BYTES_MAX;
+use kgents_types::{Failure, Operation, Payload};
 use tokio::time::Instant;
 
 impl Dialler {
@@ -29,7 +28,7 @@ impl Dialler {
         } else {
             ANSWER_BYTES_MAX
         };
-        let Asking {
+        let AgentRequest {
             path,
             body,
             mut answers,
@@ -104,7 +103,7 @@ fn is_refused(headers: &HeaderMap) -> bool {
 }
 
 /// Reads the next piece of a body, or its end.
-async fn read(reply: &mut Reply, answers: &mut Answers) {
+async fn read(reply: &mut Reply, answers: &mut AgentResponses) {
     match reply.response.body_mut().frame().await {
         Some(Ok(frame)) => match frame.into_data() {
             Ok(data) => answers.feed(&data),
@@ -118,7 +117,7 @@ async fn read(reply: &mut Reply, answers: &mut Answers) {
     }
 }
 
-async fn next(reply: &mut Reply, answers: &mut Answers) -> Option<Result<Payload, Failure>> {
+async fn next(reply: &mut Reply, answers: &mut AgentResponses) -> Option<Result<Payload, Failure>> {
     loop {
         if let Some(event) = answers.next() {
             return Some(event);
@@ -134,7 +133,7 @@ async fn next(reply: &mut Reply, answers: &mut Answers) -> Option<Result<Payload
 fn events(
     first: Result<Payload, Failure>,
     reply: Reply,
-    answers: Answers,
+    answers: AgentResponses,
 ) -> BoxStream<'static, Result<Payload, Failure>> {
     let rest = stream::unfold((reply, answers), |(mut reply, mut answers)| async move {
         let event = next(&mut reply, &mut answers).await?;

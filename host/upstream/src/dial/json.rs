@@ -6,13 +6,12 @@ use super::{ANSWER_BYTES_MAX, Dialler, EXTENSIONS, heed, not_asked, redirect, ti
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+use kgents_a2a::upstream::{self, Events, UpstreamRequest};
+use kgents_a2a::{Interface, head};
 use kgents_directory::Agent;
 use kgents_exchange::activity::Activity;
 use kgents_exchange::ports::{About, Answer};
-use kgents_gateway::call::{Failure, FailureKind, Operation, Payload};
-use kgents_gateway::head;
-use kgents_gateway::upstream::{self, Events, UpstreamRequest};
-use kgents_gateway::{Binding, Interface};
+use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
 use std::sync::atomic::Ordering;
 
 /// JSON-RPC's "method not found", and "invalid request", which early servers answer instead.
@@ -31,7 +30,7 @@ impl Dialler {
         about: &About<'_>,
     ) -> Result<Answer, Failure> {
         let old = || Interface {
-            version: head::A2A_VERSION_OLD.to_owned(),
+            version: kgents_types::A2A_VERSION_OLD.to_owned(),
             ..interface.clone()
         };
         let may_be_old = interface.binding == Binding::JsonRpc && !interface.is_old();
@@ -216,7 +215,7 @@ fn is_stream(content_type: &str) -> bool {
 
 /// What a server of A2A 0.3 looks for.
 fn in_old_words(headers: &mut HeaderMap) {
-    let version = HeaderValue::from_static(head::A2A_VERSION_OLD);
+    let version = HeaderValue::from_static(kgents_types::A2A_VERSION_OLD);
     headers.insert(HeaderName::from_static(head::VERSION_HEADER), version);
     if let Some(extensions) = headers.get(&EXTENSIONS).cloned() {
         let name = HeaderName::from_static(head::EXTENSIONS_HEADER_OLD);

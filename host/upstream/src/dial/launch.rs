@@ -1,7 +1,7 @@
 //! Builds the command that starts an MCP server, and keeps what explains a failed start.
 
 use super::variables::from_environment;
-use kgents_gateway::resource::{EnvValue, Program};
+use kgents_resources::{EnvValue, Program};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::process::Stdio;

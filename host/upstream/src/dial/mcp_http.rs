@@ -8,9 +8,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use http::{HeaderMap, Method, StatusCode};
 use kgents_exchange::clock::Clock;
-use kgents_gateway::resource::Credentials;
 use kgents_mcp::remote::{Http, Sending};
 use kgents_mcp::{Fault, fault};
+use kgents_resources::Credentials;
 use std::sync::Arc;
 
 /// An HTTP client for one server.

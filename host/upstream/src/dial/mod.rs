@@ -44,15 +44,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::StreamExt;
 use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use kgents_a2a::card::interface::STDIO_SCHEME;
+use kgents_a2a::{head, upstream};
 use kgents_directory::{Agent, Freshness, Newer};
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::SvidIssuer;
 use kgents_exchange::ports::{About, Answer, Dial, ServerStatus};
-use kgents_gateway::Binding;
-use kgents_gateway::call::{Failure, FailureKind, Operation, Payload};
-use kgents_gateway::head;
-use kgents_gateway::interface::STARTED;
-use kgents_gateway::upstream;
+use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
 use pool::{Error, Keep, Outgoing, Pool};
 use servers::Servers;
 use std::sync::Arc;
@@ -212,7 +210,7 @@ impl Dial for Dialler {
             ));
         }
         // Who may have one started is judged where cards come from.
-        if url.starts_with(STARTED) {
+        if url.starts_with(STDIO_SCHEME) {
             return Ok(());
         }
         self.allow.check_url(url).map_err(|reason| {
@@ -233,7 +231,7 @@ impl Dial for Dialler {
 
     fn fetch_server<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
         Box::pin(async move {
-            if url.starts_with(STARTED) {
+            if url.starts_with(STDIO_SCHEME) {
                 let message = "`mcp`: that is a program which the mesh starts itself";
                 return Err(Failure::new(FailureKind::Refused, message)
                     .hint("name it under `mcp` in mesh.yaml"));

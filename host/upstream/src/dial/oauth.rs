@@ -7,7 +7,7 @@ use super::pool::{Outgoing, Pool};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, Method, header};
-use kgents_gateway::resource::ClientCredentials;
+use kgents_resources::ClientCredentials;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use std::collections::HashMap;

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use kgents_gateway::call::Payload;
-use kgents_gateway::resource::AgentCard;
+use kgents_resources::AgentCard;
+use kgents_types::Payload;
 use serde_json::Value;
 
 use crate::client::{Error, chain};
@@ -31,7 +31,7 @@ pub async fn add(
 ) -> Result<Registered, Failure> {
     let name = &card.metadata.name;
     let refused = |why: String| Failure::new(Exit::Usage, "MCP", why);
-    let parsed = kgents_gateway::Card::parse(Payload::of(card));
+    let parsed = kgents_a2a::Card::parse(Payload::of(card));
     let is_server = parsed
         .map_err(|failure| refused(failure.message))?
         .is_server();

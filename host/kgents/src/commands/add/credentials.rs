@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
-use kgents_gateway::call::Payload;
-use kgents_gateway::resource::{
+use kgents_a2a::Card;
+use kgents_resources::{
     AgentCard, ApiVersion, CredentialList, Credentials, Kind, Metadata, Spec, SpecInterface,
     SpecSkill,
 };
-use kgents_gateway::{Binding, Card};
+use kgents_types::{Binding, Payload};
 use kgents_upstream::dial::{Poster, secret_file, stored_header};
 use kgents_upstream::endpoint;
 

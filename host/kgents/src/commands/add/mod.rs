@@ -9,8 +9,8 @@ mod credentials;
 
 use std::path::Path;
 
-use kgents_gateway::call::{Payload, Registration};
-use kgents_gateway::resource::{AgentCard, CredentialList, Credentials};
+use kgents_resources::{AgentCard, CredentialList, Credentials};
+use kgents_types::{Payload, Registration};
 use serde::Serialize;
 
 use super::agents::{Added, Registered, added_text};
@@ -209,7 +209,7 @@ fn from_file(
         )));
     }
     let item = |json: String| {
-        let card = kgents_gateway::Card::try_from(bytes::Bytes::from(json));
+        let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json));
         let card = card.map_err(|failure| invalid(failure.message))?;
         let item = match credentials {
             [] => Item::Api(Registration {
@@ -267,7 +267,7 @@ fn imported(
         let Some(server) = entry.server.transpose() else {
             continue;
         };
-        let name = kgents_gateway::slug(&entry.name).and_then(|slug| slug.parse().ok());
+        let name = kgents_types::slug(&entry.name).and_then(|slug| slug.parse().ok());
         let item = server
             .map_err(usage)
             .and_then(|server| server_card(args.name.as_ref().or(name.as_ref()), &server));

@@ -222,7 +222,7 @@ fn described(bytes: &[u8], from: &str) -> Result<Value, Failure> {
 /// A resource or a card of an earlier version, with the fields of A2A 1.0 that are shown;
 /// `None` for one that the mesh would refuse.
 fn as_current(card: &Value) -> Option<Value> {
-    let card = kgents_gateway::Card::parse(kgents_gateway::call::Payload::of(card)).ok()?;
+    let card = kgents_a2a::Card::parse(kgents_types::Payload::of(card)).ok()?;
     let interfaces = card.interfaces.iter();
     let interfaces: Vec<Value> = interfaces
         .map(|one| json!({ "protocolBinding": one.binding, "url": one.url }))

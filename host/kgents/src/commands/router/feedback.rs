@@ -1,7 +1,7 @@
 //! `kgents router feedback`: say whether a decision was right, see what was said,
 //! and take it back.
 
-use kgents_gateway::call::{FeedbackDraft, Verdict};
+use kgents_types::{FeedbackDraft, Verdict};
 use serde_json::Value;
 
 use super::Context;

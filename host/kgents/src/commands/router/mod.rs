@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kgents_a2a::Card;
 use kgents_encoder::Encoder;
 use kgents_evaluation::figures::check_routes;
 use kgents_evaluation::lines::{Described, Labelled, described, labelled};
 use kgents_evaluation::{Error, Everybody, LINES_MAX, Plan, Said, Tier, Trial, fleet};
-use kgents_gateway::Card;
-use kgents_gateway::call::Payload;
 use kgents_registry::registry::Encode;
+use kgents_types::Payload;
 use serde_json::Value;
 
 use super::Context;

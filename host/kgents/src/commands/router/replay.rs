@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
 use kgents_evaluation::replay::{Anew, Replay, Rights, Span, Tried, replay, rights};
 use kgents_evaluation::{Error, Plan, Said, Tier, Trial};
 use kgents_exchange::ports::Policy;
-use kgents_gateway::Card;
 use kgents_history::Secrets;
 use kgents_learning::learning::Feedback;
 use kgents_nucleus::nucleus::HISTORY;

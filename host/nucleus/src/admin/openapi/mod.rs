@@ -7,9 +7,9 @@ mod operations;
 #[cfg(test)]
 mod tests;
 
-use kgents_gateway::ErrorBody;
-use kgents_gateway::call::Payload;
-use kgents_gateway::reply::JSON;
+use kgents_a2a::ErrorBody;
+use kgents_a2a::reply::JSON;
+use kgents_types::Payload;
 use operations::{Access, Body, Operation};
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
@@ -146,7 +146,7 @@ impl Operation {
             responses.insert("304".to_owned(), same);
         }
         let mut failures: BTreeMap<u16, Vec<String>> = BTreeMap::new();
-        for words in self.failures.iter().map(|kind| kind.words()) {
+        for words in self.failures.iter().map(|kind| kind.codes()) {
             let reasons = failures.entry(words.status).or_default();
             reasons.push(format!("`{}`", words.reason));
         }

@@ -1,18 +1,18 @@
 //! The operations of the mesh's own REST: what each takes, what it answers, how it fails.
 
 use crate::admin::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
-use kgents_gateway::call::FailureKind::{
-    self, Denied, Internal, InvalidParams, Malformed, MediaType, Refused, TimedOut, TooLarge,
-    Unauthenticated, Unavailable, UnknownAgent, UnknownMethod, Unreachable,
-};
-use kgents_gateway::call::{FeedbackDraft, PheromoneDraft, Registration};
-use kgents_gateway::door;
-use kgents_gateway::rest::{Question, SENSE_LIMIT_MAX};
+use kgents_a2a::ingress;
+use kgents_a2a::rest::{Question, SENSE_LIMIT_MAX};
 use kgents_learning::learning::Given;
 use kgents_learning::learning::feedback::FeedbackList;
 use kgents_pheromone_store::{PheromoneList, ShownPheromone};
 use kgents_reflex_host::reflexes::{ForgottenReflex, ReflexDetail, ReflexList};
 use kgents_routing::routing::ShownDecision;
+use kgents_types::FailureKind::{
+    self, Denied, Internal, InvalidParams, Malformed, MediaType, Refused, TimedOut, TooLarge,
+    Unauthenticated, Unavailable, UnknownAgent, UnknownMethod, Unreachable,
+};
+use kgents_types::{FeedbackDraft, PheromoneDraft, Registration};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
@@ -204,10 +204,10 @@ fn processes() -> Vec<Operation> {
             .answers(Body::Theirs("Nothing: an object without members"))
             .fails(&[Denied, UnknownAgent])
             .secret(),
-        get(door::HEALTH_PATH, "GetHealth")
+        get(ingress::HEALTH_PATH, "GetHealth")
             .is("Whether the process answers")
             .public(),
-        get(door::READY_PATH, "GetReadiness")
+        get(ingress::READY_PATH, "GetReadiness")
             .is("Whether the mesh can serve")
             .public()
             .fails(&[Unavailable]),

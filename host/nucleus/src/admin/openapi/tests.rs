@@ -3,48 +3,48 @@
 use super::{Schemas, document, operations};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method};
-use kgents_gateway::call::FailureKind;
-use kgents_gateway::door::{HEALTH_PATH, READY_PATH};
-use kgents_gateway::path::{What, accepts};
-use kgents_gateway::{Arrived, Refusal, RequestHead, decode};
+use kgents_a2a::ingress::{HEALTH_PATH, READY_PATH};
+use kgents_a2a::path::{Endpoint, accepts};
+use kgents_a2a::{Decoded, Refusal, RequestHead, decode};
+use kgents_types::FailureKind;
 use std::collections::BTreeSet;
 
 const API: &str = include_str!("../../../../../docs/api.md");
 
 /// Whether a request that the router knows is described: who teaches it another one
 /// decides here, and adds it to `operations`.
-fn is_described(what: &What<'_>) -> bool {
+fn is_described(what: &Endpoint<'_>) -> bool {
     match what {
-        What::Card
-        | What::CardKeys
-        | What::NotificationKeys
-        | What::SvidKeys
-        | What::OpenApi
-        | What::Ask
-        | What::ListAgents
-        | What::RegisterAgent
-        | What::DescribeAgent
-        | What::OriginalCard
-        | What::RemoveAgent
-        | What::Sense
-        | What::Emit
-        | What::Notify(_)
-        | What::ListFeedback
-        | What::GiveFeedback
-        | What::UndoFeedback(_)
-        | What::ListReflexes
-        | What::DescribeReflex(_)
-        | What::ForgetReflex(_) => true,
+        Endpoint::Card
+        | Endpoint::CardKeys
+        | Endpoint::NotificationKeys
+        | Endpoint::SvidKeys
+        | Endpoint::OpenApi
+        | Endpoint::Ask
+        | Endpoint::ListAgents
+        | Endpoint::RegisterAgent
+        | Endpoint::DescribeAgent
+        | Endpoint::OriginalCard
+        | Endpoint::RemoveAgent
+        | Endpoint::Sense
+        | Endpoint::Emit
+        | Endpoint::Notify(_)
+        | Endpoint::ListFeedback
+        | Endpoint::GiveFeedback
+        | Endpoint::UndoFeedback(_)
+        | Endpoint::ListReflexes
+        | Endpoint::DescribeReflex(_)
+        | Endpoint::ForgetReflex(_) => true,
         // A2A describes them.
-        What::JsonRpc
-        | What::Send
-        | What::Stream
-        | What::GetTask(_)
-        | What::CancelTask(_)
-        | What::Subscribe(_)
-        | What::ListTasks
-        | What::Push { .. }
-        | What::ExtendedCard => false,
+        Endpoint::JsonRpc
+        | Endpoint::Send
+        | Endpoint::Stream
+        | Endpoint::GetTask(_)
+        | Endpoint::CancelTask(_)
+        | Endpoint::Subscribe(_)
+        | Endpoint::ListTasks
+        | Endpoint::Push { .. }
+        | Endpoint::ExtendedCard => false,
     }
 }
 
@@ -56,7 +56,7 @@ fn real(path: &str) -> String {
     }
 }
 
-fn ask(method: &str, path: &str, query: Option<&str>, body: &str) -> Result<Arrived, Refusal> {
+fn ask(method: &str, path: &str, query: Option<&str>, body: &str) -> Result<Decoded, Refusal> {
     let method: Method = method.to_uppercase().parse().unwrap();
     let mut headers = HeaderMap::new();
     headers.insert("content-type", HeaderValue::from_static("application/json"));

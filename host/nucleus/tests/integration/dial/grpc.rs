@@ -8,10 +8,10 @@ use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use kgents_a2a::{grpc, protobuf};
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::Answer;
-use kgents_gateway::call::{Dialect, Failure, FailureKind, Operation, Payload};
-use kgents_gateway::{grpc, protobuf};
+use kgents_types::{Dialect, Failure, FailureKind, Operation, Payload};
 use kgents_upstream::Probe;
 use kgents_upstream::dial::Rule;
 use std::convert::Infallible;
@@ -229,7 +229,7 @@ async fn a_status_is_the_failure_that_it_means() {
     ] {
         let server = server(vec![Status(code)]).await;
         let failure = ask(&server, &send()).await.unwrap_err();
-        assert_eq!(failure.words().reason, kind.code(), "{code}: {failure:?}");
+        assert_eq!(failure.codes().reason, kind.code(), "{code}: {failure:?}");
     }
 }
 

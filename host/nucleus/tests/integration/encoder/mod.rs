@@ -4,12 +4,12 @@
 mod fake;
 
 use fake::{Does, Fake};
-use kgents_gateway::Card;
-use kgents_gateway::call::Payload;
+use kgents_a2a::Card;
 use kgents_registry::registry::{
     Embedder, Encode, EncodeError, Endpoint, EndpointSettings, Entry, Registry, Step,
 };
 use kgents_store::store::Store;
+use kgents_types::Payload;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;

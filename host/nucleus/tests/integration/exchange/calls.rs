@@ -4,7 +4,7 @@ use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
 use kgents_exchange::exchange::Arrival;
 use kgents_exchange::ports::Action;
-use kgents_gateway::call::{Failure, FailureKind, Operation};
+use kgents_types::{Failure, FailureKind, Operation};
 
 #[tokio::test]
 async fn an_allowed_call_is_intended_before_and_settled_on_what_was_used() {
@@ -128,7 +128,7 @@ async fn an_agents_own_error_is_called_in_the_trail_what_its_caller_is_told() {
         let world = World::new();
         world.agent.will(Act::Refuse(code));
         let told = failure(world.ask("helper", send("hello")).await);
-        assert_eq!(told.words().reason, reason);
+        assert_eq!(told.codes().reason, reason);
         world.ended(DecisionOutcome::Failed, Some(reason)).await;
     }
 }

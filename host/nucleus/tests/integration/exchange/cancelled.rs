@@ -4,7 +4,7 @@ use super::world::*;
 use kgents_audit::DecisionOutcome;
 use kgents_audit::simulation::SimDisk;
 use kgents_exchange::exchange::ReplyBody;
-use kgents_gateway::call::{FailureKind, Operation};
+use kgents_types::{FailureKind, Operation};
 
 /// Runs a call until `so`, and goes away.
 pub async fn abandon(world: &World, operation: Operation, so: impl FnMut() -> bool) {

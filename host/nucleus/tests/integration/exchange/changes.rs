@@ -5,8 +5,8 @@ use kgents_audit::{DecisionOutcome, Record};
 use kgents_directory::Status;
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::Action;
-use kgents_gateway::call::{FailureKind, Operation, PheromoneDraft, Registration, SenseFilter};
 use kgents_registry::health::Mark;
+use kgents_types::{FailureKind, Operation, PheromoneDraft, Registration, SenseFilter};
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use super::world::*;
 use kgents_document::{Node, shape};
-use kgents_gateway::call::{
+use kgents_types::{
     FeedbackDraft, Operation, PheromoneDraft, Registration, RouteCall, SenseFilter, Verdict,
 };
 use serde_json::{Value, json};

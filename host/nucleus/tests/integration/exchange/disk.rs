@@ -2,7 +2,7 @@
 //! next call is served once there is space.
 
 use super::world::*;
-use kgents_gateway::call::FailureKind;
+use kgents_types::FailureKind;
 
 #[tokio::test]
 async fn at_the_intent() {

@@ -11,7 +11,7 @@ use kgents_exchange::ports::{
 };
 use kgents_exchange::ports::{Notify as Notifies, Unsent};
 use kgents_exchange::principal::Principal;
-use kgents_gateway::call::{AgentError, Failure, FailureKind, Operation, Payload, PushTarget};
+use kgents_types::{AgentError, Failure, FailureKind, Operation, Payload, PushTarget};
 use kgents_upstream::Probe;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -1,11 +1,11 @@
 //! Feedback on routing: who may give it, what it says, and what it never tells.
 
 use super::world::*;
+use kgents_a2a::Card;
 use kgents_audit::DecisionOutcome;
 use kgents_exchange::ports::Action;
-use kgents_gateway::Card;
-use kgents_gateway::call::{FailureKind, FeedbackDraft, Operation, Verdict};
 use kgents_registry::registry::Entry;
+use kgents_types::{FailureKind, FeedbackDraft, Operation, Verdict};
 use serde_json::Value;
 
 fn draft(decision: &str, verdict: Verdict) -> FeedbackDraft {

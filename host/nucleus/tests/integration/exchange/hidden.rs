@@ -4,7 +4,7 @@
 use super::world::*;
 use kgents_audit::DecisionOutcome;
 use kgents_exchange::ports::Action;
-use kgents_gateway::call::{FailureKind, Operation, ReplyHead};
+use kgents_types::{FailureKind, Operation, ReplyHead};
 
 fn operations() -> Vec<Operation> {
     vec![

@@ -5,7 +5,7 @@ use super::world::*;
 use futures_util::FutureExt;
 use kgents_audit::DecisionOutcome;
 use kgents_exchange::exchange::Limits;
-use kgents_gateway::call::{FailureKind, Operation, Payload};
+use kgents_types::{FailureKind, Operation, Payload};
 use std::time::Duration;
 use tokio::sync::oneshot;
 

@@ -3,7 +3,7 @@
 use super::world::*;
 use kgents_exchange::exchange::Limits;
 use kgents_exchange::ports::Action;
-use kgents_gateway::call::{FailureKind, Operation};
+use kgents_types::{FailureKind, Operation};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -4,7 +4,7 @@
 use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
 use kgents_exchange::ports::Action;
-use kgents_gateway::call::{FailureKind, Operation, RouteCall};
+use kgents_types::{FailureKind, Operation, RouteCall};
 
 #[tokio::test]
 async fn a_balance_is_told_in_words_and_data() {

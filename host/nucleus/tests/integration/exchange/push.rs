@@ -5,7 +5,9 @@ use super::fakes::Mailbox;
 use super::world::*;
 use kgents_exchange::exchange::ReplyBody;
 use kgents_exchange::ports::Action;
-use kgents_gateway::call::{Failure, FailureKind, Notice, Operation, Payload, PushCall, PushVerb};
+use kgents_types::{
+    Failure, FailureKind, Operation, Payload, PushCall, PushNotification, PushVerb,
+};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -195,7 +197,7 @@ fn pushes(world: &World) {
     let entry = entry("helper");
     let mut card = value(entry.card.raw());
     card["capabilities"]["pushNotifications"] = json!(true);
-    let card = kgents_gateway::Card::parse(super::world::json(card)).unwrap();
+    let card = kgents_a2a::Card::parse(super::world::json(card)).unwrap();
     world
         .registry
         .put(vec![kgents_registry::registry::Entry { card, ..entry }])
@@ -231,7 +233,7 @@ fn hooked(world: &World) -> Arc<Mutex<String>> {
 }
 
 async fn notify(world: &World, secret: &str, event: &Payload) -> Result<Payload, Failure> {
-    let notice = Notice {
+    let notice = PushNotification {
         secret: secret.to_owned(),
         event: event.clone(),
     };

@@ -11,8 +11,8 @@ use kgents_engine::reflexes::{
     Status, Stimulus, Trigger, Value,
 };
 use kgents_exchange::ports::Action;
-use kgents_gateway::call::{FailureKind, Operation, PheromoneDraft};
 use kgents_reflex_host::reflexes::{Deployment, Now, Rule};
+use kgents_types::{FailureKind, Operation, PheromoneDraft};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

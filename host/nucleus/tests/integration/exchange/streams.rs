@@ -1,12 +1,12 @@
 //! Streams: the outcome is in the trail before the last event leaves.
 
 use super::world::*;
+use kgents_a2a::Card;
 use kgents_audit::DecisionOutcome;
 use kgents_exchange::exchange::{EventStream, ReplyBody};
 use kgents_exchange::ports::Action;
-use kgents_gateway::Card;
-use kgents_gateway::call::{FailureKind, McpCall, Operation, Payload};
 use kgents_registry::registry::Entry;
+use kgents_types::{FailureKind, McpCall, Operation, Payload};
 use std::sync::atomic::Ordering;
 
 async fn begun(world: &World, events: Vec<Event>) -> EventStream {

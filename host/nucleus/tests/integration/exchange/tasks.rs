@@ -3,7 +3,7 @@
 use super::world::*;
 use kgents_audit::DecisionOutcome;
 use kgents_exchange::exchange::ReplyBody;
-use kgents_gateway::call::{FailureKind, Operation};
+use kgents_types::{FailureKind, Operation};
 
 async fn begin(world: &World) {
     world

@@ -3,6 +3,7 @@
 pub use super::fakes::{Act, Event};
 use super::fakes::{Counter, FakeAgent, FakeIdentity, FakePolicy, Mailbox, Still};
 use bytes::Bytes;
+use kgents_a2a::Card;
 use kgents_audit::simulation::SimDisk;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, Keys, Log, Position, Record};
 use kgents_budget::{Account, Budget, MESH_ACCOUNT, Window};
@@ -11,10 +12,6 @@ use kgents_exchange::clock::Clock;
 use kgents_exchange::exchange::{Arrival, Exchange, Limits, Parts, Reply, ReplyBody};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports::Evidence;
-use kgents_gateway::Card;
-use kgents_gateway::call::{
-    Call, Failure, Message, Operation, Payload, RouteCall, Target, TaskCall,
-};
 use kgents_learning::learning::{Feedback, Teacher};
 use kgents_nucleus::admin::{Admin, Services};
 use kgents_nucleus::evidence::LocalEvidence;
@@ -38,6 +35,7 @@ use kgents_store::journal::Journal;
 use kgents_store::store::Store;
 use kgents_store::store::TaskStore;
 use kgents_store::tasks::Tasks;
+use kgents_types::{Call, Failure, Message, Operation, Payload, RouteCall, Target, TaskCall};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;

@@ -69,8 +69,8 @@ mod tests {
         let trades: [&dyn Trade; 2] = [&Calc, &TextStats];
         for trade in trades {
             let raw = card(trade, "http://127.0.0.1:9/").to_string();
-            let payload = kgents_gateway::call::Payload::parse(raw.into()).unwrap();
-            let card = kgents_gateway::Card::parse(payload).unwrap();
+            let payload = kgents_types::Payload::parse(raw.into()).unwrap();
+            let card = kgents_a2a::Card::parse(payload).unwrap();
             assert_eq!(card.label().as_deref(), Some(trade.name()));
             assert!(card.streaming && !card.skills.is_empty());
         }

@@ -1,0 +1,283 @@
+//! Quantized vectors. Integer dot products are exact, so they are the same on every machine.
+//! They are also much cheaper than floats, whose NaNs the engine canonicalises after each
+//! operation.
+
+/// Largest step of an example's vector, which comes in bytes.
+pub(crate) const BYTE_MAX: i16 = 127;
+
+/// Largest step of a question's vector. The sum of [`DIMENSIONS_MAX`] products with
+/// an example's stays within 32 bits, and what rounding to it costs a cosine is a
+/// tenth of what the examples' own rounding does.
+///
+/// [`DIMENSIONS_MAX`]: crate::model::DIMENSIONS_MAX
+const QUESTION_MAX: i16 = 2_047;
+
+/// A sum with this is rounded to a whole number, which its lowest bits then are.
+pub(crate) const ROUNDING: f32 = 12_582_912.0;
+
+/// A question's vector.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Quantized {
+    steps: Vec<i16>,
+    scale: f32,
+}
+
+/// A head's rows.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Rows {
+    steps: Vec<i16>,
+    /// One per row.
+    scales: Vec<f32>,
+}
+
+impl Quantized {
+    /// None where a number is not finite.
+    pub(crate) fn of(vector: &[f32]) -> Option<Self> {
+        let mut steps = vec![0; vector.len()];
+        let scale = round(vector, QUESTION_MAX, &mut steps)?;
+        Some(Self { steps, scale })
+    }
+
+    pub(crate) fn steps(&self) -> &[i16] {
+        &self.steps
+    }
+
+    /// What a step is worth; 0.0 of zeros.
+    pub(crate) fn scale(&self) -> f32 {
+        self.scale
+    }
+}
+
+impl Rows {
+    /// Of finite numbers, each row of so many.
+    pub(crate) fn of(rows: &[f32], dimensions: usize) -> Self {
+        // So many steps that the sum of products with a question's stays within 32
+        // bits: as many as a question's up to 512 dimensions.
+        let fitting = i32::MAX as usize / (QUESTION_MAX as usize * dimensions.max(1));
+        let most = i16::try_from(fitting)
+            .unwrap_or(QUESTION_MAX)
+            .min(QUESTION_MAX);
+        let mut steps = vec![0; rows.len()];
+        let rows = rows.chunks_exact(dimensions.max(1));
+        let rows = rows.zip(steps.chunks_exact_mut(dimensions.max(1)));
+        let scales = rows.map(|(row, steps)| round(row, most, steps).unwrap_or(0.0));
+        let scales = scales.collect();
+        Self { steps, scales }
+    }
+
+    /// The product of each row with the question.
+    pub(crate) fn products(&self, question: &Quantized) -> Vec<f32> {
+        let mut sums = vec![0; self.scales.len()];
+        shorts(&self.steps, &question.steps, &mut sums);
+        let mut products = Vec::new();
+        scaled(&sums, &self.scales, question.scale, &mut products);
+        products
+    }
+}
+
+/// Sums of steps with what each is worth.
+#[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
+pub(crate) fn scaled(sums: &[i32], scales: &[f32], scale: f32, products: &mut Vec<f32>) {
+    let first = products.len();
+    products.extend_from_slice(scales);
+    let new = products.get_mut(first..).unwrap_or_default();
+    for (product, sum) in new.iter_mut().zip(sums) {
+        *product = *sum as f32 * *product * scale;
+    }
+}
+
+/// Writes the steps over as many zeros; gives what a step is worth, and none where a number is
+/// not finite.
+#[cfg_attr(target_family = "wasm", target_feature(enable = "simd128"))]
+fn round(vector: &[f32], most: i16, steps: &mut [i16]) -> Option<f32> {
+    // Without their sign, floats are ordered as their bits are, and what is not finite is last.
+    let mut largest = 0;
+    for x in vector {
+        largest = largest.max(x.abs().to_bits().cast_signed());
+    }
+    let largest = f32::from_bits(largest.cast_unsigned());
+    let in_one = f32::from(most) / largest;
+    if !largest.is_finite() {
+        return None;
+    }
+    if !in_one.is_finite() {
+        // Zeros, or next to nothing.
+        return Some(0.0);
+    }
+    for (step, x) in steps.iter_mut().zip(vector) {
+        *step = self::step(*x, in_one);
+    }
+    Some(largest / f32::from(most))
+}
+
+/// A number in steps, of which there are so many in 1.0: the nearest, half to the even one.
+#[inline(always)]
+fn step(x: f32, in_one: f32) -> i16 {
+    (x * in_one + ROUNDING).to_bits() as i16
+}
+
+#[cfg(target_family = "wasm")]
+pub(crate) use blocks::bytes;
+#[cfg(target_family = "wasm")]
+use blocks::shorts;
+
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use plain as bytes;
+#[cfg(not(target_family = "wasm"))]
+use plain as shorts;
+
+/// For each vector, one after the other, the sum of its products with the question's.
+#[cfg(not(target_family = "wasm"))]
+pub(crate) fn plain<T: Copy + Into<i32>>(vectors: &[T], question: &[i16], sums: &mut [i32]) {
+    let vectors = vectors.chunks_exact(question.len().max(1));
+    for (vector, sum) in vectors.zip(sums) {
+        *sum = dot(vector, question);
+    }
+}
+
+fn dot<T: Copy + Into<i32>>(vector: &[T], question: &[i16]) -> i32 {
+    let products = vector.iter().zip(question);
+    products.map(|(a, b)| (*a).into() * i32::from(*b)).sum()
+}
+
+/// The same sums eight products at a time, which the compiler does not find: it
+/// widens to 32 bits first, and processors without SSE 4.1 have no such product.
+///
+/// None is made part of its callers: the engine keeps what a loop needs in registers only
+/// where a function has little else.
+#[cfg(target_family = "wasm")]
+mod blocks {
+    use super::dot;
+    use core::arch::wasm32::{
+        i16x8, i16x8_extend_low_i8x16, i32x4_add, i32x4_dot_i16x8, i32x4_extract_lane,
+        i32x4_shuffle, i32x4_splat, i64x2_splat, v128,
+    };
+    use core::hint::black_box;
+
+    /// Numbers that are multiplied without a loop: all of a vector of words. Each
+    /// turn of a loop is also a look at the clock.
+    const BLOCK: usize = 64;
+
+    /// The sums of a block's products, in four lanes.
+    macro_rules! lanes {
+        ($vector:expr, $question:expr, $eight:ident) => {{
+            // As if either might have changed: else the question waits in more registers
+            // than there are.
+            let (vector, question): (&[_; BLOCK], &[i16; BLOCK]) =
+                (black_box($vector), black_box($question));
+            let eights = vector
+                .as_chunks::<8>()
+                .0
+                .iter()
+                .zip(question.as_chunks::<8>().0);
+            let mut lanes = i32x4_splat(0);
+            for (a, b) in eights {
+                lanes = i32x4_add(lanes, i32x4_dot_i16x8($eight(a), shorts_of(b)));
+            }
+            lanes
+        }};
+    }
+
+    macro_rules! sums {
+        ($name:ident, $number:ty, $eight:ident) => {
+            #[target_feature(enable = "simd128")]
+            #[inline(never)]
+            pub(crate) fn $name(vectors: &[$number], question: &[i16], sums: &mut [i32]) {
+                let (blocks, rest) = question.as_chunks::<BLOCK>();
+                if let ([question], []) = (blocks, rest) {
+                    for (vector, sum) in vectors.as_chunks::<BLOCK>().0.iter().zip(sums) {
+                        *sum = across(lanes!(vector, question, $eight));
+                    }
+                    return;
+                }
+                let vectors = vectors.chunks_exact(question.len().max(1));
+                for (vector, sum) in vectors.zip(sums) {
+                    let (vectors, vector_rest) = vector.as_chunks::<BLOCK>();
+                    let mut total = i32x4_splat(0);
+                    for (vector, question) in vectors.iter().zip(blocks) {
+                        total = i32x4_add(total, lanes!(vector, question, $eight));
+                    }
+                    *sum = across(total) + dot(vector_rest, rest);
+                }
+            }
+        };
+    }
+
+    sums!(bytes, i8, bytes_of);
+    sums!(shorts, i16, shorts_of);
+
+    #[target_feature(enable = "simd128")]
+    #[inline]
+    fn across(lanes: v128) -> i32 {
+        let halves = i32x4_add(lanes, i32x4_shuffle::<2, 3, 0, 1>(lanes, lanes));
+        let all = i32x4_add(halves, i32x4_shuffle::<1, 0, 3, 2>(halves, halves));
+        i32x4_extract_lane::<0>(all)
+    }
+
+    #[target_feature(enable = "simd128")]
+    #[inline]
+    fn bytes_of(eight: &[i8; 8]) -> v128 {
+        let eight = i64::from_le_bytes(eight.map(i8::cast_unsigned));
+        i16x8_extend_low_i8x16(i64x2_splat(eight))
+    }
+
+    #[target_feature(enable = "simd128")]
+    #[inline]
+    fn shorts_of(eight: &[i16; 8]) -> v128 {
+        let [a, b, c, d, e, f, g, h] = *eight;
+        i16x8(a, b, c, d, e, f, g, h)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn vector(length: usize) -> Vec<f32> {
+        (0..length)
+            .map(|i| ((i * 37 % 64) as f32 - 31.5) / 150.0)
+            .collect()
+    }
+
+    #[test]
+    fn rounding_costs_at_most_half_a_step() {
+        let vector = vector(64);
+        let steps = Quantized::of(&vector).unwrap();
+        for (x, step) in vector.iter().zip(&steps.steps) {
+            assert!((f32::from(*step) * steps.scale - x).abs() <= steps.scale * 0.51);
+        }
+        assert!(steps.scale < 1e-3);
+    }
+
+    #[test]
+    fn products_are_those_of_the_floats() {
+        for dimensions in [1, 63, 64, 384, 1_024] {
+            let (row, question) = (vector(dimensions + 7), vector(dimensions));
+            let row = &row[7..];
+            let exact: f32 = row.iter().zip(&question).map(|(a, b)| a * b).sum();
+            let products = Rows::of(row, dimensions).products(&Quantized::of(&question).unwrap());
+            // Both sides are rounded by a two-thousandth of their largest number,
+            // a fifth, at most.
+            let bound = 1e-4 * dimensions as f32 * 0.21;
+            assert!((products[0] - exact).abs() <= bound, "{dimensions}");
+        }
+    }
+
+    #[test]
+    fn the_largest_rows_do_not_overflow() {
+        for dimensions in [1, 512, 513, crate::model::DIMENSIONS_MAX as usize] {
+            let ones = vec![1.0; dimensions];
+            let products = Rows::of(&ones, dimensions).products(&Quantized::of(&ones).unwrap());
+            assert!((products[0] - dimensions as f32).abs() < 0.01 * dimensions as f32);
+        }
+    }
+
+    #[test]
+    fn zeros_are_zeros() {
+        let steps = Quantized::of(&[0.0, -0.0, 0.0]).unwrap();
+        assert_eq!((steps.steps(), steps.scale()), (&[0_i16; 3][..], 0.0));
+        assert_eq!(Rows::of(&[0.0; 6], 3).products(&steps), [0.0, 0.0]);
+        let next_to_nothing = Quantized::of(&[1e-40, 0.0, -1e-40]).unwrap();
+        assert_eq!(next_to_nothing.steps(), [0, 0, 0]);
+    }
+}

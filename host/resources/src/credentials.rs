@@ -1,0 +1,106 @@
+//! The credentials that the mesh sends to an agent, as an AgentCard resource configures them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A credential that the mesh sends to an agent. Files and variables are read on the mesh's
+/// machine, so only a card in the mesh folder may name one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Credentials {
+    /// A JWT-SVID issued for this agent.
+    Svid,
+    /// A bearer token, read from this file each time.
+    BearerFile(String),
+    /// A bearer token, from this environment variable.
+    BearerEnv(String),
+    /// A credential in a custom header.
+    Header(HeaderCredential),
+    /// A bearer token that the mesh obtains from an authorization server with the OAuth client
+    /// credentials grant.
+    ClientCredentials(ClientCredentials),
+}
+
+/// One credential, or several that go in different headers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum CredentialList {
+    /// One credential.
+    One(Credentials),
+    /// A list of credentials.
+    Many(Vec<Credentials>),
+}
+
+impl CredentialList {
+    /// All of them.
+    #[must_use]
+    pub fn as_slice(&self) -> &[Credentials] {
+        match self {
+            Self::One(one) => std::slice::from_ref(one),
+            Self::Many(many) => many,
+        }
+    }
+}
+
+/// Derived, an untagged enum would not say which field is wrong.
+impl<'de> Deserialize<'de> for CredentialList {
+    fn deserialize<D: serde::Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
+        let value = serde_json::Value::deserialize(source)?;
+        let list = match value.is_array() {
+            true => serde_json::from_value(value).map(Self::Many),
+            false => serde_json::from_value(value).map(Self::One),
+        };
+        list.map_err(serde::de::Error::custom)
+    }
+}
+
+/// A credential in a custom header; set exactly one of `file`, `env` and `value`.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HeaderCredential {
+    /// The header's name, such as `x-api-key`.
+    pub name: String,
+    /// The file that contains the value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// The environment variable that contains the value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub env: Option<String>,
+    /// The value itself, in which `${NAME}` stands for a variable: `Token ${API_KEY}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+}
+
+/// The value may be a secret.
+impl std::fmt::Debug for HeaderCredential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("HeaderCredential");
+        fields.field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// OAuth client credentials; set either `secretFile` or `secretEnv`. Source: RFC 6749 §4.4.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ClientCredentials {
+    /// The authorization server's `token_endpoint`.
+    pub token_url: String,
+    /// The mesh's client id.
+    pub client_id: String,
+    /// The file that contains the client secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_file: Option<String>,
+    /// The environment variable that contains the client secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_env: Option<String>,
+    /// Space-separated scopes to request; if omitted, the server's default applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<String>,
+    /// The `resource` parameter (RFC 8707). Defaults to the URL of an MCP server, and to none
+    /// for other agents. Set it to an empty string if the authorization server rejects it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resource: Option<String>,
+    /// The `audience` parameter, which Auth0 uses to identify the API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audience: Option<String>,
+}
