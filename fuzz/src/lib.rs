@@ -22,7 +22,7 @@ use kgents_mcp::message::{self, Message};
 use kgents_mcp::offer::Offer;
 use kgents_mcp::{item, mirror};
 use kgents_registry::registry::endpoint::answer;
-use kgents_routing::decisions::shared;
+use kgents_routing::route_cache::shared;
 use kgents_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
 use kgents_types::Binding;
 

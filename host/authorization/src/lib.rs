@@ -11,7 +11,7 @@ mod query;
 use arc_swap::ArcSwap;
 use kgents_engine::deciders::policy::{Query, Source, Verdict};
 use kgents_engine::{LoadError, PolicySet};
-use kgents_exchange::ports::{Ask, Judgement, Resource};
+use kgents_exchange::ports::{PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
@@ -38,7 +38,7 @@ pub struct PolicyStore {
     next: AtomicU64,
     cluster: String,
     trust_domain: String,
-    answers: quick_cache::sync::Cache<AnswerKey, Judgement>,
+    answers: quick_cache::sync::Cache<AnswerKey, PolicyDecision>,
     problems: Mutex<Vec<String>>,
     loading: Mutex<()>,
 }
@@ -168,7 +168,7 @@ impl PolicyStore {
         current: &Generation,
         who: &Principal,
         queries: &[Query],
-    ) -> Result<Vec<Judgement>, Failure> {
+    ) -> Result<Vec<PolicyDecision>, Failure> {
         let verdicts = current
             .set
             .evaluate(&self.subject(who), queries)
@@ -188,9 +188,13 @@ impl PolicyStore {
 }
 
 impl kgents_exchange::ports::Policy for PolicyStore {
-    fn judge(&self, who: &Principal, asks: &[Ask<'_>]) -> Result<Vec<Judgement>, Failure> {
+    fn judge(
+        &self,
+        who: &Principal,
+        asks: &[PolicyRequest<'_>],
+    ) -> Result<Vec<PolicyDecision>, Failure> {
         let current = self.current.load();
-        let mut answers: Vec<Option<Judgement>> = Vec::with_capacity(asks.len());
+        let mut answers: Vec<Option<PolicyDecision>> = Vec::with_capacity(asks.len());
         let mut open: Vec<(usize, Option<AnswerKey<&str>>)> = Vec::new();
         for (number, ask) in asks.iter().enumerate() {
             let key = key(current.number, who, ask);
@@ -219,7 +223,7 @@ impl kgents_exchange::ports::Policy for PolicyStore {
         // A verdict the decider left out allows nothing.
         Ok(answers
             .into_iter()
-            .map(|answer| answer.unwrap_or_else(Judgement::none))
+            .map(|answer| answer.unwrap_or_else(PolicyDecision::none))
             .collect())
     }
 
@@ -234,8 +238,12 @@ impl kgents_exchange::ports::Policy for PolicyStore {
 
 /// None for what is asked with circumstances of its own, and for names that callers
 /// make up.
-fn key<'a>(generation: u64, who: &'a Principal, ask: &Ask<'a>) -> Option<AnswerKey<&'a str>> {
-    let Ask {
+fn key<'a>(
+    generation: u64,
+    who: &'a Principal,
+    ask: &PolicyRequest<'a>,
+) -> Option<AnswerKey<&'a str>> {
+    let PolicyRequest {
         action,
         resource,
         tokens: None,
@@ -271,7 +279,7 @@ impl Generation {
         }
     }
 
-    fn judgement(&self, verdict: Verdict) -> Judgement {
+    fn judgement(&self, verdict: Verdict) -> PolicyDecision {
         for error in &verdict.errors {
             tracing::warn!(
                 policy = verdict.policy,
@@ -280,7 +288,7 @@ impl Generation {
             );
         }
         let known = self.ids.iter().find(|id| ***id == *verdict.policy);
-        Judgement {
+        PolicyDecision {
             allowed: verdict.allowed,
             policy: known.cloned().unwrap_or_else(|| verdict.policy.into()),
             checked: verdict

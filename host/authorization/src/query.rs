@@ -4,14 +4,14 @@
 use super::PolicyStore;
 use kgents_directory::Agent;
 use kgents_engine::deciders::policy::{Attribute, Kind, Query, Subject, Value};
-use kgents_exchange::ports::{Ask, Resource};
+use kgents_exchange::ports::{PolicyRequest, Resource};
 use kgents_exchange::principal::{Principal, PrincipalKind};
 
 /// The group of every identified principal but reflexes.
 const EVERYONE: &str = "everyone";
 
 impl PolicyStore {
-    pub(super) fn query(&self, ask: &Ask<'_>) -> Query {
+    pub(super) fn query(&self, ask: &PolicyRequest<'_>) -> Query {
         let (resource_kind, resource_id, resource_attributes) = match &ask.resource {
             Resource::Agent(agent) => (Kind::Agent, agent.name.clone(), agent_attributes(agent)),
             Resource::AgentName(name) => (Kind::Agent, (*name).to_owned(), Vec::new()),

@@ -1,7 +1,7 @@
 //! A registered agent: its card, origin, signature status and health.
 
 use crate::renewal::Renewal;
-use crate::signature::Standing;
+use crate::signature::SignatureStatus;
 use kgents_a2a::card::Card;
 use kgents_search::Availability;
 use kgents_types::{Failure, FailureKind};
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Instant;
 
 /// Names of the mesh's own agents, which no card may take.
-pub const OWN_AGENTS: [&str; 3] = ["b-gent", "l-gent", "echo"];
+pub const BUILTIN_AGENTS: [&str; 3] = ["b-gent", "l-gent", "echo"];
 
 /// Where an agent comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ pub struct Agent {
     /// Where it comes from.
     pub origin: Origin,
     /// What the signatures of its card say.
-    pub standing: Standing,
+    pub standing: SignatureStatus,
     /// The registry's revision when its card, or what its signatures say, last changed.
     pub revision: u64,
     /// The cluster it runs in.
@@ -103,7 +103,7 @@ impl Agent {
     pub fn new(
         name: String,
         card: Card,
-        (origin, standing): (Origin, Standing),
+        (origin, standing): (Origin, SignatureStatus),
         revision: u64,
         cluster: &Arc<str>,
     ) -> Self {
@@ -133,7 +133,7 @@ impl Agent {
     }
 
     /// Whether it is one of the mesh's own.
-    pub fn is_own(&self) -> bool {
+    pub fn is_builtin(&self) -> bool {
         self.origin == Origin::Own
     }
 

@@ -3,7 +3,7 @@
 
 use crate::agent::Agent;
 use crate::embeddings::Embeddings;
-use crate::namings::{Naming, Via, namings, short_examples};
+use crate::exact_names::{Naming, Via, namings, short_examples};
 use crate::sorted::{Sorted, Text};
 use kgents_a2a::card::{Card, Skill};
 use kgents_encoder::Whitening;
@@ -206,7 +206,7 @@ fn document(key: &AgentKey, agent: &Arc<Agent>, embedder: &dyn Embeddings) -> (A
     let mut is_waiting = false;
     let mut skill = |skill: &Skill| {
         let texts = texts(&agent.card, skill);
-        let vectors = embedder.at_hand(&texts);
+        let vectors = embedder.cached(&texts);
         is_waiting |= vectors.is_none();
         SkillDoc {
             name: skill.name.clone(),

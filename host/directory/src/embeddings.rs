@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 /// What came of a question's text.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Asked {
+pub struct QueryEmbedding {
     /// Its vector; `None` without an encoder, and when the encoder failed.
     pub vector: Option<Embedding>,
     /// Why words alone have to decide although there is an encoder, as a sentence
@@ -16,7 +16,7 @@ pub struct Asked {
 /// Supplies embeddings that are already computed. It never calls an encoder.
 pub trait Embeddings {
     /// One vector per text, or `None` while any is missing. Empty without an encoder.
-    fn at_hand(&self, texts: &[String]) -> Option<Vec<Quantized>>;
+    fn cached(&self, texts: &[String]) -> Option<Vec<Quantized>>;
 
     /// The transform that the encoder's vectors take before they are compared, if any.
     fn whitening(&self) -> Option<Arc<Whitening>>;
@@ -26,7 +26,7 @@ pub trait Embeddings {
 pub struct KeywordsOnly;
 
 impl Embeddings for KeywordsOnly {
-    fn at_hand(&self, _texts: &[String]) -> Option<Vec<Quantized>> {
+    fn cached(&self, _texts: &[String]) -> Option<Vec<Quantized>> {
         Some(Vec::new())
     }
 

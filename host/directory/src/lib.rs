@@ -6,16 +6,16 @@
 mod agent;
 mod directory;
 mod embeddings;
-mod namings;
+mod exact_names;
 mod renewal;
 mod signature;
 mod sorted;
 mod successor;
 
-pub use agent::{Agent, OWN_AGENTS, Origin, Status, unknown};
+pub use agent::{Agent, BUILTIN_AGENTS, Origin, Status, unknown};
 pub use directory::{Changed, Directory, all_texts};
-pub use embeddings::{Asked, Embeddings, KeywordsOnly};
-pub use namings::Via;
+pub use embeddings::{Embeddings, KeywordsOnly, QueryEmbedding};
+pub use exact_names::Via;
 pub use renewal::{Freshness, Newer, Renewal};
-pub use signature::{MESH, Signature, Standing};
+pub use signature::{MESH, Signature, SignatureStatus};
 pub use successor::{CHAIN_MAX, heirless, succession, successor};

@@ -9,7 +9,7 @@ pub const MESH: &str = "mesh";
 
 /// What signatures say of an agent's card.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum SignatureStatus {
     /// It is the mesh's own.
     Own,
     /// It has none.
@@ -25,7 +25,7 @@ pub enum Standing {
     },
 }
 
-impl Standing {
+impl SignatureStatus {
     /// Who vouches for the card.
     pub fn signer(&self) -> Option<&str> {
         match self {

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use kgents_exchange::ports::{Ask, Judgement, Policy};
+use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest};
 use kgents_exchange::principal::Principal;
 use kgents_types::Failure;
 
 /// Everybody may do everything: what is tried is the routing, among agents that
 /// whoever tries it may see.
-pub struct Everybody(Judgement);
+pub struct Everybody(PolicyDecision);
 
 impl Default for Everybody {
     fn default() -> Self {
-        Self(Judgement {
+        Self(PolicyDecision {
             allowed: true,
             policy: "trial".into(),
             checked: Arc::new([]),
@@ -21,7 +21,11 @@ impl Default for Everybody {
 }
 
 impl Policy for Everybody {
-    fn judge(&self, _who: &Principal, asks: &[Ask<'_>]) -> Result<Vec<Judgement>, Failure> {
+    fn judge(
+        &self,
+        _who: &Principal,
+        asks: &[PolicyRequest<'_>],
+    ) -> Result<Vec<PolicyDecision>, Failure> {
         Ok(vec![self.0.clone(); asks.len()])
     }
 

@@ -3,7 +3,7 @@
 use kgents_a2a::Card;
 use kgents_learn::Table;
 use kgents_learn::measures::wilson;
-use kgents_routing::routing::Climb;
+use kgents_routing::routing::RoutingState;
 use serde::Serialize;
 
 use crate::figures::Places;
@@ -159,7 +159,7 @@ fn more(a: &Figures, b: &Figures) -> std::cmp::Ordering {
 struct Tries<'a> {
     trial: &'a Trial,
     places: &'a Places,
-    lines: Vec<(&'a Labelled, Climb)>,
+    lines: Vec<(&'a Labelled, RoutingState)>,
 }
 
 impl<'a> Tries<'a> {

@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use kgents_engine::Router;
 use kgents_learn::{Lesson, Model, Sentences, Table};
-use kgents_learning::learning::course::{is_small, keeps};
 use kgents_learning::learning::judge::RouterJudge;
-use kgents_learning::learning::lesson::{lessons, lessons_of_set};
-use kgents_learning::learning::rejections::rejections;
+use kgents_learning::learning::negative_feedback::rejections;
+use kgents_learning::learning::retrain_policy::{is_small, keeps};
 use kgents_learning::learning::sentences::Stored;
+use kgents_learning::learning::training_set::{lessons, lessons_of_set};
 use kgents_routing::model::load;
-use kgents_routing::model::{Learnt, Rejections};
+use kgents_routing::model::{Overrides, TrainedModel};
 
 use crate::lines::Labelled;
 use crate::{Error, Fleet, Said, Step, Told};
@@ -24,11 +24,11 @@ static STOPPED: AtomicBool = AtomicBool::new(false);
 pub(crate) fn learn(
     fleet: &Fleet,
     said: &Said,
-    refuted: &Rejections,
+    refuted: &Overrides,
     router: &Router,
     calibrate: &[Labelled],
     told: &dyn Told,
-) -> Result<(Model, Learnt), Error> {
+) -> Result<(Model, TrainedModel), Error> {
     let began = Instant::now();
     let made = if said.is_set {
         lessons_of_set(fleet.directory(), &said.files, &said.feedback, refuted)
@@ -70,7 +70,7 @@ pub(crate) fn learn(
     }
     let router = load(router, model.tables())?;
     let revision = fleet.directory().revision;
-    let learnt = Learnt::first(
+    let learnt = TrainedModel::first(
         model.classifier().clone(),
         router,
         revision,

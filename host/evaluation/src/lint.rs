@@ -7,7 +7,7 @@ use kgents_a2a::Skill;
 use kgents_directory::successor;
 use kgents_directory::{Agent, Directory};
 use kgents_learn::{Lesson, Route, RouteReport, Table};
-use kgents_learning::learning::lesson::EXAMPLES_TAUGHT;
+use kgents_learning::learning::training_set::EXAMPLES_TAUGHT;
 use serde::Serialize;
 
 use crate::likeness::{self, Profiles};

@@ -8,16 +8,16 @@ use kgents_a2a::Card;
 use kgents_engine::Router;
 use kgents_engine::deciders::router::Decision;
 use kgents_exchange::ownership::caller;
-use kgents_exchange::ports::{Asking, Rule};
-use kgents_exchange::ports::{Evidence as _, Policy};
+use kgents_exchange::ports::{Catalog as _, Policy};
+use kgents_exchange::ports::{RouteRequest, Rule};
 use kgents_exchange::principal::Principal;
 use kgents_learn::{Model, Table};
-use kgents_learning::learning::rejections::rejections;
-use kgents_learning::learning::{Feedback, Given, Taught, Teacher};
-use kgents_nucleus::evidence::LocalEvidence;
+use kgents_learning::learning::negative_feedback::rejections;
+use kgents_learning::learning::{Feedback, Given, Taught, Trainer};
+use kgents_nucleus::catalog::LocalCatalog;
 use kgents_registry::registry::{Encode, EncodeError};
-use kgents_routing::decisions::{Decisions, Encode as Directions, Steps};
-use kgents_routing::routing::{Climb, Parts, Routed, Routing};
+use kgents_routing::route_cache::{Encode as Directions, RouteCache, Steps};
+use kgents_routing::routing::{Parts, Routed, Routing, RoutingState};
 use kgents_store::store::TaskStore;
 use kgents_store::tasks::Tasks;
 
@@ -95,8 +95,8 @@ pub struct Trial {
     tier: Tier,
     router: Router,
     policy: Arc<dyn Policy>,
-    evidence: Arc<LocalEvidence>,
-    teacher: Arc<Teacher>,
+    evidence: Arc<LocalCatalog>,
+    trainer: Arc<Trainer>,
     model: Option<Model>,
     /// Why nothing was learnt, where something should have been.
     unlearnt: Option<kgents_learn::Error>,
@@ -156,17 +156,17 @@ impl Trial {
         let (registry, router) = (Arc::clone(fleet.registry()), plan.router.clone());
         let feedback = Feedback::open(Arc::clone(fleet.store()))?;
         let (model, learnt) = learnt.unzip();
-        let teacher = Arc::new(match learnt {
-            Some(learnt) => Teacher::with(Arc::clone(&registry), feedback, router, learnt),
-            None => Teacher::idle(Arc::clone(&registry), feedback, router),
+        let trainer = Arc::new(match learnt {
+            Some(learnt) => Trainer::with(Arc::clone(&registry), feedback, router, learnt),
+            None => Trainer::idle(Arc::clone(&registry), feedback, router),
         });
-        teacher.reject(refuted);
+        trainer.reject(refuted);
         let tasks = Arc::clone(fleet.store()) as Arc<dyn TaskStore>;
         let tasks = Arc::new(Tasks::new(tasks));
-        let evidence = Arc::new(LocalEvidence::new(registry, tasks, fallback));
+        let evidence = Arc::new(LocalCatalog::new(registry, tasks, fallback));
         let (router, policy) = (plan.router, plan.policy);
         Ok(Self {
-            routing: routing(0, &router, &policy, &evidence, &teacher)?,
+            routing: routing(0, &router, &policy, &evidence, &trainer)?,
             who: Principal::anonymous(TRUST_DOMAIN),
             model,
             tier: plan.tier,
@@ -174,7 +174,7 @@ impl Trial {
             router,
             policy,
             evidence,
-            teacher,
+            trainer,
             unlearnt,
             encoder,
         })
@@ -230,14 +230,14 @@ impl Trial {
     /// [`Error::Learn`] when the static encoder is damaged.
     pub fn routing(&self, entries: usize) -> Result<Routing, Error> {
         let (router, policy) = (&self.router, &self.policy);
-        routing(entries, router, policy, &self.evidence, &self.teacher)
+        routing(entries, router, policy, &self.evidence, &self.trainer)
     }
 
     /// Takes a question up in a routing of this trial.
-    pub fn ask(&self, routing: &Routing, text: &str) -> Climb {
-        let asking = Asking {
+    pub fn ask(&self, routing: &Routing, text: &str) -> RoutingState {
+        let asking = RouteRequest {
             text,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         routing.ask(&self.who, &asking)
     }
@@ -262,9 +262,9 @@ impl Trial {
         text: &str,
     ) -> Result<(Routed, Times), Error> {
         let (began, encoded) = (Instant::now(), self.encoded());
-        let asking = Asking {
+        let asking = RouteRequest {
             text,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = routing.ask(who, &asking);
         let routed = match routing.at_once(&mut climb)? {
@@ -293,7 +293,7 @@ impl Trial {
     ///
     /// # Errors
     /// As for [`Trial::decide_in`].
-    pub fn decide_at(&self, climb: &mut Climb, accept: f32) -> Result<Decision, Error> {
+    pub fn decide_at(&self, climb: &mut RoutingState, accept: f32) -> Result<Decision, Error> {
         Ok(whole(self.routing.decide_at(climb, accept)?)?.decision)
     }
 
@@ -312,17 +312,17 @@ impl Trial {
             // A conversation can have any name; this one tells whose it is.
             self.evidence.answered(&caller(who), agent, agent);
         }
-        let asking = Asking {
+        let asking = RouteRequest {
             text: asked.text,
             context: asked.holder,
             rule: asked.rule,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         self.decide_at(&mut self.routing.ask(who, &asking), accept)
     }
 
     /// Takes a question up, to decide it at several thresholds.
-    pub fn take_up(&self, text: &str) -> Climb {
+    pub fn take_up(&self, text: &str) -> RoutingState {
         self.ask(&self.routing, text)
     }
 
@@ -346,18 +346,18 @@ fn routing(
     entries: usize,
     router: &Router,
     policy: &Arc<dyn Policy>,
-    evidence: &Arc<LocalEvidence>,
-    teacher: &Arc<Teacher>,
+    evidence: &Arc<LocalCatalog>,
+    trainer: &Arc<Trainer>,
 ) -> Result<Routing, Error> {
     let table = Table::shipped()?;
     let directions: Arc<Directions> = Arc::new(move |text| Steps::of(&table.encode(text)));
-    let evidence = Arc::clone(evidence) as Arc<dyn kgents_exchange::ports::Evidence>;
+    let evidence = Arc::clone(evidence) as Arc<dyn kgents_exchange::ports::Catalog>;
     let directory = evidence.directory();
     Ok(Routing::new(Parts {
-        decisions: Arc::new(Decisions::new(entries, &directory, Some(directions), None)),
+        decisions: Arc::new(RouteCache::new(entries, &directory, Some(directions), None)),
         router: router.clone(),
         policy: Arc::clone(policy),
-        model: Arc::clone(teacher) as Arc<dyn kgents_routing::model::ModelSource>,
+        model: Arc::clone(trainer) as Arc<dyn kgents_routing::model::ModelSource>,
         trust_domain: TRUST_DOMAIN.to_owned(),
         cluster: CLUSTER.to_owned(),
         accept: ACCEPT,

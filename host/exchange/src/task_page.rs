@@ -12,24 +12,24 @@ const PAGE: u32 = 50;
 
 /// How a task is doing, and since when, in microseconds since the epoch (0 where the agent
 /// does not tell).
-pub type Standing = (TaskState, u64);
+pub type TaskProgress = (TaskState, u64);
 
 /// A task as its agent told it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Told {
+pub struct ListedTask {
     /// Its id.
     pub id: String,
     /// The conversation.
     pub context: Option<String>,
     /// How it is doing.
-    pub standing: Option<Standing>,
+    pub standing: Option<TaskProgress>,
     /// All of it.
     pub task: Payload,
     /// Tells tasks of one moment apart, and different agents' of one id.
     mark: u64,
 }
 
-impl Told {
+impl ListedTask {
     /// Reads a task of `agent`; none if it is no task.
     pub fn of(agent: &str, task: Payload) -> Option<Self> {
         let facts = ResultMetadata::of(&task);
@@ -83,7 +83,7 @@ impl Told {
 }
 
 /// How the task is doing that an answer or event tells of, if it says that.
-pub fn standing(told: &Payload) -> Option<Standing> {
+pub fn standing(told: &Payload) -> Option<TaskProgress> {
     let state = ResultMetadata::of(told).state?;
     let whole = ["task", "statusUpdate"]
         .into_iter()
@@ -106,7 +106,7 @@ fn micros(text: &str) -> Option<u64> {
 ///
 /// # Errors
 /// `InvalidParams` for a moment or page token that cannot be read.
-pub fn page(mut tasks: Vec<Told>, list: &TaskList) -> Result<Payload, Failure> {
+pub fn page(mut tasks: Vec<ListedTask>, list: &TaskList) -> Result<Payload, Failure> {
     let since = list.since.as_deref().map(|text| {
         let hint = "for example 2026-10-27T10:00:00Z";
         micros(text).ok_or_else(|| invalid("`statusTimestampAfter` is no moment").hint(hint))
@@ -123,7 +123,7 @@ pub fn page(mut tasks: Vec<Told>, list: &TaskList) -> Result<Payload, Failure> {
             && (list.state.is_none() || task.standing.map(|(state, _)| state) == list.state)
             && since.is_none_or(|since| task.at_us() >= since)
     });
-    tasks.sort_unstable_by_key(Told::place);
+    tasks.sort_unstable_by_key(ListedTask::place);
     tasks.dedup_by_key(|task| task.place());
     let all = tasks.len();
     let begin = behind.map_or(0, |last| tasks.partition_point(|task| task.place() <= last));
@@ -156,11 +156,11 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn told(agent: &str, id: &str, second: u32, state: &str) -> Told {
+    fn told(agent: &str, id: &str, second: u32, state: &str) -> ListedTask {
         let at = format!("2026-12-01T10:00:{second:02}.5Z");
         let task = json!({ "id": id, "contextId": format!("c-{agent}"), "artifacts": [{}],
             "status": { "state": state, "timestamp": at }, "history": [1, 2, 3], "own": 1 });
-        Told::of(agent, Payload::of(&task)).unwrap()
+        ListedTask::of(agent, Payload::of(&task)).unwrap()
     }
 
     fn list(params: Value) -> TaskList {
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn pages_hold_every_task_once_newest_first_whatever_comes_meanwhile() {
-        let mut tasks: Vec<Told> = (0..50)
+        let mut tasks: Vec<ListedTask> = (0..50)
             .map(|n| {
                 told(
                     ["a", "b"][n % 2],

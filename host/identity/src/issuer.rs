@@ -12,7 +12,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, JwkSet, KeyAlgorithm};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
 use kgents_a2a::passthrough;
-use kgents_exchange::ports::Dial;
+use kgents_exchange::ports::Upstream;
 use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use serde::Deserialize;
@@ -292,7 +292,7 @@ impl Issuer {
     }
 
     /// Keeps its keys fresh for as long as the mesh runs, where they are published.
-    pub async fn keep_up(&self, dial: &dyn Dial) {
+    pub async fn keep_up(&self, dial: &dyn Upstream) {
         let (url, protected) = match &self.settings.keys {
             IssuerKeys::Known(_) => return,
             IssuerKeys::At(url) => (url, None),

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
 use kgents_resources::Credentials;
-use kgents_upstream::dial::{ACCEPT_DOCUMENT, Poster, stored_header};
+use kgents_upstream::dial::{ACCEPT_DOCUMENT, InternalHttpClient, stored_header};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -30,11 +30,11 @@ impl KeyEndpoint {
     ///
     /// # Errors
     /// Which file cannot be used, and why.
-    pub fn client(&self) -> Result<(Poster, HeaderMap), String> {
+    pub fn client(&self) -> Result<(InternalHttpClient, HeaderMap), String> {
         let poster = match &self.ca_file {
-            Some(file) => Poster::trusting(file, TIMEOUT)
+            Some(file) => InternalHttpClient::trusting(file, TIMEOUT)
                 .map_err(|error| format!("`{}`: {error}", file.display())),
-            None => Poster::new(TIMEOUT).map_err(|error| error.to_string()),
+            None => InternalHttpClient::new(TIMEOUT).map_err(|error| error.to_string()),
         }?;
         let accept = HeaderValue::from_static(ACCEPT_DOCUMENT);
         let mut headers = HeaderMap::from_iter([(header::ACCEPT, accept)]);

@@ -5,7 +5,7 @@
 //! It makes no decision that a decider could make.
 
 pub mod admin;
-pub mod evidence;
+pub mod builtin_agents;
+pub mod catalog;
 pub mod nucleus;
-pub mod own;
 pub mod telemetry;

@@ -5,9 +5,9 @@
 
 mod record;
 mod rows;
-mod shown;
+mod views;
 
-pub use shown::{PheromoneList, ShownPheromone};
+pub use views::{PheromoneList, ShownPheromone};
 
 use kgents_engine::Pheromones as Decider;
 use kgents_engine::deciders::pheromone::{Draft, Filter, Pheromone, Problem, Sensed};
@@ -17,7 +17,7 @@ use kgents_store::store;
 use kgents_store::store::Store;
 use kgents_types::{Failure, FailureKind, Payload, PheromoneDraft, SenseFilter};
 use parking_lot::{Mutex, RwLock};
-pub use record::KeptSignal;
+pub use record::PheromoneRecord;
 use rows::{Kind, Row, Rows};
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ const ROWS_MAX: usize = 20_000;
 
 /// A pheromone as a reflex senses it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Airborne {
+pub struct ActivePheromone {
     /// Who emitted it.
     pub source: String,
     /// Whom it is meant for; none for everybody.
@@ -83,7 +83,7 @@ impl Pheromones {
     pub fn keeping(mut self, history: History) -> Self {
         let kinds = self.rows.get_mut().kinds.values();
         let kept = kinds.flat_map(|kind| &kind.rows).map(Row::kept);
-        let kept: Vec<KeptSignal> = kept.collect();
+        let kept: Vec<PheromoneRecord> = kept.collect();
         history.note(move |book| kept.iter().for_each(|one| book.write(None, one)));
         self.history = Some(history);
         self
@@ -127,7 +127,7 @@ impl Pheromones {
             })?;
         let payload = Payload::of(&ShownPheromone::new(number, &row, signal.initial_intensity));
         if let Some(history) = &self.history {
-            history.record(KeptSignal { number, signal });
+            history.record(PheromoneRecord { number, signal });
         }
         let mut rows = self.rows.write();
         rows.next = number.saturating_add(1);
@@ -233,14 +233,19 @@ impl Pheromones {
     ///
     /// # Errors
     /// `Unavailable`.
-    pub fn air(&self, kind: &str, limit: u32, now_ms: u64) -> Result<Vec<Airborne>, Failure> {
+    pub fn air(
+        &self,
+        kind: &str,
+        limit: u32,
+        now_ms: u64,
+    ) -> Result<Vec<ActivePheromone>, Failure> {
         let rows = self.rows.read();
         let Some(kind) = rows.kinds.get(kind) else {
             return Ok(Vec::new());
         };
         let filter = Filter { limit, ..ALL };
         let sensed = self.sense_kind(kind, &filter, now_ms)?;
-        let airborne = |((_, row), intensity): (&(u64, Row), f64)| Airborne {
+        let airborne = |((_, row), intensity): (&(u64, Row), f64)| ActivePheromone {
             source: row.source.clone(),
             target: row.target.clone(),
             intensity,

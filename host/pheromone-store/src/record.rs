@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A pheromone that was emitted, without its payload.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct KeptSignal {
+pub struct PheromoneRecord {
     /// Its number; with the time of its emission no other has it. One that was in the air
     /// when the mesh began is kept again.
     pub number: u64,
@@ -14,6 +14,6 @@ pub struct KeptSignal {
     pub signal: Pheromone,
 }
 
-impl Record for KeptSignal {
+impl Record for PheromoneRecord {
     const KIND: &'static str = "signal/1";
 }

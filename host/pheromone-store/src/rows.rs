@@ -1,6 +1,6 @@
 //! What is in the air: the rows as they are stored, by type, and as the decider takes them.
 
-use crate::record::KeptSignal;
+use crate::record::PheromoneRecord;
 use kgents_engine::deciders::pheromone::Pheromone;
 use kgents_exchange::lineage::Lineage;
 use kgents_types::Payload;
@@ -84,8 +84,8 @@ impl Row {
         }
     }
 
-    pub fn kept((number, row): &(u64, Self)) -> KeptSignal {
-        KeptSignal {
+    pub fn kept((number, row): &(u64, Self)) -> PheromoneRecord {
+        PheromoneRecord {
             number: *number,
             signal: row.signal(),
         }

@@ -10,12 +10,12 @@
 //! card that leads callers, and their tokens, elsewhere.
 
 use crate::trust::{Signer, Trust, Wanted};
-use kgents_directory::Standing;
+use kgents_directory::SignatureStatus;
 
 use crate::registry::Registry;
 use bytes::Bytes;
 use kgents_a2a::card::{Card, is_passed_on};
-use kgents_exchange::ports::Dial;
+use kgents_exchange::ports::Upstream;
 use kgents_identity::keyring::{Error, Keyring};
 use kgents_signing::{NAMED_MAX, sign, with_signatures};
 use kgents_types::{Failure, FailureKind, Payload};
@@ -50,7 +50,7 @@ pub struct Settings {
 /// Whom to trust, and what we sign.
 pub struct Cards {
     trust: Arc<Trust>,
-    dial: Arc<dyn Dial>,
+    dial: Arc<dyn Upstream>,
     required: bool,
     omit_legacy: bool,
     addresses: Vec<String>,
@@ -67,7 +67,7 @@ impl Cards {
         dir: &Path,
         settings: &Settings,
         trust: Arc<Trust>,
-        dial: Arc<dyn Dial>,
+        dial: Arc<dyn Upstream>,
         now_ms: u64,
     ) -> Result<Self, Error> {
         Ok(Self {
@@ -89,7 +89,7 @@ impl Cards {
     /// A card as callers get it: with the mesh's signature, where `base_url` is an address
     /// of the mesh. Signed once, as long as it stays the same. `standing` is that of the card
     /// that it was made from.
-    pub fn served(&self, mut card: Payload, standing: &Standing, base_url: &str) -> Payload {
+    pub fn served(&self, mut card: Payload, standing: &SignatureStatus, base_url: &str) -> Payload {
         if self.omit_legacy {
             card = kgents_a2a::without_legacy(&card);
         }
@@ -112,7 +112,7 @@ impl Cards {
         let text = std::str::from_utf8(card.as_bytes()).unwrap_or_default();
         // Anybody may have added what the agent's signature leaves out. The first of ours, in the
         // SDKs' form, leaves it out too.
-        let is_loose = matches!(standing, Standing::Verified(verified)
+        let is_loose = matches!(standing, SignatureStatus::Verified(verified)
             if verified.not_covered.len() >= NAMED_MAX
                 || verified.not_covered.iter().any(|path| is_passed_on(path)));
         let signed = signed.and_then(|all| match all.first() {
@@ -137,9 +137,9 @@ impl Cards {
             return Ok(());
         }
         let why = match self.trust.judge(card.raw().as_bytes()) {
-            Standing::Own | Standing::Verified(_) => return Ok(()),
-            Standing::Unsigned => "the card is not signed".to_owned(),
-            Standing::Unverified { why, .. } => why,
+            SignatureStatus::Own | SignatureStatus::Verified(_) => return Ok(()),
+            SignatureStatus::Unsigned => "the card is not signed".to_owned(),
+            SignatureStatus::Unverified { why, .. } => why,
         };
         let hint = if card.is_server() {
             "nobody signs what a server of tools offers: name it under `mcp` in mesh.yaml"
@@ -153,7 +153,7 @@ impl Cards {
     }
 
     /// What the signatures of a card say, by the keys that are known now.
-    pub fn standing(&self, card: &Payload) -> Standing {
+    pub fn standing(&self, card: &Payload) -> SignatureStatus {
         self.trust.judge(card.as_bytes())
     }
 

@@ -194,7 +194,7 @@ impl Health {
             .retain(|name, _| directory.agent(name).is_some());
         let agents: Vec<Arc<Agent>> = directory
             .agents()
-            .filter(|agent| !agent.is_own())
+            .filter(|agent| !agent.is_builtin())
             .cloned()
             .collect();
         futures_util::stream::iter(agents)
@@ -297,7 +297,7 @@ impl Known {
         }
         match &self.verdict {
             Some(verdict) => verdict.clone(),
-            None if agent.is_own() => (Status::Healthy, "part of the mesh".to_owned()),
+            None if agent.is_builtin() => (Status::Healthy, "part of the mesh".to_owned()),
             None => (Status::Unknown, "not probed yet".to_owned()),
         }
     }

@@ -1,7 +1,7 @@
 //! Whose signatures count, and what they say of a card.
 
 use arc_swap::ArcSwap;
-use kgents_directory::Standing;
+use kgents_directory::SignatureStatus;
 use kgents_signing::{Json, KeySet, Trusted, Unverified, protected, verify};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -87,14 +87,14 @@ impl Trust {
     }
 
     /// What signatures say of a card, as it came, by the keys that are known now.
-    pub fn judge(&self, card: &[u8]) -> Standing {
+    pub fn judge(&self, card: &[u8]) -> SignatureStatus {
         if !may_be_signed(card) {
-            return Standing::Unsigned;
+            return SignatureStatus::Unsigned;
         }
         match verify(card, &self.known.load()) {
-            Ok(verified) => Standing::Verified(verified),
-            Err(Unverified::Unsigned) => Standing::Unsigned,
-            Err(unverified) => Standing::Unverified {
+            Ok(verified) => SignatureStatus::Verified(verified),
+            Err(Unverified::Unsigned) => SignatureStatus::Unsigned,
+            Err(unverified) => SignatureStatus::Unverified {
                 code: unverified.code(),
                 why: unverified.to_string(),
             },
@@ -103,7 +103,7 @@ impl Trust {
 
     /// The key sets that are missing to judge this card.
     pub fn wanted(&self, card: &[u8]) -> Vec<Wanted> {
-        let Standing::Unverified {
+        let SignatureStatus::Unverified {
             code: "unknown-key" | "broken",
             ..
         } = self.judge(card)

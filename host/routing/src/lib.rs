@@ -5,6 +5,6 @@
 //! cache, [`model`] the trained classifier, and [`conversations`] the session affinity.
 
 pub mod conversations;
-pub mod decisions;
 pub mod model;
+pub mod route_cache;
 pub mod routing;

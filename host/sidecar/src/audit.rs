@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Config, FsDisk, Intent, Keys, Log, Outcome, Record};
 use kgents_exchange::clock::{Clock as _, SystemClock};
-use kgents_exchange::ports::{Audit, Effects, Place, Reservation};
+use kgents_exchange::ports::{Audit, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
 use std::path::Path;
 use std::sync::Arc;
@@ -29,11 +29,15 @@ pub fn open(data: &Path, cluster: &str) -> anyhow::Result<Log> {
 pub struct AuditLog(pub Log);
 
 impl Audit for AuditLog {
-    fn intend(&self, intent: Intent, _reserve: Option<Reservation>) -> Result<Place, Failure> {
+    fn intend(
+        &self,
+        intent: Intent,
+        _reserve: Option<Reservation>,
+    ) -> Result<LogPosition, Failure> {
         self.0.append(&Record::Intent(intent)).map_err(unavailable)
     }
 
-    fn conclude(&self, event: AgentAuditEvent, _effects: Effects) -> Result<Place, Failure> {
+    fn conclude(&self, event: AgentAuditEvent, _effects: Effects) -> Result<LogPosition, Failure> {
         let outcome = Outcome {
             event,
             carried: None,
@@ -43,7 +47,7 @@ impl Audit for AuditLog {
             .map_err(unavailable)
     }
 
-    fn durable(&self, place: Place) -> BoxFuture<'_, Result<(), Failure>> {
+    fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move { self.0.durable(place).await.map_err(unavailable) })
     }
 

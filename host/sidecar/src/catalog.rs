@@ -1,8 +1,8 @@
 //! The agents of the snapshot, and the tasks and conversations started through this sidecar.
 
-use kgents_directory::{Asked, Directory};
+use kgents_directory::{Directory, QueryEmbedding};
 use kgents_exchange::ownership::{Owned, TaskOwner};
-use kgents_exchange::ports::Evidence;
+use kgents_exchange::ports::Catalog;
 use kgents_routing::conversations::Conversations;
 use kgents_types::Failure;
 use parking_lot::Mutex;
@@ -31,13 +31,13 @@ impl MemoryCatalog {
     }
 }
 
-impl Evidence for MemoryCatalog {
+impl Catalog for MemoryCatalog {
     fn directory(&self) -> Arc<Directory> {
         Arc::clone(&self.directory)
     }
 
-    fn question(&self, _text: &str) -> Asked {
-        Asked::default()
+    fn question(&self, _text: &str) -> QueryEmbedding {
+        QueryEmbedding::default()
     }
 
     fn has_encoder(&self) -> bool {

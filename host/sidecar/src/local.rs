@@ -4,12 +4,15 @@
 use futures_util::future::{BoxFuture, ready};
 use kgents_a2a::Address;
 use kgents_directory::Agent;
-use kgents_exchange::exchange::{ChangeCounts, ControlPlane, Done, Exchange, Interaction, Wanted};
+use kgents_exchange::exchange::{
+    ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
+};
 use kgents_exchange::ports::{
-    Budget, Held, Identity, Interceptor, Refused, Reservation, Route, Seen, SvidIssuer, Verdict,
+    Budget, Identity, InterceptedCall, Interceptor, Reservation, Route, RuleDenial, SvidIssuer,
+    Throttled, Verdict,
 };
 use kgents_exchange::principal::Principal;
-use kgents_routing::model::{Learnt, ModelSource, Rejections};
+use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
 use kgents_types::{Call, Failure, FailureKind, Message, Payload};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,16 +49,16 @@ impl Budget for NoNucleus {
 }
 
 impl Interceptor for NoNucleus {
-    fn screen(&self, _seen: &Seen<'_>) -> Verdict {
+    fn run_pre_route_rules(&self, _seen: &InterceptedCall<'_>) -> Verdict {
         Verdict::default()
     }
 
-    fn screen_led(
+    fn run_post_route_rules(
         &self,
-        _seen: &Seen<'_>,
+        _seen: &InterceptedCall<'_>,
         _agent: &str,
         _skill: Option<String>,
-    ) -> Option<Refused> {
+    ) -> Option<RuleDenial> {
         None
     }
 
@@ -63,17 +66,17 @@ impl Interceptor for NoNucleus {
         false
     }
 
-    fn pass(&self, _agent: &str, _caller: &Principal) -> Result<(), Held> {
+    fn check_rate_limit(&self, _agent: &str, _caller: &Principal) -> Result<(), Throttled> {
         Ok(())
     }
 }
 
 impl ModelSource for NoNucleus {
-    fn learnt(&self) -> Option<Arc<Learnt>> {
+    fn learnt(&self) -> Option<Arc<TrainedModel>> {
         None
     }
 
-    fn rejections(&self) -> Arc<Rejections> {
+    fn rejections(&self) -> Arc<Overrides> {
         Arc::default()
     }
 
@@ -126,7 +129,7 @@ impl ControlPlane for NoNucleus {
     fn notify<'a>(
         &'a self,
         _exchange: &'a Exchange,
-        _wanted: Wanted<'a>,
+        _wanted: PushRequest<'a>,
         _answer: &'a Payload,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         unsupported()

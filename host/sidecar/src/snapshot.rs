@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, anyhow, ensure};
 use kgents_a2a::card::Card;
-use kgents_directory::{Agent, Directory, KeywordsOnly, Origin, Standing};
+use kgents_directory::{Agent, Directory, KeywordsOnly, Origin, SignatureStatus};
 use kgents_types::Payload;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ impl Snapshot {
             agents.push(Arc::new(Agent::new(
                 name.clone(),
                 card,
-                (origin, Standing::Unsigned),
+                (origin, SignatureStatus::Unsigned),
                 REVISION,
                 &cluster,
             )));

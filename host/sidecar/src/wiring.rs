@@ -14,10 +14,10 @@ use kgents_exchange::exchange::{Exchange, Limits, Parts};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports::FastRandom;
 use kgents_exchange::principal::Principal;
-use kgents_routing::decisions::{Decisions, ENTRIES};
+use kgents_routing::route_cache::{ENTRIES, RouteCache};
 use kgents_routing::routing::{self, Routing};
 use kgents_server::front::Front;
-use kgents_upstream::dial::{Allow, Dialler, Rule, Timeouts};
+use kgents_upstream::dial::{Allow, Rule, Timeouts, UpstreamClient};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub fn front(
         evidence: catalog.clone(),
         policy: policies.clone(),
         model: Arc::new(NoNucleus),
-        decisions: Arc::new(Decisions::new(ENTRIES, &directory, None, None)),
+        decisions: Arc::new(RouteCache::new(ENTRIES, &directory, None, None)),
         trust_domain: snapshot.trust_domain.clone(),
         cluster: snapshot.cluster.clone(),
         accept: ACCEPT,
@@ -119,10 +119,10 @@ fn policies(snapshot: &Snapshot, decider: Policy) -> anyhow::Result<Arc<PolicySt
     Ok(Arc::new(store))
 }
 
-fn upstream(snapshot: &Snapshot, own: SocketAddr) -> anyhow::Result<Dialler> {
+fn upstream(snapshot: &Snapshot, own: SocketAddr) -> anyhow::Result<UpstreamClient> {
     let rules: Result<Vec<Rule>, String> = snapshot.allow.iter().map(|rule| rule.parse()).collect();
     let allow = Allow::new(rules.map_err(|error| anyhow!("`allow`: {error}"))?).except(vec![own]);
-    Ok(Dialler::new(
+    Ok(UpstreamClient::new(
         allow,
         TIMEOUTS,
         Arc::new(NoNucleus),

@@ -10,13 +10,13 @@ use anyhow::{Context, Result, ensure};
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig};
 use kgents_exchange::clock::{Clock as _, SystemClock};
-use kgents_exchange::exchange::{Arrival, ReplyBody};
+use kgents_exchange::exchange::{InboundCall, ReplyBody};
 use kgents_exchange::lineage::Lineage;
-use kgents_exchange::ports::Seen;
+use kgents_exchange::ports::InterceptedCall;
 use kgents_exchange::principal::Principal;
 use kgents_history::Limits;
 use kgents_identity::Grant;
-use kgents_nucleus::nucleus::{Kept, Nucleus, Settings as Parts};
+use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings as Parts};
 use kgents_types::{Call, Message, Operation, Payload, PheromoneDraft, Target};
 use kgents_upstream::dial::{Allow, Timeouts};
 
@@ -87,9 +87,9 @@ impl Mesh {
                 text: POLICIES.into(),
             }],
             budgets: Vec::new(),
-            decisions: kgents_routing::decisions::Settings::default(),
+            decisions: kgents_routing::route_cache::Settings::default(),
             // As a mesh has it that nobody has set up otherwise.
-            history: Some(Kept {
+            history: Some(HistorySettings {
                 limits: Limits::default(),
                 has_text: false,
             }),
@@ -123,7 +123,7 @@ impl Mesh {
                 payload: None,
             }),
         );
-        let arrival = Arrival {
+        let arrival = InboundCall {
             call: Ok(call),
             token: Some(token),
             base_url: "".into(),
@@ -232,7 +232,7 @@ pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
         Target::Agent("b-gent".into()),
         Operation::SendMessage(message),
     );
-    let seen = Seen {
+    let seen = InterceptedCall {
         who: &who,
         call: &call,
         lineage: &Lineage::default(),
@@ -250,7 +250,7 @@ pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
             mesh.nucleus.reflexes.deploy(Arc::new(reflex))?;
         }
         let taken = super::measure(times, || {
-            let verdict = mesh.nucleus.reflexes.screen(&seen);
+            let verdict = mesh.nucleus.reflexes.run_pre_route_rules(&seen);
             ensure!(verdict.refused.is_none(), "it is refused");
             Ok(())
         })?;

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use kgents_engine::deciders::router::Method;
 use kgents_evaluation::Trial;
 use kgents_exchange::principal::Principal;
-use kgents_routing::decisions::ENTRIES;
+use kgents_routing::route_cache::ENTRIES;
 use kgents_routing::routing::{Routing, method_name};
 
 use super::TRUST_DOMAIN;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use anyhow::Result;
 use kgents_engine::deciders::router::Method;
 use kgents_evaluation::Trial;
-use kgents_routing::decisions::ENTRIES;
+use kgents_routing::route_cache::ENTRIES;
 use kgents_search::words::normalise;
 
 use super::clinc::Clinc;

@@ -6,8 +6,8 @@ use kgents_engine::Pheromones;
 use kgents_engine::deciders::pheromone::Pheromone;
 use kgents_engine::reflexes::{Cause, Change, Cron, GroupBy, Request, Schedule, Stimulus, Trigger};
 use kgents_history::{Id, Secrets, Told as Line};
-use kgents_pheromone_store::KeptSignal;
-use kgents_reflex_host::reflexes::kept::{KeptChange, KeptRequest, Words};
+use kgents_pheromone_store::PheromoneRecord;
+use kgents_reflex_host::reflexes::history_record::{HealthRecord, RequestRecord, Words};
 use kgents_reflex_host::reflexes::{PastAir, moment};
 use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
@@ -36,7 +36,7 @@ pub struct Past {
     trigger: Trigger,
     /// By number and moment: one that outlived the mesh is in history twice.
     signals: BTreeMap<(u64, u64), Pheromone>,
-    requests: HashMap<Id, KeptRequest>,
+    requests: HashMap<Id, RequestRecord>,
     times: BinaryHeap<Reverse<Times>>,
     changes: Vec<(u64, Change)>,
     /// The oldest moment that history reaches back to; none: it is empty.
@@ -102,12 +102,12 @@ impl Past {
         let counts = (span.from_ms..=span.to_ms).contains(&at_ms);
         match line {
             Line::Record(entry) => {
-                let read = if let Some(signal) = entry.get::<KeptSignal>() {
+                let read = if let Some(signal) = entry.get::<PheromoneRecord>() {
                     signal.map(|kept| self.signal(kept))
-                } else if let Some(request) = entry.get::<KeptRequest>() {
+                } else if let Some(request) = entry.get::<RequestRecord>() {
                     request.map(|kept| self.request(at_ms, entry.id, kept))
-                } else if let Some(change) = entry.get::<KeptChange>() {
-                    change.map(|KeptChange(change)| {
+                } else if let Some(change) = entry.get::<HealthRecord>() {
+                    change.map(|HealthRecord(change)| {
                         if counts {
                             self.changes.push((at_ms, change));
                         }
@@ -117,7 +117,7 @@ impl Past {
                 };
                 self.damaged += u64::from(read.is_err());
             }
-            Line::Again { id, at_ms, again } if again.is_of::<KeptRequest>() => {
+            Line::Again { id, at_ms, again } if again.is_of::<RequestRecord>() => {
                 self.times.push(Reverse(Times {
                     at_ms: again.since,
                     last_ms: at_ms.max(again.since),
@@ -131,7 +131,7 @@ impl Past {
         }
     }
 
-    fn signal(&mut self, kept: KeptSignal) {
+    fn signal(&mut self, kept: PheromoneRecord) {
         let signal = kept.signal;
         if matches!(&self.trigger, Trigger::Sense { kind, .. } if *kind == signal.kind) {
             let key = (kept.number, signal.emitted_at_ms);
@@ -139,7 +139,7 @@ impl Past {
         }
     }
 
-    fn request(&mut self, at_ms: u64, id: Option<Id>, kept: KeptRequest) {
+    fn request(&mut self, at_ms: u64, id: Option<Id>, kept: RequestRecord) {
         if let Some(id) = id {
             self.requests.insert(id, kept);
             self.times.push(Reverse(Times {
@@ -247,7 +247,7 @@ impl Past {
 }
 
 /// A caller's words, or why there are none.
-fn words(kept: &KeptRequest, secrets: &mut Secrets) -> Result<Result<Words, Untold>, Error> {
+fn words(kept: &RequestRecord, secrets: &mut Secrets) -> Result<Result<Words, Untold>, Error> {
     let Some(sealed) = &kept.words else {
         return Ok(Err(Untold::Words));
     };
@@ -256,7 +256,7 @@ fn words(kept: &KeptRequest, secrets: &mut Secrets) -> Result<Result<Words, Unto
     Ok(read.ok_or(Untold::Forgotten))
 }
 
-fn asked(kept: &KeptRequest, words: Result<Words, Untold>) -> (Stimulus, Option<Untold>) {
+fn asked(kept: &RequestRecord, words: Result<Words, Untold>) -> (Stimulus, Option<Untold>) {
     let missing = words.as_ref().err().copied();
     let Words { text, headers } = words.unwrap_or_default();
     let request = Request {

@@ -8,8 +8,8 @@ use kgents_engine::reflexes::{
 };
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig};
 use kgents_history::{Book, History, Id, Limits};
-use kgents_pheromone_store::KeptSignal;
-use kgents_reflex_host::reflexes::kept::{KeptChange, KeptRequest, Words};
+use kgents_pheromone_store::PheromoneRecord;
+use kgents_reflex_host::reflexes::history_record::{HealthRecord, RequestRecord, Words};
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -133,8 +133,8 @@ fn did(rehearsal: &Rehearsal) -> Vec<(String, u64)> {
     cases.map(|case| (said(&case.came), case.count)).collect()
 }
 
-fn request(target: &str) -> KeptRequest {
-    KeptRequest {
+fn request(target: &str) -> RequestRecord {
+    RequestRecord {
         event: format!("evt-{target}"),
         who: ADA.into(),
         request: Request {
@@ -149,8 +149,8 @@ fn request(target: &str) -> KeptRequest {
     }
 }
 
-fn warning(target: &str, emitted_at_ms: u64) -> KeptSignal {
-    KeptSignal {
+fn warning(target: &str, emitted_at_ms: u64) -> PheromoneRecord {
+    PheromoneRecord {
         number: emitted_at_ms,
         signal: Pheromone {
             kind: "WARNING".into(),
@@ -202,10 +202,12 @@ fn requests_are_told_with_their_repetitions_and_only_those_that_wake_it() {
     let dir = past(vec![
         note(1_000, move |book| book.write(Some(a), &request("a"))),
         note(1_000, move |book| book.write(Some(b), &request("b"))),
-        note(5_000, move |book| book.again::<KeptRequest>(a, "evt-2")),
-        note(6_000, move |book| book.again::<KeptRequest>(a, "evt-3")),
-        note(9_000, move |book| book.again::<KeptRequest>(a, "evt-4")),
-        note(9_000, move |book| book.again::<KeptRequest>(lost, "evt-5")),
+        note(5_000, move |book| book.again::<RequestRecord>(a, "evt-2")),
+        note(6_000, move |book| book.again::<RequestRecord>(a, "evt-3")),
+        note(9_000, move |book| book.again::<RequestRecord>(a, "evt-4")),
+        note(9_000, move |book| {
+            book.again::<RequestRecord>(lost, "evt-5")
+        }),
     ]);
     let trigger = Trigger::Request {
         to: Some("a".into()),
@@ -243,7 +245,7 @@ fn who_reads_words_is_told_them_or_nothing_is_said() {
             assert!(words.is_some());
             book.write(
                 Some(kept),
-                &KeptRequest {
+                &RequestRecord {
                     words,
                     ..request("a")
                 },
@@ -286,7 +288,7 @@ fn the_version_in_force_is_tried_beside_it() {
                 status,
                 reason: String::new(),
             };
-            book.write(None, &KeptChange(change));
+            book.write(None, &HealthRecord(change));
         })
     };
     let dir = past(vec![

@@ -23,7 +23,7 @@ pub use tried::Tried;
 
 use crate::{Error, Step, Told};
 use kgents_history::{Secrets, Told as Line};
-use kgents_routing::routing::kept::KeptQuestion;
+use kgents_routing::routing::history_record::RouteRecord;
 use std::path::Path;
 use tally::Tally;
 
@@ -62,7 +62,7 @@ pub fn replay(
         }
         count += 1;
         match line {
-            Line::Record(entry) => match entry.get::<KeptQuestion>() {
+            Line::Record(entry) => match entry.get::<RouteRecord>() {
                 Some(Ok(question)) => {
                     let outcome = weighed::decide(tried, &question)?;
                     tally.question(entry.at_ms, entry.id, &question, outcome);
@@ -70,7 +70,7 @@ pub fn replay(
                 Some(Err(_)) => tally.damaged(1),
                 None => {}
             },
-            Line::Again { id, at_ms, again } if again.is_of::<KeptQuestion>() => {
+            Line::Again { id, at_ms, again } if again.is_of::<RouteRecord>() => {
                 tally.again(id, at_ms, again);
             }
             Line::Again { .. } => {}

@@ -3,7 +3,7 @@
 use crate::Error;
 use kgents_a2a::Card;
 use kgents_directory::Directory;
-use kgents_exchange::ports::{Ask, Policy, Resource};
+use kgents_exchange::ports::{Policy, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_registry::registry::{Embedder, Registry};
 use kgents_routing::routing::NEEDED;
@@ -39,9 +39,11 @@ impl Rights {
         let known: BTreeMap<&str, _> = names
             .filter_map(|name| Some((name, self.agents.agent(name)?)))
             .collect();
-        let asks: Vec<Ask<'_>> = known
+        let asks: Vec<PolicyRequest<'_>> = known
             .values()
-            .flat_map(|agent| NEEDED.map(|action| Ask::new(action, Resource::Agent(agent))))
+            .flat_map(|agent| {
+                NEEDED.map(|action| PolicyRequest::new(action, Resource::Agent(agent)))
+            })
             .collect();
         let judged = self.policy.judge(&who, &asks)?;
         let answers = judged.chunks(NEEDED.len());

@@ -5,7 +5,7 @@ use super::report::{Difference, Led, Open, Replay, Untold};
 use kgents_audit::timestamp;
 use kgents_engine::deciders::router::Ruled;
 use kgents_history::{Again, Id, Sealed};
-use kgents_routing::routing::kept::KeptQuestion;
+use kgents_routing::routing::history_record::RouteRecord;
 use std::collections::{BTreeMap, HashMap};
 
 /// Digits of a probability that mean something.
@@ -88,7 +88,7 @@ impl Tally {
         &mut self,
         at_ms: u64,
         id: Option<Id>,
-        kept: &KeptQuestion,
+        kept: &RouteRecord,
         outcome: Result<Led, Untold>,
     ) {
         let fate = match (outcome, &kept.text) {
@@ -226,7 +226,7 @@ fn fate(was: &Led, outcome: Result<Led, Untold>) -> Fate {
     }
 }
 
-fn led(kept: &KeptQuestion) -> Led {
+fn led(kept: &RouteRecord) -> Led {
     Led {
         agent: kept.led.agent.clone(),
         method: kept.led.method.clone(),
@@ -234,7 +234,7 @@ fn led(kept: &KeptQuestion) -> Led {
     }
 }
 
-fn asked(kept: &KeptQuestion, text: Sealed) -> Asked {
+fn asked(kept: &RouteRecord, text: Sealed) -> Asked {
     let holder = kept.evidence.conversation.iter().flatten().next();
     Asked {
         who: kept.who.clone(),

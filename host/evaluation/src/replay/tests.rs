@@ -7,11 +7,11 @@ use kgents_engine::deciders::router::{
     Candidate, Classed, Classified, Evidence, Features, Found, Tier,
 };
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
-use kgents_exchange::ports::{Ask, Judgement, Policy, Resource};
+use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_history::{History, Id, Limits};
 use kgents_learning::learning::Given;
-use kgents_routing::routing::kept::{Led, Revisions, Why, Without};
+use kgents_routing::routing::history_record::{Led, Revisions, Why, Without};
 use kgents_types::{Failure, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -70,8 +70,8 @@ fn found(agents: &[&str]) -> Found {
 }
 
 /// A question that went to `a` at .84, with `b` next; without `a` it is `b` at .82.
-fn question() -> KeptQuestion {
-    KeptQuestion {
+fn question() -> RouteRecord {
+    RouteRecord {
         event: "evt-1".to_owned(),
         who: "spiffe://mesh.local/users/ada".to_owned(),
         has_words: true,
@@ -110,10 +110,14 @@ fn question() -> KeptQuestion {
 struct Only(&'static [&'static str]);
 
 impl Policy for Only {
-    fn judge(&self, _who: &Principal, asks: &[Ask<'_>]) -> Result<Vec<Judgement>, Failure> {
-        let judge = |ask: &Ask<'_>| Judgement {
+    fn judge(
+        &self,
+        _who: &Principal,
+        asks: &[PolicyRequest<'_>],
+    ) -> Result<Vec<PolicyDecision>, Failure> {
+        let judge = |ask: &PolicyRequest<'_>| PolicyDecision {
             allowed: matches!(ask.resource, Resource::Agent(agent) if self.0.contains(&&*agent.name)),
-            ..Judgement::none()
+            ..PolicyDecision::none()
         };
         Ok(asks.iter().map(judge).collect())
     }
@@ -160,7 +164,7 @@ fn names(names: &[&str]) -> BTreeSet<String> {
 }
 
 #[track_caller]
-fn check(tried: Tried, kept: &KeptQuestion, expected: Result<Option<&str>, Untold>) {
+fn check(tried: Tried, kept: &RouteRecord, expected: Result<Option<&str>, Untold>) {
     let led = weighed::decide(&tried, kept).unwrap();
     let agent = led.as_ref().map(|led| led.agent.as_deref());
     assert_eq!(agent.map_err(|untold| *untold), expected);
@@ -346,8 +350,8 @@ fn questions_are_counted_with_their_repetitions_in_the_time_that_counts() {
     // Decided before the time that counts, and asked again in it.
     history.note(move |book| book.write(Some(old), &question()));
     let from_ms = clock.load(std::sync::atomic::Ordering::Relaxed);
-    history.note(move |book| book.again::<KeptQuestion>(old, "evt-2"));
-    let sure = KeptQuestion {
+    history.note(move |book| book.again::<RouteRecord>(old, "evt-2"));
+    let sure = RouteRecord {
         evidence: Evidence {
             classifier: Some(Some(classified(&[("a", 0.99)]))),
             ..question().evidence
@@ -355,8 +359,8 @@ fn questions_are_counted_with_their_repetitions_in_the_time_that_counts() {
         ..question()
     };
     history.note(move |book| book.write(Some(unsure), &sure));
-    history.note(move |book| book.again::<KeptQuestion>(unsure, "evt-4"));
-    history.note(move |book| book.again::<KeptQuestion>(lost, "evt-5"));
+    history.note(move |book| book.again::<RouteRecord>(unsure, "evt-4"));
+    history.note(move |book| book.again::<RouteRecord>(lost, "evt-5"));
     history.close();
     let tried = Tried {
         accept: Some(0.9),

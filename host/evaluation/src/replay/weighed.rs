@@ -11,12 +11,12 @@ use crate::Error;
 use kgents_engine::deciders::router::{
     Classified, Decision, Evidence, Method, Question, Rung, Step,
 };
-use kgents_routing::routing::kept::{KeptQuestion, Why, agents, is_named, policies};
+use kgents_routing::routing::history_record::{RouteRecord, Why, agents, is_named, policies};
 use kgents_routing::routing::{CANDIDATES, method_name};
 use std::collections::BTreeSet;
 
 /// Where it would be led; or why that cannot be told.
-pub(super) fn decide(tried: &Tried, kept: &KeptQuestion) -> Result<Result<Led, Untold>, Error> {
+pub(super) fn decide(tried: &Tried, kept: &RouteRecord) -> Result<Result<Led, Untold>, Error> {
     if tried.has_cards {
         return Ok(Err(Untold::Words));
     }
@@ -42,7 +42,7 @@ pub(super) fn decide(tried: &Tried, kept: &KeptQuestion) -> Result<Result<Led, U
 }
 
 /// Where a decision leads, successors counted.
-fn led(tried: &Tried, kept: &KeptQuestion, gone: &BTreeSet<&str>, decision: Decision) -> Led {
+fn led(tried: &Tried, kept: &RouteRecord, gone: &BTreeSet<&str>, decision: Decision) -> Led {
     let method = method_name(&decision).to_owned();
     let by_name = |name: &str| decision.method == Method::Exact && is_named(&kept.evidence, name);
     // Whoever would take over has to be there.
@@ -61,7 +61,7 @@ fn led(tried: &Tried, kept: &KeptQuestion, gone: &BTreeSet<&str>, decision: Deci
 /// Agents in the evidence that the caller cannot be led to any more.
 fn gone<'a>(
     tried: &Tried,
-    kept: &'a KeptQuestion,
+    kept: &'a RouteRecord,
 ) -> Result<Result<BTreeSet<&'a str>, Untold>, Error> {
     let without = kept.without.iter().flat_map(|without| without.agents());
     let all: BTreeSet<&str> = agents(&kept.evidence).chain(without).collect();
@@ -85,7 +85,7 @@ fn gone<'a>(
 }
 
 /// Whether anybody who came near and was forbidden is allowed now: nobody judged them.
-fn has_newcomers(tried: &Tried, rights: &Rights, kept: &KeptQuestion) -> Result<bool, Error> {
+fn has_newcomers(tried: &Tried, rights: &Rights, kept: &RouteRecord) -> Result<bool, Error> {
     let forbidden = kept
         .left_out
         .iter()
@@ -96,7 +96,7 @@ fn has_newcomers(tried: &Tried, rights: &Rights, kept: &KeptQuestion) -> Result<
 
 /// The evidence without these agents; a rung that would have to be judged again is
 /// none, as if it had not been asked.
-fn struck(kept: &KeptQuestion, gone: &BTreeSet<&str>) -> Evidence {
+fn struck(kept: &RouteRecord, gone: &BTreeSet<&str>) -> Evidence {
     let mut evidence = kept.evidence.clone();
     if gone.is_empty() {
         return evidence;
@@ -149,7 +149,7 @@ fn judged(mut all: Classified, is_gone: impl Fn(&String) -> bool) -> Option<Clas
 /// tell whether the caller may be led to it.
 fn fallback(
     tried: &Tried,
-    kept: &KeptQuestion,
+    kept: &RouteRecord,
     gone: &BTreeSet<&str>,
 ) -> Result<Option<Option<String>>, Error> {
     let then = kept.evidence.fallback.clone();

@@ -14,7 +14,7 @@ use kgents_types::{Call, Failure, Message, Payload};
 use std::sync::Arc;
 
 /// A caller's request for push notifications about a task.
-pub struct Wanted<'a> {
+pub struct PushRequest<'a> {
     /// The caller.
     pub who: &'a Principal,
     /// The agent that runs the task.
@@ -67,7 +67,7 @@ pub trait ControlPlane: Send + Sync {
     fn notify<'a>(
         &'a self,
         exchange: &'a Exchange,
-        wanted: Wanted<'a>,
+        wanted: PushRequest<'a>,
         answer: &'a Payload,
     ) -> BoxFuture<'a, Result<(), Failure>>;
 

@@ -3,10 +3,10 @@
 //! what was set aside for it is settled.
 
 use super::Exchange;
-use super::case::Case;
+use super::audit_context::AuditContext;
 use crate::metrics::Interaction as Labels;
 use crate::ownership::TaskOwner;
-use crate::ports::{Effects, Place};
+use crate::ports::{Effects, LogPosition};
 use kgents_audit::DecisionOutcome;
 use kgents_types::{Failure, FailureKind, ResultMetadata};
 use std::ops::{Deref, DerefMut};
@@ -18,7 +18,7 @@ const CANCELLED: &str = "CANCELLED";
 /// A case with its outcome still to come. Dropping it is an outcome too.
 pub struct Interaction {
     pub(super) exchange: Exchange,
-    case: Case,
+    case: AuditContext,
     /// Tokens used in all, once the agent has told.
     tokens: Option<u64>,
     /// Tokens that count as used although nobody told of them.
@@ -39,7 +39,7 @@ pub struct Interaction {
 }
 
 impl Interaction {
-    pub(super) fn begin(exchange: &Exchange, case: Case) -> Self {
+    pub(super) fn begin(exchange: &Exchange, case: AuditContext) -> Self {
         exchange.metrics.active.inc();
         Self {
             exchange: exchange.clone(),
@@ -125,12 +125,12 @@ impl Interaction {
     }
 
     /// It ended well: recorded when this returns, durable at the place.
-    pub fn succeed(&mut self) -> Result<Place, Failure> {
+    pub fn succeed(&mut self) -> Result<LogPosition, Failure> {
         self.close(DecisionOutcome::Allowed, None)
     }
 
     /// It ended with this failure.
-    pub fn fail(&mut self, failure: &Failure) -> Result<Place, Failure> {
+    pub fn fail(&mut self, failure: &Failure) -> Result<LogPosition, Failure> {
         // After that nobody listens to what the agent may still tell. No agent fails as
         // `Unavailable`: it is the mesh that cannot go on.
         let unheard = matches!(
@@ -151,7 +151,7 @@ impl Interaction {
     }
 
     /// Resolves when the record cannot be lost any more.
-    pub async fn kept(&self, place: Place) -> Result<(), Failure> {
+    pub async fn kept(&self, place: LogPosition) -> Result<(), Failure> {
         self.exchange.audit.durable(place).await
     }
 
@@ -168,7 +168,11 @@ impl Interaction {
         }
     }
 
-    fn close(&mut self, outcome: DecisionOutcome, reason: Option<&str>) -> Result<Place, Failure> {
+    fn close(
+        &mut self,
+        outcome: DecisionOutcome,
+        reason: Option<&str>,
+    ) -> Result<LogPosition, Failure> {
         self.open = false;
         self.invoke
             .record("result.success", outcome == DecisionOutcome::Allowed);
@@ -222,20 +226,20 @@ impl Drop for Interaction {
 }
 
 impl Deref for Interaction {
-    type Target = Case;
+    type Target = AuditContext;
 
-    fn deref(&self) -> &Case {
+    fn deref(&self) -> &AuditContext {
         &self.case
     }
 }
 
 impl DerefMut for Interaction {
-    fn deref_mut(&mut self) -> &mut Case {
+    fn deref_mut(&mut self) -> &mut AuditContext {
         &mut self.case
     }
 }
 
-fn outcome_of(case: &Case, failure: &Failure) -> DecisionOutcome {
+fn outcome_of(case: &AuditContext, failure: &Failure) -> DecisionOutcome {
     match failure.kind {
         FailureKind::Unauthenticated
         | FailureKind::Denied

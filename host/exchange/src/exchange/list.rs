@@ -2,12 +2,12 @@
 //! doing, their agents tell. Who does not answer in time is named with the answer.
 
 use super::interaction::Interaction;
-use super::stop::blocking;
+use super::shutdown::blocking;
 use super::{Done, Exchange};
 use crate::ownership::caller;
-use crate::ports::{About, Action, Answer, Ask, Resource};
+use crate::ports::{Action, Answer, CallContext, PolicyRequest, Resource};
 use crate::principal::Principal;
-use crate::task_page::{Told, page};
+use crate::task_page::{ListedTask, page};
 use futures_util::stream::{self, StreamExt};
 use kgents_directory::Agent;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target, TaskCall, TaskList};
@@ -33,7 +33,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What one agent told.
 struct Heard {
-    tasks: Vec<Told>,
+    tasks: Vec<ListedTask>,
     /// Why that is not all.
     lacks: Option<Failure>,
 }
@@ -46,7 +46,7 @@ impl Exchange {
         call: &Call,
         list: &TaskList,
     ) -> Result<Done, Failure> {
-        self.screen(it, who, call)?;
+        self.run_pre_route_rules(it, who, call)?;
         // What cannot be read is refused before anybody is asked.
         page(Vec::new(), list)?;
         let (evidence, caller) = (Arc::clone(&self.evidence), caller(who));
@@ -56,7 +56,7 @@ impl Exchange {
             Target::Agent(name) => {
                 let agent = self.router.by_name(name)?.0;
                 it.target.clone_from(&agent.name);
-                self.permit(it, who, &agent, Action::ReadTask)?;
+                self.authorize_agent(it, who, &agent, Action::ReadTask)?;
                 it.agent = Some(agent.name.clone());
                 patience = self.deadline(it);
                 vec![agent]
@@ -69,7 +69,7 @@ impl Exchange {
             let tasks = owned.remove(&agent.name).unwrap_or_default();
             (agent, tasks)
         });
-        let about = About {
+        let about = CallContext {
             trace: &it.trace,
             extensions: call.extensions.as_deref(),
             activated: None,
@@ -115,9 +115,9 @@ impl Exchange {
         // Tasks of servers of tools are none of A2A's.
         let agents: Vec<_> = agents.filter(|agent| !agent.card.is_server()).collect();
         let asks = agents.iter().flat_map(|agent| {
-            [Action::List, Action::ReadTask].map(|a| Ask::new(a, Resource::Agent(agent)))
+            [Action::List, Action::ReadTask].map(|a| PolicyRequest::new(a, Resource::Agent(agent)))
         });
-        let judged = self.judge_all(who, &asks.collect::<Vec<_>>())?;
+        let judged = self.evaluate_all(who, &asks.collect::<Vec<_>>())?;
         it.judgement = judged.iter().find(|judgement| judgement.allowed).cloned();
         let may = judged.chunks(2).map(|two| two.iter().all(|j| j.allowed));
         let agents = agents.into_iter().zip(may);
@@ -137,7 +137,7 @@ impl Exchange {
         agent: &Arc<Agent>,
         mut left: BTreeSet<String>,
         list: &TaskList,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Heard {
         let mut heard = Heard {
             tasks: Vec::new(),
@@ -162,7 +162,7 @@ impl Exchange {
             .buffer_unordered(TASKS_AT_ONCE);
         while let Some(read) = reading.next().await {
             match read {
-                Ok(task) => heard.tasks.extend(Told::of(&agent.name, task)),
+                Ok(task) => heard.tasks.extend(ListedTask::of(&agent.name, task)),
                 // The agent has forgotten it.
                 Err(failure) if failure.codes().reason == FailureKind::TaskNotFound.code() => {}
                 Err(failure) => {
@@ -183,7 +183,7 @@ impl Exchange {
         agent: &Arc<Agent>,
         left: &mut BTreeSet<String>,
         list: &TaskList,
-        about: &About<'_>,
+        about: &CallContext<'_>,
         heard: &mut Heard,
     ) -> bool {
         let mut token = None;
@@ -201,7 +201,7 @@ impl Exchange {
             };
             let tasks = told.member("tasks").map(|tasks| tasks.elements());
             for task in tasks.unwrap_or_default() {
-                let task = Told::of(&agent.name, task);
+                let task = ListedTask::of(&agent.name, task);
                 heard
                     .tasks
                     .extend(task.filter(|task| left.remove(&task.id)));
@@ -221,7 +221,7 @@ impl Exchange {
         agent: &Arc<Agent>,
         task_id: String,
         list: &TaskList,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<Payload, Failure> {
         let length = list.history_length.map(|length| Payload::of(&length));
         let params = Payload::of(&serde_json::json!({ "id": task_id }))
@@ -235,7 +235,7 @@ impl Exchange {
         &self,
         agent: &Arc<Agent>,
         operation: &Operation,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<Payload, Failure> {
         let silent = || {
             let message = format!("`{}` did not answer in time", agent.name);

@@ -2,7 +2,7 @@
 //! policies, the budget and the trail.
 
 use super::interaction::Interaction;
-use super::seal::Seal;
+use super::request_state::Seal;
 use super::{Done, Exchange, bug};
 use crate::ownership::{caller, session};
 use crate::ports::Action;
@@ -20,13 +20,13 @@ impl Exchange {
         call: &Call,
         asked: &McpCall,
     ) -> Result<Done, Failure> {
-        self.screen(it, who, call)?;
+        self.run_pre_route_rules(it, who, call)?;
         let Target::Agent(name) = &call.target else {
             return Err(bug());
         };
         let agent = self.router.by_name(name)?.0;
         it.target.clone_from(&agent.name);
-        self.permit(it, who, &agent, Action::Invoke)?;
+        self.authorize_agent(it, who, &agent, Action::Invoke)?;
         it.agent = Some(agent.name.clone());
         if !agent.card.is_server() {
             let message = format!("agent `{name}` is no server of the Model Context Protocol");
@@ -44,7 +44,7 @@ impl Exchange {
         };
         let params = seal.open(&asked.params)?;
         if asked.acts() {
-            self.pass(it, who, &agent)?;
+            self.check_rate_limit(it, who, &agent)?;
             self.reserve(it, who, &agent).await?;
         } else {
             self.intend(it).await?;
@@ -70,7 +70,7 @@ impl Exchange {
 
     /// A question in plain words to a server, for the one of its tools that resembles it
     /// most; nothing where the call is not one, or names its tool.
-    pub(super) fn aimed(&self, call: &Call, agent: &Agent) -> Option<Call> {
+    pub(super) fn select_mcp_tool(&self, call: &Call, agent: &Agent) -> Option<Call> {
         let (Operation::SendMessage(message) | Operation::StreamMessage(message)) = &call.operation
         else {
             return None;

@@ -1,14 +1,14 @@
 //! Messages: to a named agent, or to whoever the router finds.
 
 use super::interaction::Interaction;
-use super::reflex::rule;
+use super::request_rules::rule;
 use super::subscription::began;
 use super::{Done, Exchange};
 use crate::ownership::caller;
-use crate::ports::Asking;
-use crate::ports::Led;
 use crate::ports::Route;
-use crate::ports::{About, Action, Answer, Ask, Resource};
+use crate::ports::RouteOverride;
+use crate::ports::RouteRequest;
+use crate::ports::{Action, Answer, CallContext, PolicyRequest, Resource};
 use crate::principal::Principal;
 use futures_util::StreamExt;
 use futures_util::stream;
@@ -26,11 +26,12 @@ impl Exchange {
         call: &Call,
         message: &Message,
     ) -> Result<Done, Failure> {
-        let led = self.screen(it, who, call)?;
+        let led = self.run_pre_route_rules(it, who, call)?;
         let agent = self.find(it, who, call, message, led.as_ref()).await?;
         it.target.clone_from(&agent.name);
-        self.permit(it, who, &agent, Action::Invoke)?;
-        self.screen_led(it, who, call, &agent.name).await?;
+        self.authorize_agent(it, who, &agent, Action::Invoke)?;
+        self.run_post_route_rules(it, who, call, &agent.name)
+            .await?;
         it.agent = Some(agent.name.clone());
         if agent.card.deprecated().is_some() {
             it.deprecated = Some(agent.name.clone());
@@ -38,8 +39,8 @@ impl Exchange {
         for task in message.task_id.iter().chain(&message.reference_task_ids) {
             self.check_owner(who, &agent, task)?;
         }
-        self.pass(it, who, &agent)?;
-        if agent.is_own() {
+        self.check_rate_limit(it, who, &agent)?;
+        if agent.is_builtin() {
             let done = self
                 .control
                 .builtin(self, it, who, &agent.name, message)
@@ -57,7 +58,7 @@ impl Exchange {
         let whole = without_stream(call, &agent)?;
         let call = whole.as_ref().unwrap_or(call);
         self.reserve(it, who, &agent).await?;
-        let aimed = self.aimed(call, &agent);
+        let aimed = self.select_mcp_tool(call, &agent);
         let call = aimed.as_ref().unwrap_or(call);
         self.forward(it, who, call, &agent).await
     }
@@ -70,7 +71,7 @@ impl Exchange {
         who: &Principal,
         call: &Call,
         message: &Message,
-        led: Option<&Led>,
+        led: Option<&RouteOverride>,
     ) -> Result<Arc<Agent>, Failure> {
         if let Target::Agent(name) = &call.target {
             let (agent, method, confidence) = self.router.by_name(name)?;
@@ -82,8 +83,13 @@ impl Exchange {
             it.routed("exact", 1.0, false);
             return Ok(agent);
         }
-        self.allow(it, who, Ask::new(Action::Ask, Resource::Mesh), "the mesh")?;
-        let asking = Asking {
+        self.authorize(
+            it,
+            who,
+            PolicyRequest::new(Action::Ask, Resource::Mesh),
+            "the mesh",
+        )?;
+        let asking = RouteRequest {
             text: &message.text,
             context: message.context_id.as_deref(),
             rule: led.map(rule),
@@ -122,8 +128,8 @@ impl Exchange {
             return Ok(());
         };
         it.target.clone_from(&agent.name);
-        self.permit(it, who, agent, Action::Invoke)?;
-        self.permit(it, who, agent, Action::Route)
+        self.authorize_agent(it, who, agent, Action::Invoke)?;
+        self.authorize_agent(it, who, agent, Action::Route)
     }
 
     /// Records a routing decision: in the metrics, for the audit event, and for later feedback.
@@ -162,7 +168,7 @@ impl Exchange {
         self.intended(place).await
     }
 
-    async fn intended(&self, place: crate::ports::Place) -> Result<(), Failure> {
+    async fn intended(&self, place: crate::ports::LogPosition) -> Result<(), Failure> {
         // A log that has just failed would leave calls without a trace.
         if self.strict || self.audit.is_failing() {
             self.audit.durable(place).await?;
@@ -223,7 +229,7 @@ impl Exchange {
             return self.send(it, (who, agent), call, span).await;
         }
         let activated = OnceLock::new();
-        let about = About {
+        let about = CallContext {
             trace: &it.trace,
             extensions: call.extensions.as_deref(),
             activated: Some(&activated),

@@ -29,31 +29,31 @@
 //! `reflex`, `message`, `late`, `task`, `subscription`, `list`, `push`, `watch`, `mcp`, `operation`,
 //! `shown`, `rights`, `extended`, `teach`, `own`, `standing`, `stream`, `stop`.
 
-mod case;
+mod audit_context;
+mod authorize;
 mod control;
+mod dependencies;
+mod detached_calls;
 mod interaction;
-mod late;
 mod list;
 mod mcp;
 mod message;
-mod parts;
-mod permit;
-mod reflex;
-mod seal;
-mod standing;
-mod stop;
-mod strangers;
+mod reauthorize;
+mod request_rules;
+mod request_state;
+mod shutdown;
 mod stream;
 mod subscription;
 mod task;
+mod unauthenticated_limit;
 
-pub use case::Case;
-pub use control::{ChangeCounts, ControlPlane, Wanted};
+pub use audit_context::AuditContext;
+pub use authorize::denied;
+pub use control::{ChangeCounts, ControlPlane, PushRequest};
+pub use dependencies::{InboundCall, Limits, Parts, Reply, ReplyBody};
 pub use interaction::Interaction;
-pub use parts::{Arrival, Limits, Parts, Reply, ReplyBody};
-pub use permit::denied;
-pub use reflex::rule;
-pub use stop::blocking;
+pub use request_rules::rule;
+pub use shutdown::blocking;
 pub use stream::EventStream;
 
 use crate::activity::until_idle;
@@ -61,20 +61,20 @@ use crate::lineage::Lineage;
 use crate::metrics::Refused;
 use crate::ports::Action;
 use crate::principal::Principal;
-use case::input;
+use audit_context::input;
+use detached_calls::Heard;
 use futures_util::FutureExt;
 use futures_util::stream::BoxStream;
 use kgents_a2a::Address;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead};
-use late::Heard;
-use standing::Standing;
+use reauthorize::StreamAuthorization;
+use shutdown::{Stop, stopping};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use stop::{Stop, stopping};
-use strangers::Strangers;
-use stream::Course;
+use stream::StreamOptions;
 use tokio::time::Instant;
 use tracing::Instrument;
+use unauthenticated_limit::UnauthenticatedLimit;
 
 /// The exchange. Cheap to clone.
 #[derive(Clone)]
@@ -83,7 +83,7 @@ pub struct Exchange(Arc<Inner>);
 /// The ports, and what the exchange keeps for itself.
 struct Inner {
     parts: Parts,
-    strangers: Strangers,
+    strangers: UnauthenticatedLimit,
     stop: Stop,
     heard: Heard,
 }
@@ -109,7 +109,7 @@ impl std::ops::Deref for Exchange {
 impl Exchange {
     /// An exchange over its ports.
     pub fn new(parts: Parts) -> Self {
-        let strangers = Strangers::new(Instant::now());
+        let strangers = UnauthenticatedLimit::new(Instant::now());
         Self(Arc::new(Inner {
             parts,
             strangers,
@@ -120,20 +120,20 @@ impl Exchange {
 
     /// Takes one request through the path. Dropping the future cancels it,
     /// unless it changes the mesh itself.
-    pub async fn run(&self, arrival: Arrival) -> Reply {
+    pub async fn run(&self, arrival: InboundCall) -> Reply {
         if !arrival.call.as_ref().is_ok_and(changes_the_mesh) {
-            return self.take(arrival).await;
+            return self.authenticate(arrival).await;
         }
         let exchange = self.clone();
-        let finishing = tokio::spawn(async move { exchange.take(arrival).await });
+        let finishing = tokio::spawn(async move { exchange.authenticate(arrival).await });
         finishing.await.unwrap_or_else(|error| {
             tracing::error!(%error, "a change was cut off");
             Reply::plain(Err(stopping()))
         })
     }
 
-    async fn take(&self, arrival: Arrival) -> Reply {
-        let Arrival {
+    async fn authenticate(&self, arrival: InboundCall) -> Reply {
+        let InboundCall {
             call,
             token,
             base_url,
@@ -160,9 +160,9 @@ impl Exchange {
         match (call, identified) {
             (Ok(call), Ok(who)) => {
                 // From before it is judged, so that no change after that is missed.
-                let standing = Standing::of(self, &call, token);
+                let standing = StreamAuthorization::of(self, &call, token);
                 let lineage = Lineage::default();
-                let mut reply = self.take_from(who, &call, lineage, &base_url).await;
+                let mut reply = self.open_interaction(who, &call, lineage, &base_url).await;
                 if let ReplyBody::Events(events) = &mut reply.body {
                     events.standing = standing.map(Box::new);
                 }
@@ -175,7 +175,7 @@ impl Exchange {
     }
 
     /// Takes the request of somebody who is known through the path.
-    pub async fn take_from(
+    pub async fn open_interaction(
         &self,
         who: Principal,
         call: &Call,
@@ -184,7 +184,7 @@ impl Exchange {
     ) -> Reply {
         let input_hash = self.audit.input_hash(input(&call.operation));
         let (who, now_ms) = (Some(who), self.clock.now_ms());
-        let mut case = Case::open(call, who, input_hash, now_ms, self.random.as_ref());
+        let mut case = AuditContext::open(call, who, input_hash, now_ms, self.random.as_ref());
         case.lineage = lineage;
         let span = tracing::debug_span!(
             "exchange.run",
@@ -194,7 +194,7 @@ impl Exchange {
             parent_id = case.trace.parent_id,
         );
         let interaction = Interaction::begin(self, case);
-        self.interact(interaction, call, base_url)
+        self.with_deadline(interaction, call, base_url)
             .instrument(span)
             .await
     }
@@ -212,17 +212,17 @@ impl Exchange {
             return self.refuse(failure);
         };
         let input_hash = self.audit.input_hash(input(&call.operation));
-        let case = Case::open(call, None, input_hash, now_ms, self.random.as_ref());
+        let case = AuditContext::open(call, None, input_hash, now_ms, self.random.as_ref());
         let mut interaction = Interaction::begin(self, case);
         interaction.left_out = left_out;
         let recorded = interaction.fail(&failure);
         self.answered(&interaction, recorded, Err(failure)).await
     }
 
-    async fn interact(&self, mut it: Interaction, call: &Call, base_url: &Address) -> Reply {
+    async fn with_deadline(&self, mut it: Interaction, call: &Call, base_url: &Address) -> Reply {
         let deadline = self.deadline(&it);
         let activity = it.activity.clone();
-        let performing = AssertUnwindSafe(self.perform(&mut it, call, base_url)).catch_unwind();
+        let performing = AssertUnwindSafe(self.dispatch(&mut it, call, base_url)).catch_unwind();
         let performed = if changes_the_mesh(call) {
             performing.await
         } else {
@@ -237,7 +237,8 @@ impl Exchange {
         match performed.unwrap_or_else(|_| Err(bug())) {
             Ok(Done::Events(events)) => {
                 let head = it.head(&self.cluster);
-                let events = EventStream::new(it, events, Course::of(call, self.limits.idle));
+                let events =
+                    EventStream::new(it, events, StreamOptions::of(call, self.limits.idle));
                 let body = ReplyBody::Events(events);
                 Reply { head, body }
             }
@@ -265,7 +266,7 @@ impl Exchange {
     async fn answered(
         &self,
         interaction: &Interaction,
-        recorded: Result<crate::ports::Place, Failure>,
+        recorded: Result<crate::ports::LogPosition, Failure>,
         answer: Result<Payload, Failure>,
     ) -> Reply {
         let head = interaction.head(&self.cluster);
@@ -277,7 +278,7 @@ impl Exchange {
         Reply { head, body }
     }
 
-    async fn perform(
+    async fn dispatch(
         &self,
         it: &mut Interaction,
         call: &Call,
@@ -312,7 +313,7 @@ impl Exchange {
     }
 
     /// When the caller is told that it took too long.
-    pub fn deadline(&self, case: &Case) -> Instant {
+    pub fn deadline(&self, case: &AuditContext) -> Instant {
         case.started + self.limits.answer
     }
 

@@ -18,10 +18,10 @@
 //! others are doing, of which the agent tells as well, neither ends it nor has it wait.
 
 use super::interaction::Interaction;
-use super::standing::{LOOK_EVERY, Standing};
+use super::reauthorize::{LOOK_EVERY, StreamAuthorization};
 use super::stopping;
 use crate::activity::until_idle;
-use crate::ports::Place;
+use crate::ports::LogPosition;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use kgents_types::{
@@ -36,7 +36,7 @@ use tokio::time::{Instant, timeout};
 const CLOSE_WITHIN: Duration = Duration::from_millis(100);
 
 /// How a stream goes.
-pub(super) struct Course {
+pub(super) struct StreamOptions {
     /// Between two events no more than this may pass.
     idle: Duration,
     /// Whether an event is the last.
@@ -50,7 +50,7 @@ pub(super) struct Course {
 /// Longer than anything runs: for who listens until something changes.
 const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-impl Course {
+impl StreamOptions {
     /// Of the answer to this call.
     pub fn of(call: &Call, idle: Duration) -> Self {
         match &call.operation {
@@ -82,7 +82,7 @@ pub struct EventStream {
     /// Boxed, since an answer at once should not be as large as this.
     interaction: Box<Interaction>,
     events: BoxStream<'static, Result<Payload, Failure>>,
-    course: Course,
+    course: StreamOptions,
     /// Whether the task waits for somebody: the agent may be silent for long then, and may
     /// end the stream.
     waits: bool,
@@ -95,17 +95,17 @@ pub struct EventStream {
     /// Whether an event has given the state of the stream's task.
     has_task: bool,
     /// What is still to be waited for before the last event leaves.
-    last: Option<(Place, Result<Payload, Failure>)>,
+    last: Option<(LogPosition, Result<Payload, Failure>)>,
     ended: bool,
     /// Where it has no end of its own: it lasts for as long as the caller may listen.
-    pub(super) standing: Option<Box<Standing>>,
+    pub(super) standing: Option<Box<StreamAuthorization>>,
 }
 
 impl EventStream {
     pub(super) fn new(
         interaction: Interaction,
         events: BoxStream<'static, Result<Payload, Failure>>,
-        course: Course,
+        course: StreamOptions,
     ) -> Self {
         Self {
             interaction: Box::new(interaction),
@@ -235,7 +235,7 @@ impl EventStream {
 
     async fn end(
         &mut self,
-        recorded: Result<Place, Failure>,
+        recorded: Result<LogPosition, Failure>,
         event: Result<Payload, Failure>,
     ) -> Option<Result<Payload, Failure>> {
         self.ended = true;
@@ -261,7 +261,7 @@ impl EventStream {
     }
 
     /// Lets the last event go, once its outcome cannot be lost.
-    async fn leave(&mut self, place: Place) -> Option<Result<Payload, Failure>> {
+    async fn leave(&mut self, place: LogPosition) -> Option<Result<Payload, Failure>> {
         let kept = self.interaction.kept(place).await;
         let (_, event) = self.last.take()?;
         Some(kept.and(event))

@@ -3,7 +3,7 @@
 
 use super::interaction::Interaction;
 use super::{Done, Exchange};
-use crate::ports::{About, Answer};
+use crate::ports::{Answer, CallContext};
 use crate::principal::Principal;
 use crate::trace::TraceContext;
 use futures_util::StreamExt;
@@ -32,7 +32,7 @@ impl Exchange {
             Err(failure) if failure.kind != FailureKind::Agent => return Err(failure),
             opened => opened,
         };
-        let about = About {
+        let about = CallContext {
             trace: &it.trace,
             extensions: call.extensions.as_deref(),
             activated: None,
@@ -64,7 +64,7 @@ impl Exchange {
         get: Operation,
         trace: TraceContext,
     ) -> Option<Payload> {
-        let about = About {
+        let about = CallContext {
             trace: &trace,
             extensions: None,
             activated: None,

@@ -42,13 +42,13 @@ impl Exchange {
         call: &Call,
         (task, action): (&str, Action),
     ) -> Result<Arc<Agent>, Failure> {
-        self.screen(it, who, call)?;
+        self.run_pre_route_rules(it, who, call)?;
         let agent = match &call.target {
             Target::Agent(name) => self.router.by_name(name)?.0,
             Target::Mesh => self.owner_of(who, task)?,
         };
         it.target.clone_from(&agent.name);
-        self.permit(it, who, &agent, action)?;
+        self.authorize_agent(it, who, &agent, action)?;
         self.screen_at(it, who, call, (&agent.name, None))?;
         it.agent = Some(agent.name.clone());
         self.check_owner(who, &agent, task)?;

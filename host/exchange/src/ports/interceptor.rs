@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A request that reflexes may see.
-pub struct Seen<'a> {
+pub struct InterceptedCall<'a> {
     /// Who asks.
     pub who: &'a Principal,
     /// What is asked.
@@ -22,14 +22,14 @@ pub struct Seen<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// Where it is led, and by which reflex; the first one has the say.
-    pub led: Option<Led>,
+    pub led: Option<RouteOverride>,
     /// Why it is refused, and by which reflex.
-    pub refused: Option<Refused>,
+    pub refused: Option<RuleDenial>,
 }
 
 /// A reflex leads a request to an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Led {
+pub struct RouteOverride {
     /// The reflex.
     pub reflex: Arc<str>,
     /// The agent.
@@ -38,7 +38,7 @@ pub struct Led {
 
 /// A reflex refuses a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RuleDenial {
     /// The reflex.
     pub reflex: Arc<str>,
     /// What the caller is told.
@@ -47,7 +47,7 @@ pub struct Refused {
 
 /// A request is held back.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct Throttled {
     /// The reflex whose limit it is.
     pub reflex: Arc<str>,
     /// How long to wait.
@@ -57,10 +57,15 @@ pub struct Held {
 /// Runs request rules.
 pub trait Interceptor: Send + Sync {
     /// Runs the rules that see a request before it is routed.
-    fn screen(&self, seen: &Seen<'_>) -> Verdict;
+    fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict;
 
     /// Runs the rules that guard `agent`, or that waited for the skill, after routing.
-    fn screen_led(&self, seen: &Seen<'_>, agent: &str, skill: Option<String>) -> Option<Refused>;
+    fn run_post_route_rules(
+        &self,
+        seen: &InterceptedCall<'_>,
+        agent: &str,
+        skill: Option<String>,
+    ) -> Option<RuleDenial>;
 
     /// Whether a rule needs to know which skill of `agent` the request is for.
     fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool;
@@ -69,5 +74,5 @@ pub trait Interceptor: Send + Sync {
     ///
     /// # Errors
     /// The rule whose limit is exceeded, and how long to wait.
-    fn pass(&self, agent: &str, caller: &Principal) -> Result<(), Held>;
+    fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled>;
 }

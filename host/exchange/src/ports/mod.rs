@@ -1,7 +1,7 @@
 //! The ports of the exchange: traits that adapters implement.
 //!
 //! A request meets them in this order: [`Identity`], [`Interceptor`], [`Router`] over
-//! [`Evidence`], [`Policy`], [`Budget`], [`Audit`] and [`Dial`]. The nucleus implements them
+//! [`Catalog`], [`Policy`], [`Budget`], [`Audit`] and [`Dial`]. The nucleus implements them
 //! over its own state, and a sidecar over replicas.
 
 mod interceptor;
@@ -9,15 +9,19 @@ mod policy;
 mod router;
 mod upstream;
 
-pub use interceptor::{Held, Interceptor, Led, Refused, Seen, Verdict};
-pub use policy::{Action, Ask, Judgement, Policy, Resource};
-pub use router::{Asking, Route, Router, Rule, rounded};
-pub use upstream::{About, Answer, Dial, Notify, ServerStatus, SvidIssuer, Unsent};
+pub use interceptor::{
+    InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict,
+};
+pub use policy::{Action, Policy, PolicyDecision, PolicyRequest, Resource};
+pub use router::{Route, RouteRequest, Router, Rule, rounded};
+pub use upstream::{
+    Answer, CallContext, DeliveryError, ServerStatus, SvidIssuer, Upstream, WebhookSender,
+};
 
 use crate::ownership::{Owned, TaskOwner};
 use crate::principal::Principal;
 use futures_util::future::BoxFuture;
-use kgents_directory::{Agent, Asked, Directory};
+use kgents_directory::{Agent, Directory, QueryEmbedding};
 use kgents_types::{Failure, Payload};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -39,7 +43,7 @@ pub trait Identity: Send + Sync {
 
 /// Where could it go? What the router asks for, rung by rung, and the agents
 /// themselves. It gathers and decides nothing.
-pub trait Evidence: Send + Sync {
+pub trait Catalog: Send + Sync {
     /// The agents at one revision: exact names, search, and the agents. One
     /// interaction looks at one of these from beginning to end.
     fn directory(&self) -> Arc<Directory>;
@@ -47,7 +51,7 @@ pub trait Evidence: Send + Sync {
     /// The vector of a question; takes milliseconds of a core, or waits for an
     /// endpoint. None without an encoder, and when it fails: words alone decide by
     /// then.
-    fn question(&self, text: &str) -> Asked;
+    fn question(&self, text: &str) -> QueryEmbedding;
 
     /// Whether there is an encoder, so that a question's vector takes its time.
     fn has_encoder(&self) -> bool;
@@ -124,7 +128,7 @@ pub struct Effects {
 }
 
 /// Place of a record in the log.
-pub type Place = kgents_audit::Position;
+pub type LogPosition = kgents_audit::Position;
 
 /// Leaves the trail, and applies what rides on it.
 pub trait Audit: Send + Sync {
@@ -137,7 +141,7 @@ pub trait Audit: Send + Sync {
         &self,
         intent: kgents_audit::Intent,
         reserve: Option<Reservation>,
-    ) -> Result<Place, Failure>;
+    ) -> Result<LogPosition, Failure>;
 
     /// Writes how it ended, settles what its intent had set aside, and applies
     /// its effects. More than was set aside is charged as far as it is covered.
@@ -149,10 +153,10 @@ pub trait Audit: Send + Sync {
         &self,
         event: kgents_audit::AgentAuditEvent,
         effects: Effects,
-    ) -> Result<Place, Failure>;
+    ) -> Result<LogPosition, Failure>;
 
     /// Resolves when the record cannot be lost any more.
-    fn durable(&self, place: Place) -> BoxFuture<'_, Result<(), Failure>>;
+    fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>>;
 
     /// Whether the last records could not be written: then nothing is done any
     /// more whose intent is not durable first.

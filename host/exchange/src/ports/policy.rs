@@ -101,7 +101,7 @@ pub enum Resource<'a> {
 
 /// One question to the policies.
 #[derive(Clone, Debug)]
-pub struct Ask<'a> {
+pub struct PolicyRequest<'a> {
     /// What.
     pub action: Action,
     /// To what.
@@ -114,7 +114,7 @@ pub struct Ask<'a> {
     pub intensity_percent: Option<u8>,
 }
 
-impl<'a> Ask<'a> {
+impl<'a> PolicyRequest<'a> {
     /// An action on a resource, without more.
     pub const fn new(action: Action, resource: Resource<'a>) -> Self {
         Self {
@@ -140,7 +140,7 @@ impl<'a> Ask<'a> {
 
 /// The policies' answer.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Judgement {
+pub struct PolicyDecision {
     /// Whether it may be.
     pub allowed: bool,
     /// The deciding policy, or `default-deny`.
@@ -149,7 +149,7 @@ pub struct Judgement {
     pub checked: Arc<[Arc<str>]>,
 }
 
-impl Judgement {
+impl PolicyDecision {
     /// The answer where no policy was asked: nothing is allowed by that.
     pub fn none() -> Self {
         Self {
@@ -166,7 +166,11 @@ pub trait Policy: Send + Sync {
     ///
     /// # Errors
     /// `Unavailable` when the decider failed; that allows nothing.
-    fn judge(&self, who: &Principal, asks: &[Ask<'_>]) -> Result<Vec<Judgement>, Failure>;
+    fn judge(
+        &self,
+        who: &Principal,
+        asks: &[PolicyRequest<'_>],
+    ) -> Result<Vec<PolicyDecision>, Failure>;
 
     /// Number of the policies in force, for caches.
     fn generation(&self) -> u64;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// What somebody wants to know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Asking<'a> {
+pub struct RouteRequest<'a> {
     /// Their words.
     pub text: &'a str,
     /// The conversation that the words belong to, if any.
@@ -75,7 +75,7 @@ pub trait Router: Send + Sync {
     fn route<'a>(
         self: Arc<Self>,
         who: &'a Principal,
-        asking: &'a Asking<'a>,
+        asking: &'a RouteRequest<'a>,
     ) -> BoxFuture<'a, Result<Route, Failure>>;
 }
 

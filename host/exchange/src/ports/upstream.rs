@@ -20,7 +20,7 @@ pub enum Answer {
 
 /// What travels with an operation.
 #[derive(Clone, Copy, Debug)]
-pub struct About<'a> {
+pub struct CallContext<'a> {
     /// The trace it belongs to.
     pub trace: &'a TraceContext,
     /// The `A2A-Extensions` the caller wants.
@@ -53,7 +53,7 @@ pub struct ServerStatus {
 }
 
 /// Calls agents.
-pub trait Dial: Send + Sync {
+pub trait Upstream: Send + Sync {
     /// Sends an operation to an agent's registered interface. Dropping what it
     /// returns, or the stream that comes, hangs up.
     ///
@@ -64,7 +64,7 @@ pub trait Dial: Send + Sync {
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,
-        about: &'a About<'a>,
+        about: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>>;
 
     /// Whether an interface may be called at all, as far as its URL tells: names
@@ -121,7 +121,7 @@ pub trait SvidIssuer: Send + Sync {
 }
 
 /// Posts to addresses that callers named.
-pub trait Notify: Send + Sync {
+pub trait WebhookSender: Send + Sync {
     /// Whether a URL may be notified, as far as it tells by itself.
     ///
     /// # Errors
@@ -131,17 +131,17 @@ pub trait Notify: Send + Sync {
     /// Posts a `StreamResponse` once.
     ///
     /// # Errors
-    /// See [`Unsent`].
+    /// See [`DeliveryError`].
     fn notify<'a>(
         &'a self,
         target: &'a PushTarget,
         event: &'a Payload,
-    ) -> BoxFuture<'a, Result<(), Unsent>>;
+    ) -> BoxFuture<'a, Result<(), DeliveryError>>;
 }
 
 /// Why an event was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unsent {
+pub enum DeliveryError {
     /// The mesh may not call there: not tried again.
     Forbidden,
     /// Whoever is there does not want it: not tried again.
@@ -150,7 +150,7 @@ pub enum Unsent {
     Unreachable,
 }
 
-impl Unsent {
+impl DeliveryError {
     /// Its name in metrics and in the log.
     pub const fn name(self) -> &'static str {
         match self {

@@ -109,13 +109,15 @@ fn mistakes(node: &Node) -> Vec<Mistake> {
         .rev()
         .map(|(text, node)| {
             (
-                kgents_learning::learning::taught::as_learnt(text),
+                kgents_learning::learning::operator_examples::as_learnt(text),
                 node.line,
             )
         })
         .collect();
     let both = |(place, (text, node)): (usize, &(&str, &Node))| {
-        let first = first.get(&kgents_learning::learning::taught::as_learnt(text))?;
+        let first = first.get(&kgents_learning::learning::operator_examples::as_learnt(
+            text,
+        ))?;
         let message = format!("is an example as well, in line {first}; it can be one of both");
         let path = format!("spec.counterExamples[{place}]");
         Some(Mistake::at(node, path, message))

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use kgents_routing::decisions::RedisUrl;
+use kgents_routing::route_cache::RedisUrl;
 use kgents_upstream::dial::Rule;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -324,7 +324,7 @@ impl FromStr for Example {
             let bytes = text.len();
             return Err(format!("has {bytes} bytes, at most {MOST} may be"));
         }
-        if kgents_learning::learning::taught::as_learnt(text).is_empty() {
+        if kgents_learning::learning::operator_examples::as_learnt(text).is_empty() {
             return Err("has no word; write what somebody would ask".to_owned());
         }
         Ok(Self(text.to_owned()))

@@ -64,12 +64,12 @@ impl Admin {
     }
 
     fn model(&self) -> Value {
-        let teacher = &self.services.teacher;
-        let standing = teacher.standing();
+        let trainer = &self.services.trainer;
+        let standing = trainer.standing();
         json!({
             "state": standing.state.name(),
             "problem": standing.problem,
-            "model": teacher.report(),
+            "model": trainer.report(),
         })
     }
 
@@ -104,7 +104,7 @@ impl Admin {
         let evidence = &self.exchange.evidence;
         let directory = evidence.directory();
         let is_gone = |name: &&str| directory.agent(name).is_none();
-        let unknown = self.services.teacher.standing().unknown;
+        let unknown = self.services.trainer.standing().unknown;
         let heirless: BTreeMap<&str, &str> = heirless(&directory).collect();
         let refused: BTreeMap<&str, String> = directory
             .agents()

@@ -37,7 +37,7 @@ use anyhow::Context as _;
 use beside::Beside;
 use kgents_exchange::exchange::Exchange;
 use kgents_nucleus::nucleus;
-use kgents_nucleus::nucleus::{Kept, Nucleus, Settings};
+use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings};
 use kgents_server::front::Front;
 use kgents_server::serve;
 use kgents_upstream::dial::{Allow, Timeouts};
@@ -136,8 +136,8 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
         );
     }
     tokio::task::block_in_place(|| watch::register(&nucleus, &config.cards));
-    nucleus.teacher.teach(config.taught.clone());
-    nucleus.teacher.begin();
+    nucleus.trainer.teach(config.taught.clone());
+    nucleus.trainer.begin();
     let listen = listener.local_addr()?;
     let run = describe(&config, listen, admin.local_addr()?, gateway_only);
     let beside = if gateway_only {
@@ -187,7 +187,7 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     listened_to.mcp.close();
     let finishing = async {
         let _ = serving.await;
-        nucleus.exchange.heard_out().await;
+        nucleus.exchange.detached_calls_finished().await;
     };
     tokio::select! {
         () = finishing => {}
@@ -271,19 +271,19 @@ async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListener> {
     })
 }
 
-fn decisions(config: &Config) -> kgents_routing::decisions::Settings {
+fn decisions(config: &Config) -> kgents_routing::route_cache::Settings {
     let decisions = &config.mesh.decisions;
-    kgents_routing::decisions::Settings {
+    kgents_routing::route_cache::Settings {
         entries: usize::try_from(decisions.entries).unwrap_or(usize::MAX),
         shared: decisions.shared.as_ref().map(|server| server.get().clone()),
     }
 }
 
 /// What is kept of the past; none when that is nothing.
-fn history(config: &Config) -> Option<Kept> {
+fn history(config: &Config) -> Option<HistorySettings> {
     let history = &config.mesh.history;
     let seconds = u64::from(history.days) * 24 * 60 * 60;
-    (seconds > 0).then_some(Kept {
+    (seconds > 0).then_some(HistorySettings {
         limits: kgents_history::Limits {
             age: Duration::from_secs(seconds),
             bytes: history.bytes,

@@ -9,7 +9,7 @@ use crate::config::walk::has_extension;
 use crate::config::{Card, FileMistake, MeshFile};
 use kgents_budget as ledger;
 use kgents_budget::Budget;
-use kgents_directory::OWN_AGENTS;
+use kgents_directory::BUILTIN_AGENTS;
 use kgents_nucleus::nucleus::Nucleus;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Entry;
@@ -179,7 +179,7 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
         Err(mistakes) => tracing::error!(mistakes = listed(&mistakes), "the cards in force stay"),
     }
     match folder::read_taught(dir) {
-        Ok(files) => nucleus.teacher.teach(files),
+        Ok(files) => nucleus.trainer.teach(files),
         Err(mistakes) => {
             tracing::error!(mistakes = listed(&mistakes), "the examples in force stay");
         }
@@ -316,7 +316,7 @@ fn admitted(nucleus: &Nucleus, card: kgents_a2a::Card, source: String) -> Result
     let name = card
         .label()
         .ok_or_else(|| refused("the card's name gives no RFC 1123 label".to_owned()))?;
-    if OWN_AGENTS.contains(&name.as_str()) {
+    if BUILTIN_AGENTS.contains(&name.as_str()) {
         return Err(refused(format!("`{name}` is one of the mesh's own agents")));
     }
     for interface in &card.interfaces {

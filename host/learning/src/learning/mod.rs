@@ -8,22 +8,22 @@
 //! rings), `whose` (the agents behind what was learnt); and `conversations`, which remembers
 //! who answered whom.
 
-mod bell;
-pub mod course;
+mod author_weights;
+mod conflicting_examples;
+mod debounce;
 mod difference;
-mod disputes;
 pub mod feedback;
+mod feedback_version;
 pub mod judge;
-pub mod lesson;
-pub mod rejections;
-mod saying;
+pub mod negative_feedback;
+pub mod operator_examples;
+pub mod retrain_policy;
 pub mod sentences;
-pub mod taught;
-pub mod teacher;
+pub mod trainer;
 mod training;
-mod voices;
+pub mod training_set;
 
 pub use feedback::{Decided, Feedback, Given, Saying};
 pub use kgents_learn::{Calibrated, Report, RouteReport, TierReport};
-pub use taught::Taught;
-pub use teacher::{Standing, State, Teacher};
+pub use operator_examples::Taught;
+pub use trainer::{State, Trainer, TrainingStatus};

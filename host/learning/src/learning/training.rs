@@ -1,17 +1,17 @@
 //! One training after the other, on the teacher's thread: what has changed since
 //! the last, how it is learnt, and whether what came of it is put in force.
 
-use super::course::{Course, Way, keeps};
 use super::difference::added;
 use super::judge::{RouterJudge, judged};
-use super::lesson::{Lessons, lessons};
+use super::operator_examples::Unknown;
+use super::retrain_policy::{Course, Way, keeps};
 use super::sentences::Stored;
-use super::taught::Unknown;
-use super::teacher::{Room, State};
+use super::trainer::{Room, State};
+use super::training_set::{Lessons, lessons};
 use kgents_directory::Directory;
 use kgents_engine::LoadModelError;
 use kgents_learn::{Error, Lesson, Model, ROUTES_MAX, Sentences, Table};
-use kgents_routing::model::Learnt;
+use kgents_routing::model::TrainedModel;
 use kgents_routing::model::load;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -296,7 +296,7 @@ impl<'a> Training<'a> {
         );
         let classifier = model.classifier().clone();
         self.current = Some(Arc::new(model));
-        let learnt = Learnt::new(
+        let learnt = TrainedModel::new(
             classifier,
             router,
             (self.number, directory.revision),

@@ -4,9 +4,9 @@
 use super::Admin;
 use super::operation::mesh_card;
 use kgents_a2a::{Address, Card, Skill};
-use kgents_directory::Standing;
+use kgents_directory::SignatureStatus;
 use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ports::About;
+use kgents_exchange::ports::CallContext;
 use kgents_exchange::principal::Principal;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 
@@ -29,7 +29,7 @@ impl Admin {
                 .hint("its card is at /.well-known/agent-card.json below its address"));
         }
         self.intend(it).await?;
-        let about = About {
+        let about = CallContext {
             trace: &it.trace,
             extensions: call.extensions.as_deref(),
             activated: None,
@@ -77,6 +77,9 @@ impl Admin {
             })
         }));
         let card = card.amended(&[("skills", Some(Payload::of(&skills)))]);
-        Ok(self.services.cards.served(card, &Standing::Own, base_url))
+        Ok(self
+            .services
+            .cards
+            .served(card, &SignatureStatus::Own, base_url))
     }
 }

@@ -2,27 +2,29 @@
 //! notifications. Each operation runs inside an interaction of the exchange, which authorizes
 //! and audits it.
 
+mod builtin;
 mod extended;
+mod feedback;
 pub mod openapi;
 mod operation;
-mod own;
 mod push;
 mod reflex;
 mod registration;
 mod rights;
-mod shown;
-mod teach;
+mod views;
 mod watch;
 
-pub(crate) use shown::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
+pub(crate) use views::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 
-use crate::own::Own;
+use crate::builtin_agents::BuiltinAgents;
 use futures_util::future::BoxFuture;
 use kgents_a2a::Address;
-use kgents_exchange::exchange::{ChangeCounts, ControlPlane, Done, Exchange, Interaction, Wanted};
+use kgents_exchange::exchange::{
+    ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
+};
 use kgents_exchange::ports::{Identity, Route};
 use kgents_exchange::principal::Principal;
-use kgents_learning::learning::{Decided, Teacher};
+use kgents_learning::learning::{Decided, Trainer};
 use kgents_pheromone_store::Pheromones;
 use kgents_push::push::Push;
 use kgents_reflex_host::reflexes::Reflexes;
@@ -45,9 +47,9 @@ pub struct Services {
     /// Registers and removes agents.
     pub registry: Arc<Registry>,
     /// Takes routing feedback.
-    pub teacher: Arc<Teacher>,
+    pub trainer: Arc<Trainer>,
     /// The built-in agents.
-    pub own: Arc<Own>,
+    pub own: Arc<BuiltinAgents>,
     /// Stores pheromones.
     pub pheromones: Arc<Pheromones>,
     /// Probes agents.
@@ -90,7 +92,7 @@ impl ControlPlane for Services {
     }
 
     fn webhook_owner(&self, secret: &str) -> Option<Principal> {
-        self.push.told_by(secret).map(|(who, _)| who)
+        self.push.webhook_owner(secret).map(|(who, _)| who)
     }
 
     fn perform<'a>(
@@ -118,7 +120,7 @@ impl ControlPlane for Services {
     fn notify<'a>(
         &'a self,
         exchange: &'a Exchange,
-        wanted: Wanted<'a>,
+        wanted: PushRequest<'a>,
         answer: &'a Payload,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
@@ -135,7 +137,7 @@ impl ControlPlane for Services {
             agent: route.agent.as_ref().map(|agent| agent.name.clone()),
             caller: who.svid().to_owned(),
         };
-        self.teacher.decided(event, decided);
+        self.trainer.decided(event, decided);
     }
 
     fn changes(&self) -> ChangeCounts {

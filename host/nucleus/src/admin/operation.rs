@@ -3,18 +3,18 @@
 
 use super::Admin;
 use super::Services;
-use super::shown::AgentList;
+use super::views::AgentList;
 use crate::admin::openapi;
 use kgents_a2a::Address;
 use kgents_directory::Agent;
-use kgents_directory::Standing;
+use kgents_directory::SignatureStatus;
 use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::blocking;
 use kgents_exchange::exchange::rule;
 use kgents_exchange::exchange::{Done, bug};
-use kgents_exchange::ports::Asking;
 use kgents_exchange::ports::Route;
-use kgents_exchange::ports::{Action, Ask, Judgement, Resource};
+use kgents_exchange::ports::RouteRequest;
+use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_types::{
     Call, Failure, FailureKind, Operation, Payload, PheromoneDraft, RouteCall, SenseFilter, Target,
@@ -41,7 +41,7 @@ impl Services {
         match (&call.target, &call.operation) {
             (Target::Mesh, Operation::Card) => Some(self.cards.served(
                 mesh_card(base_url),
-                &Standing::Own,
+                &SignatureStatus::Own,
                 base_url,
             )),
             (Target::Mesh, Operation::CardKeys) => Some(self.cards.key_set()),
@@ -106,8 +106,8 @@ impl Admin {
         who: &Principal,
         draft: &PheromoneDraft,
     ) -> Result<Payload, Failure> {
-        let ask = Ask::emit(&draft.kind, draft.target.as_deref(), draft.intensity);
-        self.allow(it, who, ask, &draft.kind)?;
+        let ask = PolicyRequest::emit(&draft.kind, draft.target.as_deref(), draft.intensity);
+        self.authorize(it, who, ask, &draft.kind)?;
         self.intend(it).await?;
         let (signals, draft) = (Arc::clone(&self.services.pheromones), draft.clone());
         let (source, now) = (who.name().to_owned(), self.clock.now_ms());
@@ -125,16 +125,16 @@ impl Admin {
     ) -> Result<Payload, Failure> {
         let now = self.clock.now_ms();
         if let Some(kind) = &filter.kind {
-            let ask = Ask::new(Action::Sense, Resource::Pheromone(kind));
-            self.allow(it, who, ask, kind)?;
+            let ask = PolicyRequest::new(Action::Sense, Resource::Pheromone(kind));
+            self.authorize(it, who, ask, kind)?;
             return self.services.pheromones.sense(filter, &[], now);
         }
         let kinds = self.services.pheromones.kinds();
-        let asks: Vec<Ask<'_>> = kinds
+        let asks: Vec<PolicyRequest<'_>> = kinds
             .iter()
-            .map(|kind| Ask::new(Action::Sense, Resource::Pheromone(kind)))
+            .map(|kind| PolicyRequest::new(Action::Sense, Resource::Pheromone(kind)))
             .collect();
-        let judged = self.judge_all(who, &asks)?;
+        let judged = self.evaluate_all(who, &asks)?;
         let forbidden: Vec<&str> = kinds
             .iter()
             .zip(&judged)
@@ -143,8 +143,8 @@ impl Admin {
             .collect();
         if forbidden.len() == kinds.len() {
             // Nothing is in the air that they may sense: may they at all?
-            let ask = Ask::new(Action::Sense, Resource::Pheromone(EVERY_KIND));
-            self.allow(it, who, ask, EVERY_KIND)?;
+            let ask = PolicyRequest::new(Action::Sense, Resource::Pheromone(EVERY_KIND));
+            self.authorize(it, who, ask, EVERY_KIND)?;
         } else {
             it.judgement = judged.iter().find(|judgement| judgement.allowed).cloned();
         }
@@ -171,11 +171,11 @@ impl Admin {
         target: &Target,
     ) -> Result<Payload, Failure> {
         let agent = self.visible(it, who, target)?;
-        let original = agent.card.original().filter(|_| !agent.is_own());
+        let original = agent.card.original().filter(|_| !agent.is_builtin());
         // The mesh made a server's card, with the URL that the operator gave.
         let url = agent.card.interface().filter(|_| agent.card.is_server());
         let masked = |card: &Payload| {
-            let url = Payload::of(&super::shown::masked(&url?.url));
+            let url = Payload::of(&super::views::masked(&url?.url));
             let interface = card
                 .member("supportedInterfaces")?
                 .elements()
@@ -201,9 +201,14 @@ impl Admin {
         call: &Call,
         asked: &RouteCall,
     ) -> Result<Payload, Failure> {
-        let led = self.screen(it, who, call)?;
-        self.allow(it, who, Ask::new(Action::Ask, Resource::Mesh), "the mesh")?;
-        let asking = Asking {
+        let led = self.run_pre_route_rules(it, who, call)?;
+        self.authorize(
+            it,
+            who,
+            PolicyRequest::new(Action::Ask, Resource::Mesh),
+            "the mesh",
+        )?;
+        let asking = RouteRequest {
             text: &asked.text,
             context: asked.context_id.as_deref(),
             rule: led.as_ref().map(rule),
@@ -219,7 +224,7 @@ impl Admin {
         if let Some(agent) = &routed.decision.agent {
             it.judgement = Some(routed.judgement.clone());
             it.target.clone_from(agent);
-            self.screen_led(it, who, call, agent).await?;
+            self.run_post_route_rules(it, who, call, agent).await?;
         }
         Ok(Payload::of(&routed.shown(&it.event)))
     }
@@ -239,18 +244,18 @@ impl Admin {
     ) -> Result<Vec<Arc<Agent>>, Failure> {
         let directory = self.evidence.directory();
         let agents: Vec<&Arc<Agent>> = directory.agents().collect();
-        let asks: Vec<Ask<'_>> = agents
+        let asks: Vec<PolicyRequest<'_>> = agents
             .iter()
-            .map(|agent| Ask::new(Action::List, Resource::Agent(agent)))
+            .map(|agent| PolicyRequest::new(Action::List, Resource::Agent(agent)))
             .collect();
-        let judged = self.judge_all(who, &asks)?;
+        let judged = self.evaluate_all(who, &asks)?;
         // The trail names a policy that let something be seen, if any did.
         it.judgement = judged
             .iter()
             .find(|judgement| judgement.allowed)
             .or_else(|| judged.first())
             .cloned()
-            .or_else(|| Some(Judgement::none()));
+            .or_else(|| Some(PolicyDecision::none()));
         let seen = agents
             .into_iter()
             .zip(&judged)

@@ -7,11 +7,11 @@ use kgents_directory::unknown;
 use kgents_exchange::exchange::Done;
 use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::blocking;
-use kgents_exchange::exchange::{Wanted, unknown_webhook};
+use kgents_exchange::exchange::{PushRequest, unknown_webhook};
 use kgents_exchange::ownership::caller;
-use kgents_exchange::ports::{About, Action};
+use kgents_exchange::ports::{Action, CallContext};
 use kgents_exchange::principal::Principal;
-use kgents_exchange::task_page::{Standing, standing};
+use kgents_exchange::task_page::{TaskProgress, standing};
 use kgents_exchange::trace::TraceContext;
 use kgents_push::push::{Key, identified};
 use kgents_types::{
@@ -46,7 +46,7 @@ impl Admin {
                     .admits(&PushTarget::from_request(&push.params)?.url)?;
                 let config = identified(&push.params)?;
                 self.intend(it).await?;
-                let wanted = Wanted {
+                let wanted = PushRequest {
                     who,
                     agent: &agent,
                     config: &config,
@@ -112,7 +112,7 @@ impl Admin {
         let events = match done {
             Done::Events(events) => events,
             Done::Once(answer) => {
-                let wanted = Wanted {
+                let wanted = PushRequest {
                     who: &who,
                     agent: &agent,
                     config: &config,
@@ -128,7 +128,7 @@ impl Admin {
             futures_util::stream::unfold(state, |(exchange, mut events, mut wanted)| async {
                 let mut event = events.next().await?;
                 if let (Ok(first), Some((who, agent, config, trace))) = (&event, &wanted) {
-                    let wanted_of = Wanted {
+                    let wanted_of = PushRequest {
                         who,
                         agent,
                         config,
@@ -148,7 +148,7 @@ impl Admin {
     /// Begins to notify from the first answer that names a task; whether this one does.
     pub(super) async fn notify_from(
         &self,
-        wanted: Wanted<'_>,
+        wanted: PushRequest<'_>,
         answer: &Payload,
     ) -> Result<bool, Failure> {
         let facts = ResultMetadata::of(answer);
@@ -177,11 +177,11 @@ impl Admin {
     /// Keeps a configuration, and has the agent tell the mesh if it can.
     async fn notify_of(
         &self,
-        wanted: Wanted<'_>,
+        wanted: PushRequest<'_>,
         key: Key,
-        (standing, is_over): (Option<Standing>, bool),
+        (standing, is_over): (Option<TaskProgress>, bool),
     ) -> Result<Payload, Failure> {
-        let Wanted { agent, trace, .. } = wanted;
+        let PushRequest { agent, trace, .. } = wanted;
         let (who, config) = (wanted.who.clone(), wanted.config.clone());
         let (push, now_ms) = (Arc::clone(&self.services.push), self.clock.now_ms());
         let task = key.task.clone();
@@ -220,14 +220,14 @@ impl Admin {
         let (_, key) = self
             .services
             .push
-            .told_by(&notice.secret)
+            .webhook_owner(&notice.secret)
             .ok_or_else(unknown_webhook)?;
         let directory = self.evidence.directory();
         let agent = directory
             .agent(&key.agent)
             .ok_or_else(|| unknown(&key.agent))?;
         it.target.clone_from(&agent.name);
-        self.permit(it, who, agent, Action::ReadTask)?;
+        self.authorize_agent(it, who, agent, Action::ReadTask)?;
         it.agent = Some(agent.name.clone());
         if ResultMetadata::of(&notice.event).task_id.as_ref() != Some(&key.task) {
             let message = "the notification is not of the task that this address is for";
@@ -237,8 +237,8 @@ impl Admin {
         Ok(Done::Once(Payload::of(&json!({}))))
     }
 
-    fn about<'a>(&self, trace: &'a TraceContext) -> About<'a> {
-        About {
+    fn about<'a>(&self, trace: &'a TraceContext) -> CallContext<'a> {
+        CallContext {
             trace,
             extensions: None,
             activated: None,

@@ -2,9 +2,9 @@
 
 use super::Admin;
 use kgents_exchange::exchange::{Interaction, ReplyBody, blocking};
-use kgents_exchange::ports::{Action, Ask, Resource};
+use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
-use kgents_reflex_host::reflexes::Errand;
+use kgents_reflex_host::reflexes::ReflexCall;
 use kgents_types::{Failure, Payload};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -20,10 +20,10 @@ impl Admin {
         who: &Principal,
         name: Option<&str>,
     ) -> Result<Payload, Failure> {
-        self.allow(
+        self.authorize(
             it,
             who,
-            Ask::new(Action::Observe, Resource::Mesh),
+            PolicyRequest::new(Action::Observe, Resource::Mesh),
             "the mesh",
         )?;
         Ok(match name {
@@ -39,8 +39,8 @@ impl Admin {
         who: &Principal,
         name: &str,
     ) -> Result<Payload, Failure> {
-        let ask = Ask::new(Action::Overrule, Resource::Mesh);
-        self.allow(it, who, ask, "reflexes")?;
+        let ask = PolicyRequest::new(Action::Overrule, Resource::Mesh);
+        self.authorize(it, who, ask, "reflexes")?;
         // What callers make up stays out of the trail.
         if kgents_types::is_label(name) {
             it.target = format!("reflex:{name}");
@@ -53,7 +53,7 @@ impl Admin {
 
     /// Does what reflexes want done, for as long as the mesh runs; may be dropped at any
     /// moment. Each is a call like anybody's, with the reflex as the caller.
-    pub async fn run_errands(&self) {
+    pub async fn run_reflex_calls(&self) {
         let Some(mut errands) = self.services.reflexes.errands() else {
             return;
         };
@@ -70,10 +70,12 @@ impl Admin {
         }
     }
 
-    async fn run_errand(&self, errand: &Errand) {
+    async fn run_errand(&self, errand: &ReflexCall) {
         let (who, lineage) = (errand.who().clone(), errand.lineage.clone());
         // Nobody reads a card that would be rewritten to this address.
-        let reply = self.take_from(who, &errand.call, lineage, &"".into()).await;
+        let reply = self
+            .open_interaction(who, &errand.call, lineage, &"".into())
+            .await;
         if let ReplyBody::Once(Err(failure)) = reply.body {
             errand.failed(&failure, self.clock.now_ms());
         }

@@ -1,13 +1,13 @@
 //! Registers and removes agents for a caller of the API.
 
 use super::Admin;
-use super::shown::{RegisteredAgent, RemovedAgent};
+use super::views::{RegisteredAgent, RemovedAgent};
 use kgents_a2a::card::Card;
 use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_directory::Freshness;
 use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::blocking;
-use kgents_exchange::ports::{Action, Ask, Resource};
+use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_registry::registry::Entry;
 use kgents_types::{Binding, Failure, FailureKind, Payload, Registration, Target};
@@ -23,14 +23,14 @@ impl Admin {
     ) -> Result<Payload, Failure> {
         // May they at all? Asked before anything is fetched for them.
         let wanted = registration.name.as_deref().unwrap_or("*").to_owned();
-        let ask = Ask::new(Action::Register, Resource::AgentName(&wanted));
-        self.allow(it, who, ask, &wanted)?;
+        let ask = PolicyRequest::new(Action::Register, Resource::AgentName(&wanted));
+        self.authorize(it, who, ask, &wanted)?;
         self.intend(it).await?;
         let entry = self.entry(registration).await?;
         self.services.cards.admit(&entry.card).await?;
         if entry.name != wanted {
-            let ask = Ask::new(Action::Register, Resource::AgentName(&entry.name));
-            self.allow(it, who, ask, &entry.name)?;
+            let ask = PolicyRequest::new(Action::Register, Resource::AgentName(&entry.name));
+            self.authorize(it, who, ask, &entry.name)?;
         }
         it.target.clone_from(&entry.name);
         self.services.registry.check_unfiled(&entry.name)?;
@@ -149,10 +149,10 @@ impl Admin {
     ) -> Result<Payload, Failure> {
         let agent = self.visible(it, who, target)?;
         let name = agent.name.clone();
-        self.allow(
+        self.authorize(
             it,
             who,
-            Ask::new(Action::Remove, Resource::Agent(&agent)),
+            PolicyRequest::new(Action::Remove, Resource::Agent(&agent)),
             &name,
         )?;
         it.target.clone_from(&name);

@@ -6,7 +6,7 @@ use kgents_a2a::Skill;
 use kgents_directory::Agent;
 use kgents_engine::deciders::pheromone::KINDS;
 use kgents_exchange::exchange::Interaction;
-use kgents_exchange::ports::{Action, Ask, Judgement, Resource};
+use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, Payload};
 use serde_json::json;
@@ -21,21 +21,21 @@ impl Admin {
     pub(super) fn rights(&self, it: &mut Interaction, who: &Principal) -> Result<Payload, Failure> {
         let directory = self.evidence.directory();
         let agents: Vec<&Arc<Agent>> = directory.agents().collect();
-        let asks: Vec<Ask<'_>> = agents
+        let asks: Vec<PolicyRequest<'_>> = agents
             .iter()
             .flat_map(|agent| {
                 [Action::List, Action::Invoke]
-                    .map(|action| Ask::new(action, Resource::Agent(agent)))
+                    .map(|action| PolicyRequest::new(action, Resource::Agent(agent)))
             })
             .collect();
-        let judged = self.judge_all(who, &asks)?;
+        let judged = self.evaluate_all(who, &asks)?;
         it.judgement = judged
             .iter()
             .find(|judgement| judgement.allowed)
             .or_else(|| judged.first())
             .cloned()
-            .or_else(|| Some(Judgement::none()));
-        let allowed = |judgement: Option<&Judgement>| judgement.is_some_and(|j| j.allowed);
+            .or_else(|| Some(PolicyDecision::none()));
+        let allowed = |judgement: Option<&PolicyDecision>| judgement.is_some_and(|j| j.allowed);
         let shown: Vec<_> = agents
             .iter()
             .zip(judged.chunks(2))
@@ -56,21 +56,24 @@ impl Admin {
             let names = ledger.accounts().map(|(name, _)| name.to_owned());
             names.take(ACCOUNTS_MAX).collect()
         });
-        let mut asks: Vec<Ask<'_>> = [Action::Ask, Action::Observe, Action::Teach]
-            .map(|action| Ask::new(action, Resource::Mesh))
+        let mut asks: Vec<PolicyRequest<'_>> = [Action::Ask, Action::Observe, Action::Teach]
+            .map(|action| PolicyRequest::new(action, Resource::Mesh))
             .into();
         for account in &accounts {
-            asks.push(Ask::new(Action::Balance, Resource::Account(account)));
-            asks.push(Ask {
+            asks.push(PolicyRequest::new(
+                Action::Balance,
+                Resource::Account(account),
+            ));
+            asks.push(PolicyRequest {
                 tokens: Some(1),
-                ..Ask::new(Action::Allocate, Resource::Account(account))
+                ..PolicyRequest::new(Action::Allocate, Resource::Account(account))
             });
         }
         for kind in KINDS {
-            asks.push(Ask::emit(kind, None, None));
-            asks.push(Ask::new(Action::Sense, Resource::Pheromone(kind)));
+            asks.push(PolicyRequest::emit(kind, None, None));
+            asks.push(PolicyRequest::new(Action::Sense, Resource::Pheromone(kind)));
         }
-        let judged = self.judge_all(who, &asks)?;
+        let judged = self.evaluate_all(who, &asks)?;
         let allowed = asks
             .iter()
             .zip(&judged)
@@ -100,7 +103,7 @@ impl Admin {
             "description": agent.card.description,
             "revision": agent.revision,
             "health": agent.status().name(),
-            "own": agent.is_own(),
+            "own": agent.is_builtin(),
             "invoke": invoke,
             "skills": skills,
             "is_server": is_server,

@@ -182,7 +182,7 @@ impl Admin {
             headers: Vec::new(),
         };
         match self
-            .take_from(who, &call, Lineage::default(), &"".into())
+            .open_interaction(who, &call, Lineage::default(), &"".into())
             .await
             .body
         {

@@ -20,7 +20,7 @@ impl Nucleus {
                 .services
                 .cards
                 .tend(&self.registry, &self.exchange.clock),
-            self.admin.run_errands(),
+            self.admin.run_reflex_calls(),
             self.admin.watch_tasks(),
             self.reflexes.tend(),
             self.keep_servers(),

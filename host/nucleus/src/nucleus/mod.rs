@@ -19,12 +19,12 @@ use kgents_exchange::clock::{Clock, SystemClock};
 use kgents_exchange::exchange::{Exchange, Limits, Parts};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports;
-use kgents_exchange::ports::{Audit, Evidence, Policy};
+use kgents_exchange::ports::{Audit, Catalog, Policy};
 use kgents_history::{History, Limits as HistoryLimits};
 use kgents_identity as identity;
-use kgents_identity::Door;
+use kgents_identity::Authenticator;
 use kgents_identity::{Authority, Issuer, IssuerSettings};
-use kgents_learning::learning::Teacher;
+use kgents_learning::learning::Trainer;
 use kgents_push::metrics::PushMetrics;
 use kgents_push::push;
 use kgents_push::push::{Pace, Push};
@@ -35,15 +35,15 @@ use kgents_registry::cards;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::registry::{Encode, Entry, Registry};
-use kgents_routing::decisions;
-use kgents_routing::decisions::Decisions;
+use kgents_routing::route_cache as decisions;
+use kgents_routing::route_cache::RouteCache;
 use kgents_routing::routing;
-use kgents_routing::routing::{Keeping, Routing};
+use kgents_routing::routing::{HistoryConfig, Routing};
 use kgents_store::journal;
 use kgents_store::journal::Journal;
 use kgents_store::store;
 use kgents_types::Failure;
-use kgents_upstream::dial::{Allow, Courier, Dialler, Timeouts};
+use kgents_upstream::dial::{Allow, Timeouts, UpstreamClient, WebhookClient};
 use state::State;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -89,14 +89,14 @@ pub struct Settings {
     /// How decisions are remembered.
     pub decisions: decisions::Settings,
     /// What is kept of questions, to try changes on; none: nothing.
-    pub history: Option<Kept>,
+    pub history: Option<HistorySettings>,
     /// The encoder, if there is one: the installed model, or an endpoint.
     pub encoder: Option<Arc<dyn Encode>>,
 }
 
 /// How much of the past is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct HistorySettings {
     /// How long, and how many bytes.
     pub limits: HistoryLimits,
     /// Whether questions' words are kept too, sealed with a key of their caller's.
@@ -132,13 +132,13 @@ pub enum Error {
     Tls(#[source] std::io::Error),
     /// Where decisions are shared.
     #[error("`decisions.shared` in mesh.yaml cannot be used")]
-    Decisions(#[source] decisions::Error),
+    RouteCache(#[source] decisions::Error),
     /// The thread that wakes reflexes.
     #[error("the system gives no thread for the reflexes")]
     Reflexes(#[source] std::io::Error),
     /// The thread that learns.
     #[error("the system gives no thread to learn from the cards")]
-    Teacher(#[source] std::io::Error),
+    Trainer(#[source] std::io::Error),
 }
 
 impl Error {
@@ -153,9 +153,9 @@ impl Error {
             Self::Card(failure) => failure.kind.code(),
             Self::Keyring(_) => "signing-key",
             Self::Tls(_) => "tls",
-            Self::Decisions(_) => "decisions",
+            Self::RouteCache(_) => "decisions",
             Self::Reflexes(_) => "reflexes",
-            Self::Teacher(_) => "teacher",
+            Self::Trainer(_) => "teacher",
         }
     }
 }
@@ -177,12 +177,12 @@ pub struct Nucleus {
     /// What the probes say.
     pub health: Arc<Health>,
     /// What cards and people teach.
-    pub teacher: Arc<Teacher>,
+    pub trainer: Arc<Trainer>,
     /// Rules that act by themselves.
     pub reflexes: Arc<Reflexes>,
     /// Where the past is kept, if it is.
     pub history: Option<History>,
-    decisions: Arc<Decisions>,
+    decisions: Arc<RouteCache>,
     issuer: Option<Arc<Issuer>>,
     log: Log,
 }
@@ -200,29 +200,29 @@ impl Nucleus {
     ) -> Result<Self, Error> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let (settings, state) = State::open(settings, deciders, &clock)?;
-        let teacher = Arc::new(state.teacher(deciders)?);
+        let trainer = Arc::new(state.trainer(deciders)?);
         let decisions = state.decisions(&settings.decisions)?;
         let history = history(&settings, &clock, metrics);
         let mut routing = Routing::new(routing::Parts {
             router: deciders.router.clone(),
-            evidence: Arc::clone(&state.evidence) as Arc<dyn Evidence>,
+            evidence: Arc::clone(&state.evidence) as Arc<dyn Catalog>,
             policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
-            model: Arc::clone(&teacher) as Arc<dyn kgents_routing::model::ModelSource>,
+            model: Arc::clone(&trainer) as Arc<dyn kgents_routing::model::ModelSource>,
             decisions: Arc::clone(&decisions),
             trust_domain: settings.trust_domain.clone(),
             cluster: settings.cluster.clone(),
             accept: settings.accept,
         });
         let keeping = history.clone().zip(settings.history);
-        let keeping = keeping.map(|(history, kept)| Keeping {
+        let keeping = keeping.map(|(history, kept)| HistoryConfig {
             history,
             has_text: kept.has_text,
         });
         if let Some(keeping) = keeping.clone() {
             routing = routing.keeping(keeping);
         }
-        let dialler = Arc::new(
-            Dialler::new(
+        let client = Arc::new(
+            UpstreamClient::new(
                 settings.allow,
                 settings.timeouts,
                 Arc::clone(&state.authority) as Arc<dyn ports::SvidIssuer>,
@@ -235,18 +235,18 @@ impl Nucleus {
             &keys,
             &settings.cards,
             Arc::clone(&state.trust),
-            Arc::clone(&dialler) as Arc<dyn ports::Dial>,
+            Arc::clone(&client) as Arc<dyn ports::Upstream>,
             clock.now_ms(),
         )?);
         let health = Arc::new(Health::new(
             deciders.health.clone(),
-            Arc::clone(&dialler) as Arc<dyn kgents_upstream::Probe>,
+            Arc::clone(&client) as Arc<dyn kgents_upstream::Probe>,
             Arc::clone(&state.registry),
             Arc::clone(&clock),
             settings.probe_every,
         ));
         state.registry.embedder().metrics().register(metrics);
-        RoutingMetrics::register(&decisions, &teacher, metrics);
+        RoutingMetrics::register(&decisions, &trainer, metrics);
         let counted = ReflexMetrics::default();
         counted.register(metrics);
         let pushed = PushMetrics::default();
@@ -266,7 +266,7 @@ impl Nucleus {
             keeping,
         }));
         reflexes.start().map_err(Error::Reflexes)?;
-        let notify = Courier::new(settings.notify, settings.timeouts.connect);
+        let notify = WebhookClient::new(settings.notify, settings.timeouts.connect);
         let push = Push::open(
             state.store(),
             Arc::new(notify.map_err(Error::Tls)?),
@@ -281,7 +281,7 @@ impl Nucleus {
         let issuer = settings.issuer;
         let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
         let services = Services {
-            identity: Arc::new(Door {
+            identity: Arc::new(Authenticator {
                 authority: Arc::clone(&state.authority),
                 issuer: issuer.clone(),
                 anonymous: settings.anonymous,
@@ -289,7 +289,7 @@ impl Nucleus {
             cards,
             routing: Arc::new(routing),
             registry: Arc::clone(&state.registry),
-            teacher: Arc::clone(&teacher),
+            trainer: Arc::clone(&trainer),
             own: Arc::new(state.own(deciders)),
             pheromones,
             health: Arc::clone(&health),
@@ -301,11 +301,11 @@ impl Nucleus {
             router: Arc::clone(&services.routing) as Arc<dyn ports::Router>,
             interceptor: Arc::clone(&reflexes) as Arc<dyn ports::Interceptor>,
             control: Arc::new(services.clone()),
-            evidence: Arc::clone(&state.evidence) as Arc<dyn Evidence>,
+            evidence: Arc::clone(&state.evidence) as Arc<dyn Catalog>,
             policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
             budget: Arc::clone(&state.journal) as Arc<dyn ports::Budget>,
             audit: Arc::clone(&state.journal) as Arc<dyn Audit>,
-            dial: dialler,
+            dial: client,
             clock,
             random: Arc::new(ports::FastRandom),
             metrics,
@@ -324,7 +324,7 @@ impl Nucleus {
             registry: state.registry,
             journal: state.journal,
             health,
-            teacher,
+            trainer,
             reflexes,
             history,
             decisions,

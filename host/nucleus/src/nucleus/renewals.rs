@@ -7,7 +7,7 @@ use super::background::interval;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kgents_a2a::card::Card;
-use kgents_directory::Standing;
+use kgents_directory::SignatureStatus;
 use kgents_directory::{Agent, Freshness};
 use kgents_types::{Failure, FailureKind, Payload};
 use kgents_upstream::endpoint;
@@ -104,7 +104,7 @@ fn unsigned(card: &Payload) -> Payload {
 ///
 /// # Errors
 /// `Refused`, with what tells them apart.
-fn is_of(agent: &Agent, card: &Card, standing: &Standing) -> Result<(), Failure> {
+fn is_of(agent: &Agent, card: &Card, standing: &SignatureStatus) -> Result<(), Failure> {
     let refused = |message: String| Err(Failure::new(FailureKind::Refused, message));
     if card.name != agent.card.name {
         return refused(format!("`name`: it is the card of `{}` now", card.name));

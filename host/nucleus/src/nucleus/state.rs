@@ -1,22 +1,22 @@
 //! What lies in the data folder, opened, and what stands on it.
 
 use super::{Error, Settings};
-use crate::evidence::LocalEvidence;
-use crate::own::{self, Own};
+use crate::builtin_agents::{self, BuiltinAgents};
+use crate::catalog::LocalCatalog;
 use kgents_audit::{FsDisk, Keys, Log};
 use kgents_authorization::PolicyStore;
 use kgents_engine::Deciders;
 use kgents_exchange::clock::Clock;
-use kgents_exchange::ports::{Evidence, Policy};
+use kgents_exchange::ports::{Catalog, Policy};
 use kgents_history::History;
 use kgents_identity::Authority;
 use kgents_learn::Table;
-use kgents_learning::learning::{Feedback, Teacher};
+use kgents_learning::learning::{Feedback, Trainer};
 use kgents_pheromone_store::Pheromones;
 use kgents_registry::registry::{Embedder, Registry};
 use kgents_registry::trust::Trust;
-use kgents_routing::decisions;
-use kgents_routing::decisions::{Decisions, Redis, Shared, Steps};
+use kgents_routing::route_cache as decisions;
+use kgents_routing::route_cache::{Redis, RouteCache, Shared, Steps};
 use kgents_store::journal::Journal;
 use kgents_store::store::Store;
 use kgents_store::store::TaskStore;
@@ -31,7 +31,7 @@ pub(super) struct State {
     pub(super) policies: Arc<PolicyStore>,
     pub(super) registry: Arc<Registry>,
     pub(super) journal: Arc<Journal>,
-    pub(super) evidence: Arc<LocalEvidence>,
+    pub(super) evidence: Arc<LocalCatalog>,
     pub(super) log: Log,
 }
 
@@ -58,7 +58,7 @@ impl State {
             Arc::clone(&store),
             embedder,
             &settings.cluster,
-            own::cards()?,
+            builtin_agents::cards()?,
         )?);
         let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
         let log = open_log(data, &settings.cluster, clock)?;
@@ -69,7 +69,7 @@ impl State {
             &settings.budgets,
             Arc::clone(clock),
         )?);
-        let evidence = Arc::new(LocalEvidence::new(
+        let evidence = Arc::new(LocalCatalog::new(
             Arc::clone(&registry),
             tasks,
             settings.fallback.take(),
@@ -87,11 +87,11 @@ impl State {
         Ok((settings, state))
     }
 
-    pub(super) fn own(&self, deciders: &Deciders) -> Own {
-        Own {
+    pub(super) fn own(&self, deciders: &Deciders) -> BuiltinAgents {
+        BuiltinAgents {
             agents: deciders.agents.clone(),
             journal: Arc::clone(&self.journal),
-            evidence: Arc::clone(&self.evidence) as Arc<dyn Evidence>,
+            evidence: Arc::clone(&self.evidence) as Arc<dyn Catalog>,
             policy: Arc::clone(&self.policies) as Arc<dyn Policy>,
         }
     }
@@ -100,17 +100,17 @@ impl State {
         Arc::clone(&self.store)
     }
 
-    pub(super) fn teacher(&self, deciders: &Deciders) -> Result<Teacher, Error> {
+    pub(super) fn trainer(&self, deciders: &Deciders) -> Result<Trainer, Error> {
         let feedback = Feedback::open(Arc::clone(&self.store))?;
         let (registry, router) = (Arc::clone(&self.registry), deciders.router.clone());
-        Teacher::start(registry, feedback, router).map_err(Error::Teacher)
+        Trainer::start(registry, feedback, router).map_err(Error::Trainer)
     }
 
     /// The memory of decisions, which hears of every change of the cards.
     pub(super) fn decisions(
         &self,
         settings: &decisions::Settings,
-    ) -> Result<Arc<Decisions>, Error> {
+    ) -> Result<Arc<RouteCache>, Error> {
         let encode = match Table::shipped() {
             Ok(table) => {
                 let encode = move |text: &str| Steps::of(&table.encode(text));
@@ -122,11 +122,11 @@ impl State {
             }
         };
         let shared = settings.shared.as_ref().map(|url| {
-            let redis = Redis::new(url).map_err(Error::Decisions)?;
+            let redis = Redis::new(url).map_err(Error::RouteCache)?;
             Ok::<_, Error>(Arc::new(redis) as Arc<dyn Shared>)
         });
         let directory = self.registry.directory();
-        let decisions = Decisions::new(settings.entries, &directory, encode, shared.transpose()?);
+        let decisions = RouteCache::new(settings.entries, &directory, encode, shared.transpose()?);
         let decisions = Arc::new(decisions);
         let (hears, registry) = (Arc::clone(&decisions), Arc::downgrade(&self.registry));
         self.registry.on_change(Box::new(move || {

@@ -1,10 +1,10 @@
 //! What was decided before and what was learnt, as of each scrape: read where it is
 //! counted, so that no figure is a copy that lags behind.
 
-use kgents_learning::learning::{State, Teacher};
-use kgents_routing::decisions::{Counts, Decisions};
-use kgents_routing::model::Learnt;
+use kgents_learning::learning::{State, Trainer};
 use kgents_routing::model::ModelSource;
+use kgents_routing::model::TrainedModel;
+use kgents_routing::route_cache::{Counts, RouteCache};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -17,16 +17,16 @@ use std::sync::{Arc, Weak};
 /// The memory of decisions and the model in force. Keeps neither alive: once the
 /// mesh is closed there is nothing to tell of them.
 pub struct RoutingMetrics {
-    decisions: Weak<Decisions>,
-    teacher: Weak<Teacher>,
+    decisions: Weak<RouteCache>,
+    trainer: Weak<Trainer>,
 }
 
 impl RoutingMetrics {
     /// Registers them.
-    pub fn register(decisions: &Arc<Decisions>, teacher: &Arc<Teacher>, registry: &mut Registry) {
+    pub fn register(decisions: &Arc<RouteCache>, trainer: &Arc<Trainer>, registry: &mut Registry) {
         registry.register_collector(Box::new(Self {
             decisions: Arc::downgrade(decisions),
-            teacher: Arc::downgrade(teacher),
+            trainer: Arc::downgrade(trainer),
         }));
     }
 }
@@ -43,9 +43,9 @@ impl Collector for RoutingMetrics {
         if let Some(decisions) = self.decisions.upgrade() {
             page.remembered(&decisions.counts())?;
         }
-        if let Some(teacher) = self.teacher.upgrade() {
-            page.model(teacher.learnt().as_deref())?;
-            page.state(teacher.standing().state)?;
+        if let Some(trainer) = self.trainer.upgrade() {
+            page.model(trainer.learnt().as_deref())?;
+            page.state(trainer.standing().state)?;
         }
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Page<'_> {
         )
     }
 
-    fn model(&mut self, learnt: Option<&Learnt>) -> Result<(), Error> {
+    fn model(&mut self, learnt: Option<&TrainedModel>) -> Result<(), Error> {
         let report = learnt.map(|learnt| &learnt.model.report);
         self.gauge(
             "kgents_router_model_number",
@@ -197,7 +197,7 @@ impl Page<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_routing::decisions::SharedCounts;
+    use kgents_routing::route_cache::SharedCounts;
     use prometheus_client::encoding::text::encode;
 
     #[derive(Debug)]
@@ -264,7 +264,7 @@ mod tests {
     fn a_mesh_that_is_closed_has_nothing_to_tell() {
         let page = page(Box::new(RoutingMetrics {
             decisions: Weak::new(),
-            teacher: Weak::new(),
+            trainer: Weak::new(),
         }));
         assert_eq!(page, "# EOF\n");
     }

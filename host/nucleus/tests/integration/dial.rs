@@ -8,14 +8,14 @@ use kgents_a2a::Card;
 use kgents_directory::{Agent, Freshness};
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::clock::{Clock, SystemClock};
-use kgents_exchange::ports::{About, Answer, Dial};
+use kgents_exchange::ports::{Answer, CallContext, Upstream};
 use kgents_exchange::trace::TraceContext;
 use kgents_identity::Authority;
 use kgents_registry::registry::{Embedder, Entry, Registry};
 use kgents_store::store::Store;
 use kgents_types::{FailureKind, McpCall, Message, Operation, Payload};
 use kgents_upstream::Probe;
-use kgents_upstream::dial::{Allow, Dialler, Rule, Timeouts};
+use kgents_upstream::dial::{Allow, Rule, Timeouts, UpstreamClient};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -90,7 +90,7 @@ impl Server {
 }
 
 struct World {
-    dialler: Dialler,
+    dialler: UpstreamClient,
     authority: Arc<Authority>,
     agent: Arc<Agent>,
     dir: tempfile::TempDir,
@@ -113,7 +113,7 @@ fn world_at(
         answer: PATIENCE,
         probe: HASTE,
     };
-    let dialler = Dialler::new(
+    let dialler = UpstreamClient::new(
         Allow::new(rules.to_vec()),
         timeouts,
         authority.clone(),
@@ -164,7 +164,7 @@ impl World {
             Some("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"),
             [7; 24],
         );
-        let about = About {
+        let about = CallContext {
             trace: &trace,
             extensions: Some("https://example.com/ext"),
             activated: None,
@@ -568,7 +568,7 @@ fn program(command: &[&str]) -> World {
         probe: PATIENCE,
     };
     let (allow, clock) = (Allow::new(Vec::new()), Arc::new(SystemClock));
-    let dialler = Dialler::new(allow, timeouts, authority.clone(), clock);
+    let dialler = UpstreamClient::new(allow, timeouts, authority.clone(), clock);
     World {
         dialler: dialler.unwrap(),
         authority,

@@ -5,10 +5,10 @@ use kgents_a2a::Card;
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
 use kgents_learn::RANKED_MAX;
-use kgents_learning::learning::{Feedback, Saying, State, Taught, Teacher};
+use kgents_learning::learning::{Feedback, Saying, State, Taught, Trainer};
 use kgents_registry::registry::{Embedder, Encode, EncodeError, Entry, Registry};
-use kgents_routing::model::Learnt;
 use kgents_routing::model::ModelSource;
+use kgents_routing::model::TrainedModel;
 use kgents_store::store::Store;
 use kgents_types::{FeedbackDraft, Payload, Verdict};
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ fn components() -> PathBuf {
 /// A registry, and a teacher that learns from it.
 struct School {
     registry: Arc<Registry>,
-    teacher: Teacher,
+    trainer: Trainer,
 }
 
 impl School {
@@ -63,9 +63,9 @@ impl School {
             encoder.is_stalled.store(true, Ordering::Relaxed);
         }
         let feedback = Feedback::open(store).unwrap();
-        let teacher = Teacher::start(Arc::clone(&registry), feedback, ROUTER.clone()).unwrap();
-        teacher.begin();
-        Self { registry, teacher }
+        let trainer = Trainer::start(Arc::clone(&registry), feedback, ROUTER.clone()).unwrap();
+        trainer.begin();
+        Self { registry, trainer }
     }
 
     fn put(&self, name: &str, examples: &[&str]) {
@@ -73,14 +73,14 @@ impl School {
     }
 
     fn settle(&self) {
-        until(|| self.teacher.is_settled());
+        until(|| self.trainer.is_settled());
     }
 
-    fn settled(&self) -> Arc<Learnt> {
+    fn settled(&self) -> Arc<TrainedModel> {
         self.settle();
-        let standing = self.teacher.standing();
+        let standing = self.trainer.standing();
         assert_eq!(standing.state, State::Learnt, "{standing:?}");
-        self.teacher.learnt().unwrap()
+        self.trainer.learnt().unwrap()
     }
 
     /// Four agents that have little in common.
@@ -174,14 +174,14 @@ fn until(so: impl Fn() -> bool) {
 }
 
 /// The agent that a model finds best, and how sure it is.
-fn judged(learnt: &Learnt, text: &str) -> (String, f32) {
+fn judged(learnt: &TrainedModel, text: &str) -> (String, f32) {
     let vectors = kgents_routing::model::vectors(learnt.model.vectors(text, None));
     let ranked = learnt.router.rank(&vectors, RANKED_MAX as u32).unwrap();
     let judged = learnt.router.judge(&vectors, &ranked).unwrap().unwrap();
     (judged.agents[0].agent.clone(), judged.agents[0].confidence)
 }
 
-fn best(learnt: &Learnt, text: &str) -> String {
+fn best(learnt: &TrainedModel, text: &str) -> String {
     judged(learnt, text).0
 }
 
@@ -215,7 +215,7 @@ fn what_cards_say_is_learnt_and_a_new_card_is_learnt_as_a_change() {
         ],
     );
     let second = school.settled();
-    let revision = |learnt: &Learnt| learnt.revision.load(Ordering::Relaxed);
+    let revision = |learnt: &TrainedModel| learnt.revision.load(Ordering::Relaxed);
     assert!(second.number > first.number && revision(&second) > revision(&first));
     assert_eq!(best(&second, "cook a soup with rice"), "kitchen");
     assert_eq!(best(&second, "is it going to rain on Sunday"), "weather");
@@ -295,8 +295,8 @@ fn while_the_encoder_stalls_a_model_by_words_alone_is_in_force() {
     let entries = vec![entry("weather", &rain), entry("music", &songs)];
     let encoder = Arc::new(Stalling::default());
     let school = School::open_with(&dir, Some(Arc::clone(&encoder)), entries);
-    until(|| school.teacher.learnt().is_some());
-    let first = school.teacher.learnt().unwrap();
+    until(|| school.trainer.learnt().is_some());
+    let first = school.trainer.learnt().unwrap();
     assert_eq!(first.model.report.encoder, None);
     assert_eq!(best(&first, "is it going to rain on Sunday"), "weather");
     encoder.is_stalled.store(false, Ordering::Relaxed);
@@ -345,24 +345,24 @@ fn an_operators_file_teaches_and_is_forgotten_with_the_file() {
         agent: "later".into(),
         ..Taught::default()
     };
-    school.teacher.teach(vec![file, strange]);
+    school.trainer.teach(vec![file, strange]);
     let after = school.settled();
     assert!(after.number > before.number);
     assert!(
         school
-            .teacher
+            .trainer
             .rejections()
             .rejects("play some jazz", "bank")
     );
-    assert_eq!(school.teacher.standing().unknown.len(), 1);
-    let lines = |learnt: &Learnt| learnt.model.report.lines;
+    assert_eq!(school.trainer.standing().unknown.len(), 1);
+    let lines = |learnt: &TrainedModel| learnt.model.report.lines;
     assert_eq!(lines(&after), lines(&before) + 3);
-    school.teacher.teach(Vec::new());
+    school.trainer.teach(Vec::new());
     let healed = school.settled();
     assert_eq!(lines(&healed), lines(&before));
     // Anew, and no change of what the file may have spoilt.
     assert_eq!(healed.model.report.changes, 0);
-    assert!(school.teacher.rejections().is_empty());
+    assert!(school.trainer.rejections().is_empty());
 }
 
 #[test]
@@ -384,21 +384,21 @@ fn feedback_counts_at_once_and_no_more_once_it_is_taken_back() {
         text: Some("I want to see the Alps".into()),
         agent: Some("weather".into()),
     };
-    school.teacher.give(&saying, wrong).unwrap();
+    school.trainer.give(&saying, wrong).unwrap();
     let is_out = |school: &School| {
-        let rejections = school.teacher.rejections();
+        let rejections = school.trainer.rejections();
         rejections.rejects("i want to see the alps", "weather")
     };
     assert!(is_out(&school), "before it is learnt");
-    let at_once = school.teacher.rejections();
+    let at_once = school.trainer.rejections();
     assert_eq!(school.settled().model.report.lines, lines + 1);
-    let learnt = school.teacher.rejections();
+    let learnt = school.trainer.rejections();
     assert!(Arc::ptr_eq(&at_once, &learnt), "worked out once");
     drop(school);
     let school = School::open(&dir);
     assert!(is_out(&school), "from the start on");
     school.settled();
-    school.teacher.undo("f1").unwrap();
+    school.trainer.undo("f1").unwrap();
     assert!(!is_out(&school));
     assert_eq!(school.settled().model.report.lines, lines);
 }
@@ -437,10 +437,10 @@ fn a_flood_of_one_caller_changes_nothing_that_the_cards_support() {
             text: Some(format!("{question} {} {n}", frames[n % frames.len()])),
             agent: Some(agent.into()),
         };
-        school.teacher.give(&saying, lie).unwrap();
+        school.trainer.give(&saying, lie).unwrap();
     }
     school.settle();
-    let after = school.teacher.learnt().unwrap();
+    let after = school.trainer.learnt().unwrap();
     for (agent, question) in ASKED {
         let (was, is) = (judged(&before, question), judged(&after, question));
         assert_eq!((&*was.0, &*is.0), (agent, agent), "{question}");
@@ -494,8 +494,8 @@ fn more_routes_than_are_learnt_leave_no_model_and_fewer_bring_one_back() {
     };
     school.registry.put((0..16).map(entry).collect()).unwrap();
     school.settle();
-    assert_eq!(school.teacher.standing().state, State::TooLarge);
-    assert!(school.teacher.learnt().is_none());
+    assert_eq!(school.trainer.standing().state, State::TooLarge);
+    assert!(school.trainer.learnt().is_none());
     for n in 0..16 {
         school.registry.remove(&format!("many{n}")).unwrap();
     }
@@ -507,7 +507,7 @@ fn an_empty_mesh_and_one_agent_are_no_trouble() {
     let dir = tempfile::tempdir().unwrap();
     let school = School::open(&dir);
     school.settle();
-    assert_ne!(school.teacher.standing().state, State::Failed);
+    assert_ne!(school.trainer.standing().state, State::Failed);
     school.put("one", &["say hello", "say good morning"]);
     assert_eq!(best(&school.settled(), "hello"), "one");
 }

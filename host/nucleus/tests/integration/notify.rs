@@ -1,9 +1,9 @@
 //! Notifications against real sockets: what whoever is notified gets to see, and where
 //! the mesh does not go, however it is asked to.
 
-use kgents_exchange::ports::{Notify, Unsent};
+use kgents_exchange::ports::{DeliveryError, WebhookSender};
 use kgents_types::{Payload, PushTarget};
-use kgents_upstream::dial::{Allow, Courier, Rule};
+use kgents_upstream::dial::{Allow, Rule, WebhookClient};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -53,8 +53,8 @@ fn status(status: &str) -> String {
     format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
 }
 
-async fn post(rules: &[Rule], target: Value) -> Result<(), Unsent> {
-    let courier = Courier::new(Allow::new(rules.to_vec()), PATIENCE).unwrap();
+async fn post(rules: &[Rule], target: Value) -> Result<(), DeliveryError> {
+    let courier = WebhookClient::new(Allow::new(rules.to_vec()), PATIENCE).unwrap();
     let target = PushTarget::of(&Payload::of(&target)).ok().unwrap();
     let event = Payload::of(&json!({ "task": { "id": "t1" } }));
     courier.notify(&target, &event).await
@@ -100,11 +100,15 @@ async fn nobody_inside_is_called_by_address_or_by_name() {
     ] {
         let target = json!({ "url": format!("http://{host}:{port}/") });
         let began = Instant::now();
-        assert_eq!(post(&[], target).await, Err(Unsent::Forbidden), "{host}");
+        assert_eq!(
+            post(&[], target).await,
+            Err(DeliveryError::Forbidden),
+            "{host}"
+        );
         assert!(began.elapsed() < PATIENCE / 6, "{host} was tried");
     }
     assert_eq!(server.connections.load(Ordering::SeqCst), 0);
-    let courier = Courier::new(Allow::default(), PATIENCE).unwrap();
+    let courier = WebhookClient::new(Allow::default(), PATIENCE).unwrap();
     for (url, named) in [
         ("http://169.254.169.254/latest", "169.254.169.254"),
         ("http://[::1]/", "::1"),
@@ -129,13 +133,13 @@ async fn the_mesh_is_not_called_by_itself_whatever_its_name() {
     for own in ["127.0.0.1", "0.0.0.0"] {
         let own = format!("{own}:{}", server.port).parse().unwrap();
         let allow = Allow::new(vec![Rule::Loopback]).except(vec![own]);
-        let courier = Courier::new(allow, PATIENCE).unwrap();
+        let courier = WebhookClient::new(allow, PATIENCE).unwrap();
         // A name to the URL, which is resolved to 127.0.0.1.
         let url = format!("http://2130706433:{}/", server.port);
         let target = PushTarget::of(&Payload::of(&json!({ "url": url })));
         let event = Payload::of(&json!({}));
         let sent = courier.notify(&target.ok().unwrap(), &event).await;
-        assert_eq!(sent, Err(Unsent::Forbidden), "{own}");
+        assert_eq!(sent, Err(DeliveryError::Forbidden), "{own}");
     }
     assert!(server.seen.lock().unwrap().is_empty());
 }
@@ -148,10 +152,10 @@ async fn a_redirect_is_a_refusal_and_an_answer_without_end_is_not_read() {
         inside.port
     );
     for (answer, expected) in [
-        (away.as_str(), Err(Unsent::Refused)),
-        ("404 Not Found", Err(Unsent::Refused)),
-        ("429 Too Many Requests", Err(Unsent::Unreachable)),
-        ("503 Service Unavailable", Err(Unsent::Unreachable)),
+        (away.as_str(), Err(DeliveryError::Refused)),
+        ("404 Not Found", Err(DeliveryError::Refused)),
+        ("429 Too Many Requests", Err(DeliveryError::Unreachable)),
+        ("503 Service Unavailable", Err(DeliveryError::Unreachable)),
         ("201 Created", Ok(())),
     ] {
         let server = server(status(answer), false).await;

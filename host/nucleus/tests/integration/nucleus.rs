@@ -7,7 +7,7 @@ use kgents_directory::Status;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{AllFiles, Deciders, Engine, EngineConfig};
 use kgents_exchange::clock::{Clock, SystemClock};
-use kgents_exchange::exchange::{Arrival, ReplyBody};
+use kgents_exchange::exchange::{InboundCall, ReplyBody};
 use kgents_identity::Grant;
 use kgents_nucleus::nucleus::{Nucleus, Settings};
 use kgents_registry::registry::Entry;
@@ -66,7 +66,7 @@ fn start(dir: &Path) -> Nucleus {
             window: Window::Total,
         }],
         cards: kgents_registry::cards::Settings::default(),
-        decisions: kgents_routing::decisions::Settings::default(),
+        decisions: kgents_routing::route_cache::Settings::default(),
         history: None,
         encoder: None,
     };
@@ -101,7 +101,7 @@ async fn say(nucleus: &Nucleus, who: &str, agent: &str, text: &str) -> Result<Pa
         extensions: None,
         headers: Vec::new(),
     };
-    let arrival = Arrival {
+    let arrival = InboundCall {
         call: Ok(call),
         token: Some(token.unwrap()),
         base_url: "http://mesh.example".into(),

@@ -8,19 +8,19 @@ use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::deciders::router::Decision;
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
-use kgents_exchange::ports::{Action, Ask, Evidence as _, Policy, Resource};
-use kgents_exchange::ports::{Asking, Rule};
+use kgents_exchange::ports::{Action, Catalog as _, Policy, PolicyRequest, Resource};
+use kgents_exchange::ports::{RouteRequest, Rule};
 use kgents_exchange::principal::Principal;
 use kgents_history::{History, Limits, Told};
 use kgents_learn::Table;
-use kgents_learning::learning::{Feedback, Saying, Taught, Teacher};
-use kgents_nucleus::evidence::LocalEvidence;
+use kgents_learning::learning::{Feedback, Saying, Taught, Trainer};
+use kgents_nucleus::catalog::LocalCatalog;
 use kgents_registry::registry;
 use kgents_registry::registry::{Embedder, EncodeError, Entry, Registry};
-use kgents_routing::decisions::{Decisions, Encode, Steps};
 use kgents_routing::model::ModelSource;
-use kgents_routing::routing::kept::{KeptQuestion, Why};
-use kgents_routing::routing::{Keeping, Parts, Routed, Routing, method_name};
+use kgents_routing::route_cache::{Encode, RouteCache, Steps};
+use kgents_routing::routing::history_record::{RouteRecord, Why};
+use kgents_routing::routing::{HistoryConfig, Parts, Routed, Routing, method_name};
 use kgents_store::store::Store;
 use kgents_store::store::TaskStore;
 use kgents_store::tasks::Tasks;
@@ -66,11 +66,11 @@ fn components() -> PathBuf {
 
 struct World {
     routing: Routing,
-    teacher: Arc<Teacher>,
-    decisions: Arc<Decisions>,
+    trainer: Arc<Trainer>,
+    decisions: Arc<RouteCache>,
     policies: Arc<PolicyStore>,
     registry: Arc<Registry>,
-    evidence: Arc<LocalEvidence>,
+    evidence: Arc<LocalCatalog>,
     dir: tempfile::TempDir,
 }
 
@@ -104,20 +104,20 @@ fn world_of(
     let policies = PolicyStore::open(DOORS.policy.clone(), &sources(OPEN), "local", "mesh.local");
     let policies = Arc::new(policies.unwrap());
     let fallback = fallback.map(str::to_owned);
-    let evidence = Arc::new(LocalEvidence::new(Arc::clone(&registry), tasks, fallback));
+    let evidence = Arc::new(LocalCatalog::new(Arc::clone(&registry), tasks, fallback));
     let feedback = Feedback::open(store).unwrap();
-    let teacher = Teacher::start(Arc::clone(&registry), feedback, DOORS.router.clone());
-    let teacher = Arc::new(teacher.unwrap());
-    teacher.begin();
+    let trainer = Trainer::start(Arc::clone(&registry), feedback, DOORS.router.clone());
+    let trainer = Arc::new(trainer.unwrap());
+    trainer.begin();
     let table = Table::shipped().unwrap();
     let encode: Arc<Encode> = Arc::new(move |text: &str| Steps::of(&table.encode(text)));
     let directory = registry.directory();
-    let decisions = Arc::new(Decisions::new(1_000, &directory, Some(encode), None));
+    let decisions = Arc::new(RouteCache::new(1_000, &directory, Some(encode), None));
     let routing = Routing::new(Parts {
         router: DOORS.router.clone(),
         evidence: evidence.clone(),
         policy: policies.clone(),
-        model: teacher.clone(),
+        model: trainer.clone(),
         decisions: Arc::clone(&decisions),
         trust_domain: "mesh.local".into(),
         cluster: "local".into(),
@@ -125,7 +125,7 @@ fn world_of(
     });
     World {
         routing,
-        teacher,
+        trainer,
         decisions,
         policies,
         registry,
@@ -142,9 +142,9 @@ impl World {
     /// Once everything that has changed is learnt.
     fn decide_as(&self, who: &str, text: &str) -> Routed {
         self.settle();
-        let asking = Asking {
+        let asking = RouteRequest {
             text,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = self.routing.ask(&user(who), &asking);
         self.routing.decide(&mut climb).unwrap()
@@ -153,7 +153,7 @@ impl World {
     /// Waits until everything that has changed is learnt.
     fn settle(&self) {
         let begun = Instant::now();
-        while !self.teacher.is_settled() {
+        while !self.trainer.is_settled() {
             assert!(begun.elapsed() < Duration::from_secs(60), "it never learns");
             std::thread::yield_now();
         }
@@ -240,7 +240,7 @@ fn a_display_name_that_is_a_question_for_another_agent_names_nobody() {
 
 #[test]
 fn a_display_name_like_what_the_meshs_own_agents_do_is_a_name_however_it_is_written() {
-    let world = world_of(kgents_nucleus::own::cards().unwrap(), None, None);
+    let world = world_of(kgents_nucleus::builtin_agents::cards().unwrap(), None, None);
     let mut photos = entry("photos", "Photos", "Stores photos");
     photos.card.name = "Picture Finder Agent".into();
     let before = world.decide("picture finder agent").decision;
@@ -260,7 +260,7 @@ fn who_was_refuted_for_some_words_is_not_found_by_them_unless_they_are_its_name(
     let found = world.decide(text).decision;
     let told = (found.agent.as_deref(), method_name(&found));
     assert_eq!(told, (Some("boats"), "exact"));
-    world.teacher.teach(vec![Taught {
+    world.trainer.teach(vec![Taught {
         file: "routing/boats.yaml".into(),
         agent: "boats".into(),
         counter_examples: vec![text.into(), "boats".into()],
@@ -282,7 +282,7 @@ fn where_nobody_is_left_the_reason_names_who_was_refuted_unless_that_one_is_hidd
         ..Taught::default()
     };
     world
-        .teacher
+        .trainer
         .teach(vec![refuted("secret"), refuted("boats")]);
     let reason = world.decide(text).decision.reason;
     assert!(reason.contains("; `boats` is left out"), "{reason}");
@@ -311,7 +311,7 @@ fn an_operators_example_is_decided_to_the_letter_where_it_is_one_agents() {
         (vec![], None),
     ];
     for (files, expected) in cases {
-        world.teacher.teach(files.clone());
+        world.trainer.teach(files.clone());
         let found = world.decide("Rent me a  bike for the weekend!").decision;
         let exact = found.agent.as_deref();
         let exact = exact.filter(|_| method_name(&found) == "exact");
@@ -336,11 +336,11 @@ fn whom_a_caller_gave_their_words_to_gets_them_from_that_caller_alone() {
         text: Some("zzz qqq".into()),
         agent: None,
     };
-    world.teacher.give(&saying, wrong).unwrap();
+    world.trainer.give(&saying, wrong).unwrap();
     let agent = |who| world.decide_as(who, "Zzz qqq!").decision.agent;
     assert_eq!(agent("ada").as_deref(), Some("tax"));
     assert_eq!(agent("eve"), None);
-    world.teacher.undo("f1").unwrap();
+    world.trainer.undo("f1").unwrap();
     assert_eq!(agent("ada"), None);
 }
 
@@ -368,7 +368,7 @@ fn feedback_leaves_only_the_conversation_that_it_was_given_in_and_undoes_no_rule
         text: Some("zzz qqq".into()),
         agent: Some("boats".into()),
     };
-    world.teacher.give(&saying, wrong).unwrap();
+    world.trainer.give(&saying, wrong).unwrap();
     world.settle();
     let rule = Rule {
         name: "boats-first",
@@ -381,11 +381,11 @@ fn feedback_leaves_only_the_conversation_that_it_was_given_in_and_undoes_no_rule
         (&bob, "of-kites", Some(rule), ("boats", "rule")),
         (&kim, "of-boats", Some(rule), ("boats", "rule")),
     ] {
-        let asking = Asking {
+        let asking = RouteRequest {
             text: "zzz qqq",
             context: Some(context),
             rule,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = world.routing.ask(who, &asking);
         let found = world.routing.decide(&mut climb).unwrap().decision;
@@ -417,7 +417,7 @@ fn what_others_refuted_is_weighed_in_the_conversation_of_who_never_complained() 
         text: Some("fold paper boats".into()),
         agent: Some("boats".into()),
     };
-    world.teacher.give(&saying, wrong).unwrap();
+    world.trainer.give(&saying, wrong).unwrap();
     world.settle();
     // What is remembered of the first does not count in the conversation.
     for (who, context, expected) in [
@@ -426,10 +426,10 @@ fn what_others_refuted_is_weighed_in_the_conversation_of_who_never_complained() 
         (&bob, None, "ships"),
         (&kim, Some("of-boats"), "ships"),
     ] {
-        let asking = Asking {
+        let asking = RouteRequest {
             text: "fold paper boats",
             context,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = world.routing.ask(who, &asking);
         let found = world.routing.decide(&mut climb).unwrap().decision;
@@ -498,14 +498,14 @@ fn the_configured_fallback_takes_what_nobody_takes_if_the_caller_may_use_it() {
 #[test]
 fn the_fallback_takes_what_nobody_takes_also_where_it_was_refuted_as_the_answer() {
     let world = world(Some("tax"));
-    world.teacher.teach(vec![Taught {
+    world.trainer.teach(vec![Taught {
         file: "routing/tax.yaml".into(),
         agent: "tax".into(),
         counter_examples: vec!["zzz qqq".into()],
         ..Taught::default()
     }]);
     let decision = world.decide("zzz qqq").decision;
-    assert!(world.teacher.rejections().rejects("zzz qqq", "tax"));
+    assert!(world.trainer.rejections().rejects("zzz qqq", "tax"));
     assert_eq!(decision.agent.as_deref(), Some("tax"));
     assert!(decision.fallback);
 }
@@ -544,10 +544,10 @@ fn agents_that_are_hidden_do_not_crowd_out_the_callers_own() {
     let policies = sources(&format!("{OPEN}{hidden}"));
     world.policies.reload(&policies).unwrap();
     world.settle();
-    let asking = Asking {
+    let asking = RouteRequest {
         text: "silent boats",
         explain: true,
-        ..Asking::default()
+        ..RouteRequest::default()
     };
     let mut climb = world.routing.ask(&user("eve"), &asking);
     let json = shown(&world.routing.decide(&mut climb).unwrap());
@@ -614,17 +614,17 @@ fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() 
         let who = user(who);
         let caller = kgents_exchange::ownership::caller(&who);
         world.evidence.answered(&caller, holder, holder);
-        let asking = Asking {
+        let asking = RouteRequest {
             text: "play some jazz",
             context: Some(holder),
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = world.routing.ask(&who, &asking);
         let stays = world.routing.decide(&mut climb).unwrap().decision;
         let fits = format!("`{holder}` has this conversation, and the question fits it");
         assert!(stays.reason.starts_with(&fits), "{stays:?}");
     }
-    world.teacher.teach(vec![Taught {
+    world.trainer.teach(vec![Taught {
         file: "routing/music.yaml".into(),
         agent: "music-2".into(),
         counter_examples: vec!["play some jazz".into()],
@@ -753,10 +753,10 @@ fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
         { "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": "tax" } }
     ]));
     world.decide("how is the weather in Berlin");
-    let asking = Asking {
+    let asking = RouteRequest {
         text: "how is the weather in Rome",
         explain: true,
-        ..Asking::default()
+        ..RouteRequest::default()
     };
     let mut climb = world.routing.ask(&user("ada"), &asking);
     let explained = world.routing.decide(&mut climb).unwrap();
@@ -862,10 +862,10 @@ fn the_short_way_ends_where_every_rung_by_itself_does() {
             for text in asks.map(|ask| format!("{ask} {city}")) {
                 // An explanation is not remembered, so both find the same in memory.
                 let [long, short] = [true, false].map(|explain| {
-                    let asking = Asking {
+                    let asking = RouteRequest {
                         text: &text,
                         explain,
-                        ..Asking::default()
+                        ..RouteRequest::default()
                     };
                     let mut climb = world.routing.ask(&user(who), &asking);
                     let routed = world.routing.at_once(&mut climb).unwrap();
@@ -914,7 +914,7 @@ fn a_neighbour_that_came_and_went_leaves_nothing_behind() {
 fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();
-    world.teacher.teach(vec![Taught {
+    world.trainer.teach(vec![Taught {
         file: "routing/kites.yaml".into(),
         agent: "kites".into(),
         examples: vec!["bork bork".into()],
@@ -942,10 +942,10 @@ fn an_explanation_says_where_nothing_is_learnt_yet() {
     let world = world(None);
     let explained = || {
         world.settle();
-        let asking = Asking {
+        let asking = RouteRequest {
             text: "zzz qqq",
             explain: true,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = world.routing.ask(&user("ada"), &asking);
         let json = shown(&world.routing.decide(&mut climb).unwrap());
@@ -964,10 +964,10 @@ fn an_explanation_names_the_successor_that_would_answer() {
     world.registry.put(vec![old_kites("tax")]).unwrap();
     let text = "fly silk kites";
     assert_eq!(world.decide(text).decision.agent.as_deref(), Some("tax"));
-    let asking = Asking {
+    let asking = RouteRequest {
         text,
         explain: true,
-        ..Asking::default()
+        ..RouteRequest::default()
     };
     let mut climb = world.routing.ask(&user("ada"), &asking);
     let json = shown(&world.routing.decide(&mut climb).unwrap());
@@ -1023,20 +1023,20 @@ fn a_decision_is_remembered_until_anything_it_depends_on_changes() {
 fn what_is_decided_while_a_change_is_being_learnt_is_forgotten_with_the_old_model() {
     let world = world(None);
     world.settle();
-    assert!(world.teacher.learnt().is_some());
+    assert!(world.trainer.learnt().is_some());
     for number in 0.. {
         let card = entry("new", "Sing", "Sings");
         world.registry.put(vec![card]).unwrap();
         let text = format!("fold paper boats {number}");
-        let asking = Asking {
+        let asking = RouteRequest {
             text: &text,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = world.routing.ask(&user("ada"), &asking);
         let first = world.routing.decide(&mut climb).unwrap();
         assert_eq!(first.decision.agent.as_deref(), Some("boats"));
         // On a machine that is busy with others the change may be learnt by now.
-        if !world.teacher.is_settled() {
+        if !world.trainer.is_settled() {
             let again = world.decide(&text);
             assert_ne!(method_name(&again.decision), "cache");
             assert_eq!(method_name(&world.decide(&text).decision), "cache");
@@ -1077,9 +1077,9 @@ fn what_somebody_else_has_just_decided_costs_no_encoder() {
     let encoder = Arc::new(Counting::default());
     let world = world_with(Some(encoder.clone()), None);
     world.settle();
-    let asking = Asking {
+    let asking = RouteRequest {
         text: "fold paper boats",
-        ..Asking::default()
+        ..RouteRequest::default()
     };
     let mut climb = world.routing.ask(&user("ada"), &asking);
     assert!(world.routing.at_once(&mut climb).unwrap().is_none());
@@ -1204,10 +1204,10 @@ fn who_names_an_agent_that_they_see_is_told_why_it_is_passed_over() {
         ("Tax", "you may not invoke `tax`", Some("tax")),
         ("boats", "`boats` fails its probes", None),
     ] {
-        let asking = Asking {
+        let asking = RouteRequest {
             text,
             explain: true,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = world.routing.ask(&user("ada"), &asking);
         let json = shown(&world.routing.decide(&mut climb).unwrap());
@@ -1234,11 +1234,11 @@ fn the_rung_that_is_marked_is_the_one_that_decided_also_where_a_conversation_is_
     let caller = kgents_exchange::ownership::caller(&ada);
     world.evidence.answered(&caller, "c1", "tax");
     for (text, method) in [("fold paper boats", "search"), ("zzz", "conversation")] {
-        let asking = Asking {
+        let asking = RouteRequest {
             text,
             context: Some("c1"),
             explain: true,
-            ..Asking::default()
+            ..RouteRequest::default()
         };
         let mut climb = world.routing.ask(&ada, &asking);
         let json = shown(&world.routing.decide(&mut climb).unwrap());
@@ -1255,7 +1255,7 @@ fn the_last_good_policies_stay_when_new_ones_fail() {
     let directory = world.registry.directory();
     let boats = directory.agent("boats").unwrap();
     let may = |action| {
-        let ask = Ask::new(action, Resource::Agent(boats));
+        let ask = PolicyRequest::new(action, Resource::Agent(boats));
         world.policies.judge(&user("ada"), &[ask]).unwrap()[0].allowed
     };
     let before = world.policies.generation();
@@ -1278,7 +1278,7 @@ fn whoever_shows_no_identity_gets_no_answer_meant_for_others() {
     let world = world(None);
     let directory = world.registry.directory();
     let ask = || {
-        Ask::new(
+        PolicyRequest::new(
             Action::Invoke,
             Resource::Agent(directory.agent("boats").unwrap()),
         )
@@ -1293,11 +1293,11 @@ fn whoever_shows_no_identity_gets_no_answer_meant_for_others() {
 }
 
 /// What history has of questions, how often any was asked again, and its files' text.
-fn kept(dir: &Path) -> (Vec<KeptQuestion>, u64, String) {
+fn kept(dir: &Path) -> (Vec<RouteRecord>, u64, String) {
     let (mut questions, mut again) = (Vec::new(), 0);
     for told in kgents_history::read(dir).unwrap() {
         match told.unwrap() {
-            Told::Record(entry) => questions.push(entry.get::<KeptQuestion>().unwrap().unwrap()),
+            Told::Record(entry) => questions.push(entry.get::<RouteRecord>().unwrap().unwrap()),
             Told::Again { again: one, .. } => again += one.count,
             Told::Lost { count, .. } => panic!("{count} lost"),
         }
@@ -1317,7 +1317,7 @@ fn history_keeps_all_evidence_once_and_no_word() {
         let World { routing, dir, .. } = world;
         let dir = dir.path().join("history");
         let history = History::open(&dir, Limits::default(), || 1_000).unwrap();
-        let keeping = Keeping {
+        let keeping = HistoryConfig {
             history: history.clone(),
             has_text,
         };
@@ -1325,10 +1325,10 @@ fn history_keeps_all_evidence_once_and_no_word() {
         let asked = ["fold paper boats soon", "Fold paper boats soon!", "zzz qqq"];
         for (number, text) in asked.iter().enumerate() {
             let event = format!("evt-{number}");
-            let asking = Asking {
+            let asking = RouteRequest {
                 text,
                 event: &event,
-                ..Asking::default()
+                ..RouteRequest::default()
             };
             let mut climb = routing.ask(&user("ada"), &asking);
             let routed = routing.decide(&mut climb).unwrap();
@@ -1357,7 +1357,7 @@ fn history_keeps_all_evidence_once_and_no_word() {
 
 #[test]
 fn a_question_about_the_agents_goes_to_l_gent_which_then_finds_the_agent() {
-    let world = world_of(kgents_nucleus::own::cards().unwrap(), None, None);
+    let world = world_of(kgents_nucleus::builtin_agents::cards().unwrap(), None, None);
     let agent = |routed: Routed| routed.decision.agent;
     let question = "who can fold paper boats?";
     // "help" has no word in common with any card.
@@ -1365,10 +1365,10 @@ fn a_question_about_the_agents_goes_to_l_gent_which_then_finds_the_agent() {
         let routed = world.decide(text);
         assert_eq!(agent(routed).as_deref(), Some("l-gent"), "{text}");
     }
-    let asking = Asking {
+    let asking = RouteRequest {
         text: question,
         without: Some("l-gent"),
-        ..Asking::default()
+        ..RouteRequest::default()
     };
     let mut climb = world.routing.ask(&user("ada"), &asking);
     let found = world.routing.decide(&mut climb).unwrap();

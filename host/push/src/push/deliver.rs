@@ -5,7 +5,7 @@ use super::share::{Share, Waiting};
 use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
 use kgents_a2a::push::task_of_old;
-use kgents_exchange::ports::Unsent;
+use kgents_exchange::ports::DeliveryError;
 use kgents_types::{Payload, PushTarget};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -176,7 +176,7 @@ impl Push {
             };
             match sent {
                 Ok(()) => return self.metrics.sent("delivered"),
-                Err(Unsent::Unreachable) if tries < TRIES_MAX => {
+                Err(DeliveryError::Unreachable) if tries < TRIES_MAX => {
                     self.metrics.sent("retried");
                     // Whoever fails together does not come back together.
                     tokio::time::sleep(wait.mul_f64(0.5 + fastrand::f64())).await;
@@ -185,7 +185,7 @@ impl Push {
                 Err(why) => {
                     self.metrics.sent(why.name());
                     let hint = "see `notifications.allow` in mesh.yaml";
-                    let hint = (why == Unsent::Forbidden).then_some(hint);
+                    let hint = (why == DeliveryError::Forbidden).then_some(hint);
                     let (agent, task, why) = (&key.agent, &key.task, why.name());
                     tracing::warn!(agent, task, why, tries, hint, "nobody took a notification");
                     return;
@@ -203,12 +203,17 @@ impl Push {
     }
 
     /// One try; signed now where that was asked for, so that no token ages while it waits.
-    async fn post(&self, key: &Key, mut target: PushTarget, event: &Payload) -> Result<(), Unsent> {
+    async fn post(
+        &self,
+        key: &Key,
+        mut target: PushTarget,
+        event: &Payload,
+    ) -> Result<(), DeliveryError> {
         if let Some(asked) = &mut target.authentication
             && asked.wants_signature()
         {
             let owner = self.watched(key).and_then(|watched| self.who(&watched));
-            let owner = owner.ok_or(Unsent::Refused)?;
+            let owner = owner.ok_or(DeliveryError::Refused)?;
             let token = self.settings.signer.token(&Notification {
                 key,
                 owner: owner.svid(),
@@ -217,7 +222,7 @@ impl Push {
             });
             asked.credentials = Some(token.map_err(|error| {
                 tracing::error!(%error, "a notification cannot be signed");
-                Unsent::Unreachable
+                DeliveryError::Unreachable
             })?);
         }
         self.notify.notify(&target, event).await

@@ -17,14 +17,14 @@ mod tests;
 mod watched;
 
 pub use deliver::{Deliveries, Pace};
-use kgents_exchange::ports::Notify;
+use kgents_exchange::ports::WebhookSender;
 pub use share::Waiting;
 pub use signer::Signer;
 pub use watched::{Key, Watched, identified};
 
 use crate::metrics::PushMetrics;
 use kgents_exchange::principal::Principal;
-use kgents_exchange::task_page::Standing;
+use kgents_exchange::task_page::TaskProgress;
 use kgents_store::store;
 use kgents_store::store::Store;
 use kgents_types::push::unmarked;
@@ -67,7 +67,7 @@ pub struct Settings {
 pub struct Push {
     store: Arc<Store>,
     settings: Settings,
-    notify: Arc<dyn Notify>,
+    notify: Arc<dyn WebhookSender>,
     /// What is counted.
     pub metrics: PushMetrics,
     room: Semaphore,
@@ -110,7 +110,7 @@ impl Push {
     /// When the store fails.
     pub fn open(
         store: Arc<Store>,
-        notify: Arc<dyn Notify>,
+        notify: Arc<dyn WebhookSender>,
         settings: Settings,
         metrics: PushMetrics,
     ) -> Result<Self, store::Error> {
@@ -177,7 +177,7 @@ impl Push {
         &self,
         who: &Principal,
         key: &Key,
-        (config, standing, is_over): (&Payload, Option<Standing>, bool),
+        (config, standing, is_over): (&Payload, Option<TaskProgress>, bool),
         now_ms: u64,
     ) -> Result<(Payload, Option<Arc<Watched>>), Failure> {
         let _changing = self.changing.lock();
@@ -268,7 +268,7 @@ impl Push {
     }
 
     /// Whose task it is that an agent tells of, by the secret that it was given.
-    pub fn told_by(&self, secret: &str) -> Option<(Principal, Key)> {
+    pub fn webhook_owner(&self, secret: &str) -> Option<(Principal, Key)> {
         let kept = self.kept.lock();
         let key = kept.secrets.get(secret)?;
         let who = self.who(&kept.rows.get(key)?.watched)?;

@@ -1,13 +1,13 @@
 use super::*;
 use futures_util::future::BoxFuture;
 use kgents_exchange::clock::SystemClock;
-use kgents_exchange::ports::Unsent;
+use kgents_exchange::ports::DeliveryError;
 use kgents_types::PushTarget;
 use serde_json::json;
 
 struct Nobody;
 
-impl Notify for Nobody {
+impl WebhookSender for Nobody {
     fn admits(&self, _: &str) -> Result<(), Failure> {
         Ok(())
     }
@@ -16,7 +16,7 @@ impl Notify for Nobody {
         &'a self,
         _: &'a PushTarget,
         _: &'a Payload,
-    ) -> BoxFuture<'a, Result<(), Unsent>> {
+    ) -> BoxFuture<'a, Result<(), DeliveryError>> {
         Box::pin(std::future::pending())
     }
 }
@@ -35,7 +35,7 @@ impl Mailbox {
     }
 }
 
-impl Notify for Mailbox {
+impl WebhookSender for Mailbox {
     fn admits(&self, _: &str) -> Result<(), Failure> {
         Ok(())
     }
@@ -44,7 +44,7 @@ impl Notify for Mailbox {
         &'a self,
         target: &'a PushTarget,
         event: &'a Payload,
-    ) -> BoxFuture<'a, Result<(), Unsent>> {
+    ) -> BoxFuture<'a, Result<(), DeliveryError>> {
         Box::pin(async move {
             if target.url.ends_with("slow") {
                 let _open = self.open.acquire().await.unwrap();
@@ -59,7 +59,7 @@ fn open(dir: &tempfile::TempDir) -> Push {
     notifying(dir, Arc::new(Nobody))
 }
 
-fn notifying(dir: &tempfile::TempDir, notify: Arc<dyn Notify>) -> Push {
+fn notifying(dir: &tempfile::TempDir, notify: Arc<dyn WebhookSender>) -> Push {
     let settings = Settings {
         trust_domain: "mesh.local".into(),
         reached_at: None,

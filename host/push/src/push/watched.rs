@@ -2,7 +2,7 @@
 
 use super::too_many;
 use kgents_exchange::principal::Principal;
-use kgents_exchange::task_page::Standing;
+use kgents_exchange::task_page::TaskProgress;
 use kgents_types::push::unmarked;
 use kgents_types::{Failure, FailureKind, Payload, PushTarget};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub struct Watched {
     pub secret: String,
     /// How the task was doing when somebody was to be notified first; none where that is to
     /// be told, too.
-    pub standing: Option<Standing>,
+    pub standing: Option<TaskProgress>,
     /// The caller's SPIFFE ID; empty for the anonymous one.
     svid: String,
     /// The owner's groups when the task began.
@@ -68,7 +68,7 @@ impl Watched {
     pub(super) fn new(
         who: &Principal,
         key: &Key,
-        standing: Option<Standing>,
+        standing: Option<TaskProgress>,
         now_ms: u64,
     ) -> Result<Self, Failure> {
         Ok(Self {
@@ -84,7 +84,7 @@ impl Watched {
     }
 
     /// The same from now on, after it was over.
-    pub(super) fn again(&self, standing: Option<Standing>, now_ms: u64) -> Self {
+    pub(super) fn again(&self, standing: Option<TaskProgress>, now_ms: u64) -> Self {
         Self {
             standing,
             begun_ms: now_ms,

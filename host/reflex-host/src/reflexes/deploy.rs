@@ -1,14 +1,14 @@
 //! How a reflex comes into force, in place of another version of it, and out again.
 
 use super::Reflexes;
-use super::beats::Wakes;
 use super::deployed::{Deployed, Links, Now};
 use super::inbox::News;
+use super::interceptor::Screens;
 use super::memory::Memory;
 use super::rule::{self, Rule};
-use super::screen::Screens;
-use super::shown::{self, ForgottenReflex};
+use super::schedule::Wakes;
 use super::version::Version;
+use super::views::{self, ForgottenReflex};
 use kgents_engine::reflexes::{self as wit, Cron, Deed, Manifest, Schedule, Trigger};
 use kgents_exchange::principal::Principal;
 use kgents_store::store;
@@ -177,7 +177,7 @@ impl Reflexes {
                 .hint("check the disk of the data folder: kgents check")
         })?;
         if known.is_none() && groups == 0 {
-            return Err(shown::none(name));
+            return Err(views::none(name));
         }
         tracing::info!(reflex = name, groups, "what it remembered is forgotten");
         let name = name.to_owned();

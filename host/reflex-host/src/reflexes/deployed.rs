@@ -1,17 +1,18 @@
 //! One deployed reflex: the version in force, what it remembers, how it behaves. A
 //! new version takes over between two stimuli, and the old one again if it errs.
 
-mod trouble;
+mod faults;
 
-use super::diary::{Came, Diary};
-use super::guard::Guard;
 use super::inbox::Inbox;
-use super::keeper::Keeper;
 use super::memory::{GROUPS_MAX, Memory, Unfit};
 use super::rule::Rule;
+use super::run_log::{Came, Diary};
+use super::state_flusher::Keeper;
+use super::supervisor::Guard;
 use super::version::Version;
 use crate::metrics::ReflexMetrics;
 use arc_swap::{ArcSwap, Guard as Guarded};
+use faults::unjudged;
 use kgents_engine::reflexes::{Cause, Error, Manifest, Reaction, Stimulus};
 use kgents_exchange::lineage::Lineage;
 use kgents_exchange::principal::Principal;
@@ -20,7 +21,6 @@ use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
-use trouble::unjudged;
 
 /// How long a new version is on trial: one that errs meanwhile is taken back.
 const TRIAL: Duration = Duration::from_secs(10 * 60);

@@ -3,7 +3,7 @@
 //!
 //! Time is told by whoever asks, as counted from one beginning.
 
-use kgents_exchange::ports::Held;
+use kgents_exchange::ports::Throttled;
 use kgents_resilience::RateLimiter;
 use parking_lot::{Mutex, RwLock};
 use std::collections::HashMap;
@@ -125,12 +125,17 @@ impl Limits {
     /// Costs nothing while no limit is in force and nobody counts.
     ///
     /// # Errors
-    /// [`Held`] by the first limit that is used up.
-    pub fn pass(&self, agent: &str, caller: &str, now: Duration) -> Result<(), Held> {
+    /// [`Throttled`] by the first limit that is used up.
+    pub fn check_rate_limit(
+        &self,
+        agent: &str,
+        caller: &str,
+        now: Duration,
+    ) -> Result<(), Throttled> {
         if self.count.load(Ordering::Relaxed) > 0 {
             let in_force = self.in_force.read();
             for (place, limit) in fitting(&in_force, agent, caller, now).enumerate() {
-                if let Err(held) = limit.pass(now) {
+                if let Err(held) = limit.check_rate_limit(now) {
                     let passed = fitting(&in_force, agent, caller, now).take(place);
                     passed.for_each(|limit| limit.bucket.give_back());
                     return Err(held);
@@ -232,8 +237,8 @@ impl Limit {
         (self.allowance, self.until) = (allowance, until);
     }
 
-    fn pass(&self, now: Duration) -> Result<(), Held> {
-        self.bucket.take(now).map_err(|wait| Held {
+    fn check_rate_limit(&self, now: Duration) -> Result<(), Throttled> {
+        self.bucket.take(now).map_err(|wait| Throttled {
             reflex: Arc::clone(&self.origin.reflex),
             wait: wait.min(self.until.saturating_sub(now)),
         })
@@ -346,7 +351,7 @@ mod tests {
 
     /// How many of a hundred requests pass at once.
     fn passing(limits: &Limits, agent: &str, caller: &str, now: Duration) -> usize {
-        let all = (0..100).filter(|_| limits.pass(agent, caller, now).is_ok());
+        let all = (0..100).filter(|_| limits.check_rate_limit(agent, caller, now).is_ok());
         all.count()
     }
 
@@ -369,7 +374,7 @@ mod tests {
             let limits = Limits::default();
             set(&limits, &named, rate(6, 2), SECOND);
             assert_eq!(passing(&limits, "books", "ada", SECOND), 2);
-            let held = limits.pass("books", "ada", SECOND).unwrap_err();
+            let held = limits.check_rate_limit("books", "ada", SECOND).unwrap_err();
             assert_eq!((&*held.reflex, held.wait), ("r", SECOND * 10));
             assert_eq!(passing(&limits, "books", "ada", SECOND * 11), 1);
             assert_eq!(passing(&limits, "books", "ada", SECOND * 61), 100);
@@ -428,7 +433,7 @@ mod tests {
         limits.count(true);
         for half_second in 0..120 {
             limits
-                .pass("books", "ada", SECOND * half_second / 2)
+                .check_rate_limit("books", "ada", SECOND * half_second / 2)
                 .unwrap();
         }
         let mut passed = 0;
@@ -446,9 +451,15 @@ mod tests {
         let limits = Limits::default();
         limits.count(true);
         for second in 0..60 {
-            limits.pass("books", "ada", SECOND * second).unwrap();
-            limits.pass("books", "bob", SECOND * second).unwrap();
-            limits.pass("music", "bob", SECOND * second).unwrap();
+            limits
+                .check_rate_limit("books", "ada", SECOND * second)
+                .unwrap();
+            limits
+                .check_rate_limit("books", "bob", SECOND * second)
+                .unwrap();
+            limits
+                .check_rate_limit("music", "bob", SECOND * second)
+                .unwrap();
         }
         let half = Allowance::Factor(0.5);
         set(&limits, &scope("books", ""), half, MINUTE);
@@ -498,7 +509,7 @@ mod tests {
                 let limits = Limits::default();
                 limits.set(&origin(0), &Scope::default(), allowance, lasts, now, || true).unwrap();
                 for _ in 0..3 {
-                    let _ = limits.pass("a", "b", now);
+                    let _ = limits.check_rate_limit("a", "b", now);
                 }
             }
         }

@@ -10,54 +10,54 @@
 //! that, for history) and `dry` (a rule that is tried on it); `deploy` (how one comes into
 //! force, and out again); `shown`; and this file.
 
-mod air;
-mod beats;
 mod deploy;
 mod deployed;
-mod diary;
-mod dry;
-mod errand;
-mod guard;
-mod hands;
+mod dry_run;
+mod executor;
+pub mod history_record;
 mod inbox;
-mod keeper;
-pub mod kept;
+mod interceptor;
 mod limits;
 mod memory;
+mod outbox;
 mod permissions;
-mod pulse;
 mod rule;
-mod screen;
-mod shown;
+mod run_log;
+mod schedule;
+mod scheduler;
+mod signal_snapshot;
+mod state_flusher;
+mod supervisor;
 mod version;
+mod views;
 
 pub use deploy::{DEPLOYED_MAX, Deployment, Error};
 pub use deployed::Now;
-pub use dry::{DryRun, PastAir};
-pub use errand::Errand;
+pub use dry_run::{DryRun, PastAir};
 pub use limits::LATELY;
+pub use outbox::ReflexCall;
 pub use rule::{Rule, moment};
-pub use shown::{ForgottenReflex, ReflexDetail, ReflexList};
+pub use views::{ForgottenReflex, ReflexDetail, ReflexList};
 
 use crate::metrics::ReflexMetrics;
 use arc_swap::ArcSwap;
-use beats::Beats;
 use deployed::Deployed;
-use errand::Errands;
-use hands::Hands;
+use executor::Hands;
+use history_record::HealthRecord;
 use inbox::{Inbox, News};
-use keeper::Keeper;
-use kept::KeptChange;
+use interceptor::Screens;
 use kgents_exchange::clock::Clock;
 use kgents_exchange::ports::Policy;
 use kgents_pheromone_store::Pheromones;
 use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;
-use kgents_routing::routing::Keeping;
+use kgents_routing::routing::HistoryConfig;
 use kgents_store::store;
 use kgents_store::store::Store;
+use outbox::Errands;
 use parking_lot::{Mutex, RwLock};
-use screen::Screens;
+use schedule::Beats;
+use state_flusher::Keeper;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,7 +82,7 @@ pub struct Parts {
     /// What is counted.
     pub metrics: ReflexMetrics,
     /// Where what wakes them is kept, if it is.
-    pub keeping: Option<Keeping>,
+    pub keeping: Option<HistoryConfig>,
 }
 
 /// The reflexes of a mesh.
@@ -99,7 +99,7 @@ pub struct Reflexes {
     heeding: ArcSwap<Vec<Arc<Deployed>>>,
     inbox: Arc<Inbox>,
     keeper: Arc<Keeper>,
-    keeping: Option<Keeping>,
+    keeping: Option<HistoryConfig>,
     tidied: Mutex<Duration>,
     taken_back: Notify,
 }
@@ -114,9 +114,9 @@ impl Reflexes {
             .as_ref()
             .map(|keeping| keeping.history.clone());
         parts.health.on_change(Box::new(move |change| {
-            let (change, lineage) = pulse::heard(change);
+            let (change, lineage) = scheduler::heard(change);
             if let Some(history) = &history {
-                history.record(KeptChange(change.clone()));
+                history.record(HealthRecord(change.clone()));
             }
             hears.put(News::Health(change, lineage));
         }));
@@ -180,7 +180,7 @@ impl Reflexes {
     }
 
     /// What reflexes want the exchange to do; it comes out here, once.
-    pub fn errands(&self) -> Option<mpsc::Receiver<Errand>> {
+    pub fn errands(&self) -> Option<mpsc::Receiver<ReflexCall>> {
         self.hands.errands.receiver()
     }
 
@@ -212,7 +212,7 @@ impl Reflexes {
         let (reflexes, inbox) = (Arc::downgrade(self), Arc::clone(&self.inbox));
         std::thread::Builder::new()
             .name("kgents-reflexes".to_owned())
-            .spawn(move || pulse::live(&reflexes, &inbox))
+            .spawn(move || scheduler::live(&reflexes, &inbox))
             .map(drop)
     }
 }

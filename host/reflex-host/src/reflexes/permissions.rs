@@ -6,7 +6,7 @@ use super::deployed::Deployed;
 use kgents_directory::Directory;
 use kgents_engine::deciders::pheromone;
 use kgents_engine::reflexes::{Deed, Trigger};
-use kgents_exchange::ports::{Action, Ask, Resource};
+use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 
 /// The most reflexes that are reported; each costs a policy query for every agent.
 const REPORTED_MAX: usize = 20;
@@ -46,25 +46,27 @@ impl Reflexes {
         if matches!(manifest.trigger, Trigger::Sense { .. }) {
             needed.push(Action::Sense);
         }
-        let is_allowed = |ask: Ask<'_>| {
+        let is_allowed = |ask: PolicyRequest<'_>| {
             let judged = self.hands.policy.judge(&reflex.who, &[ask]);
             judged.is_ok_and(|judged| judged.iter().any(|one| one.allowed))
         };
-        let on_mesh = |action| is_allowed(Ask::new(action, Resource::Mesh));
+        let on_mesh = |action| is_allowed(PolicyRequest::new(action, Resource::Mesh));
         let on_an_agent = |action| {
             let mut agents = directory.agents();
-            agents.any(|agent| is_allowed(Ask::new(action, Resource::Agent(agent))))
+            agents.any(|agent| is_allowed(PolicyRequest::new(action, Resource::Agent(agent))))
         };
         needed.retain(|action| !match (*action, &manifest.trigger) {
             (Action::Sense, Trigger::Sense { kind, .. }) => {
-                is_allowed(Ask::new(*action, Resource::Pheromone(kind)))
+                is_allowed(PolicyRequest::new(*action, Resource::Pheromone(kind)))
             }
             (Action::Emit, _) => pheromone::KINDS
                 .iter()
-                .any(|kind| is_allowed(Ask::emit(kind, None, Some(0.0)))),
-            (Action::Screen, Trigger::Request { to: Some(to), .. }) => directory
-                .agent(to)
-                .is_none_or(|agent| is_allowed(Ask::new(*action, Resource::Agent(agent)))),
+                .any(|kind| is_allowed(PolicyRequest::emit(kind, None, Some(0.0)))),
+            (Action::Screen, Trigger::Request { to: Some(to), .. }) => {
+                directory.agent(to).is_none_or(|agent| {
+                    is_allowed(PolicyRequest::new(*action, Resource::Agent(agent)))
+                })
+            }
             (Action::Report, _) => on_mesh(*action),
             (Action::Screen | Action::Limit, _) => on_mesh(*action) || on_an_agent(*action),
             _ => on_an_agent(*action),

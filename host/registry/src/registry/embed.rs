@@ -3,7 +3,7 @@
 
 use super::encode::{Encode, EncodeError, Remote};
 use crate::metrics::EncoderMetrics;
-use kgents_directory::{Asked, Embeddings};
+use kgents_directory::{Embeddings, QueryEmbedding};
 use kgents_encoder::{Embedding, Quantized, Whitening};
 use kgents_store::store::Store;
 use parking_lot::{Mutex, MutexGuard};
@@ -71,7 +71,7 @@ impl Embedder {
         self.encoder.is_some()
     }
 
-    /// Why it gives no vectors as far as is known, as [`Asked::degraded`] says it; none where
+    /// Why it gives no vectors as far as is known, as [`QueryEmbedding::degraded`] says it; none where
     /// there is no encoder.
     pub fn failure(&self) -> Option<&'static str> {
         if self.encoder.as_ref()?.name().is_none() {
@@ -88,22 +88,22 @@ impl Embedder {
     /// The vector of a question; takes milliseconds of a core, or waits for an
     /// endpoint as long as is configured. One that has never answered is not asked:
     /// no card has vectors of it, and the background asks until it does.
-    pub fn question(&self, text: &str) -> Asked {
+    pub fn question(&self, text: &str) -> QueryEmbedding {
         let Some(encoder) = &self.encoder else {
-            return Asked::default();
+            return QueryEmbedding::default();
         };
         if encoder.name().is_none() {
-            return Asked {
+            return QueryEmbedding {
                 vector: None,
                 degraded: Some(NOT_YET),
             };
         }
         match self.noted(encoder.encode_question(text)) {
-            Ok(mut vectors) => Asked {
+            Ok(mut vectors) => QueryEmbedding {
                 vector: vectors.pop(),
                 degraded: None,
             },
-            Err(error) => Asked {
+            Err(error) => QueryEmbedding {
                 vector: None,
                 degraded: Some(error.note()),
             },
@@ -116,7 +116,7 @@ impl Embedder {
     /// or a request to the endpoint together with others: for who is in no hurry.
     pub fn embed(&self, texts: &[String]) -> Vec<Quantized> {
         self.prepare(texts, Duration::MAX);
-        self.at_hand(texts).unwrap_or_default()
+        self.cached(texts).unwrap_or_default()
     }
 
     /// Whether an encoder is there that still has to be asked for some of these texts.
@@ -306,7 +306,7 @@ fn digest(name: &str, text: &str) -> Digest {
 impl Embeddings for Embedder {
     /// Vectors that are made already, without those of texts that an endpoint refuses.
     /// `None` when one is missing.
-    fn at_hand(&self, texts: &[String]) -> Option<Vec<Quantized>> {
+    fn cached(&self, texts: &[String]) -> Option<Vec<Quantized>> {
         if self.encoder.is_none() || texts.is_empty() {
             return Some(Vec::new());
         }

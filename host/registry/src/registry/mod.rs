@@ -6,13 +6,13 @@
 //! `embed`; `renewal` for when a card is read again; this file, `catch_up` for what an encoder
 //! did not do at once, and `judge` for what signatures say once other keys are known.
 
-mod catch_up;
+mod backfill;
 mod embed;
 mod encode;
 pub mod endpoint;
-mod judge;
+mod verify_signatures;
 
-pub use catch_up::Step;
+pub use backfill::Step;
 pub use embed::Embedder;
 pub use encode::{Encode, EncodeError, Remote};
 pub use endpoint::{Endpoint, EndpointError, EndpointSettings};
@@ -21,7 +21,7 @@ use crate::trust::Trust;
 use arc_swap::ArcSwap;
 use embed::AT_ONCE;
 use kgents_a2a::card::Card;
-use kgents_directory::{Agent, Directory, OWN_AGENTS, Origin, all_texts, unknown};
+use kgents_directory::{Agent, BUILTIN_AGENTS, Directory, Origin, all_texts, unknown};
 use kgents_store::store;
 use kgents_store::store::Store;
 use kgents_types::{Failure, FailureKind, Payload};
@@ -60,7 +60,7 @@ pub struct Registry {
     trust: Arc<Trust>,
     own: Vec<Arc<Agent>>,
     changing: Mutex<()>,
-    waiting: catch_up::Waiting,
+    waiting: backfill::Waiting,
     /// Told after each change.
     listeners: Mutex<Vec<Listener>>,
     /// URLs of cards that mesh.yaml lists.
@@ -101,7 +101,7 @@ impl Registry {
         let own = own
             .into_iter()
             .map(|(name, card)| {
-                let origin = judge::judged(&trust, Origin::Own, &card);
+                let origin = verify_signatures::judged(&trust, Origin::Own, &card);
                 Arc::new(Agent::new(name, card, origin, 0, &cluster))
             })
             .collect::<Vec<_>>();
@@ -110,7 +110,8 @@ impl Registry {
         for (name, bytes) in rows {
             match read(&bytes) {
                 Ok((card, source, at)) => {
-                    let origin = judge::judged(&trust, Origin::Registered { source }, &card);
+                    let origin =
+                        verify_signatures::judged(&trust, Origin::Registered { source }, &card);
                     agents.push(Arc::new(Agent::new(name, card, origin, at, &cluster)));
                 }
                 Err(problem) => tracing::warn!(agent = name, problem, "a stored card is left out"),
@@ -124,7 +125,7 @@ impl Registry {
             prepare(agents.iter().map(|agent| &agent.card), &embedder);
         }
         let built = Directory::build(revision, agents, &embedder).map_err(unreadable)?;
-        let waiting = catch_up::Waiting::default();
+        let waiting = backfill::Waiting::default();
         embedder.metrics().count_waiting(built.waiting.len());
         waiting.changed(std::iter::empty(), built.waiting);
         Ok(Self {
@@ -180,7 +181,7 @@ impl Registry {
     /// changed then.
     pub fn put(&self, entries: Vec<Entry>) -> Result<(u64, Vec<bool>), Failure> {
         for entry in &entries {
-            if OWN_AGENTS.contains(&entry.name.as_str()) {
+            if BUILTIN_AGENTS.contains(&entry.name.as_str()) {
                 return Err(Failure::new(
                     FailureKind::Refused,
                     format!("`name`: `{}` is one of the mesh's own agents", entry.name),
@@ -235,7 +236,8 @@ impl Registry {
                 serde_json::to_vec(&stored).unwrap_or_default(),
             ));
             let source = entry.source;
-            let origin = judge::judged(&self.trust, Origin::Registered { source }, &entry.card);
+            let origin =
+                verify_signatures::judged(&self.trust, Origin::Registered { source }, &entry.card);
             let agent = Agent::new(entry.name, entry.card, origin, revision, &self.cluster);
             agents.push(Arc::new(agent));
         }

@@ -1,30 +1,30 @@
 //! The trained classifier and the routing feedback, as routing reads them. Training is not
 //! here, so that a sidecar can route without linking it.
 
-mod rejections;
+mod overrides;
+mod route_owners;
 mod tables;
-mod whose;
 
-pub use rejections::{LeftOut, Own, Rejections};
+pub use overrides::{LeftOut, Overrides, Own};
+pub use route_owners::Found;
 pub use tables::{load, record, vectors};
-pub use whose::Found;
 
 use kgents_classifier::Classifier;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::RouterModel;
+use route_owners::Whose;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use whose::Whose;
 
 /// Supplies the current model and feedback: the trainer in the nucleus, a replica elsewhere.
 pub trait ModelSource: Send + Sync {
     /// The model in use, if one was trained.
-    fn learnt(&self) -> Option<Arc<Learnt>>;
+    fn learnt(&self) -> Option<Arc<TrainedModel>>;
 
     /// The exact-text overrides from feedback and example files.
-    fn rejections(&self) -> Arc<Rejections>;
+    fn rejections(&self) -> Arc<Overrides>;
 
     /// A digest of all feedback and example files, for cache keys.
     fn says(&self) -> Arc<[u8; 32]>;
@@ -34,7 +34,7 @@ pub trait ModelSource: Send + Sync {
 }
 
 /// A model in force.
-pub struct Learnt {
+pub struct TrainedModel {
     /// Grows with each model; 1 is the first since the start.
     pub number: u64,
     /// Latest revision of the directory of which it knows everything. Agents may be gone,
@@ -53,7 +53,7 @@ pub struct Learnt {
     whose: Whose,
 }
 
-impl Learnt {
+impl TrainedModel {
     /// The model with sequence number `number`, trained at directory revision `revision`.
     pub fn new(
         model: Classifier,
@@ -74,7 +74,7 @@ impl Learnt {
         }
     }
 
-    /// A model that was trained in full, by whoever keeps no [`Teacher`] for it, from
+    /// A model that was trained in full, by whoever keeps no [`Trainer`] for it, from
     /// this revision of the directory.
     pub fn first(model: Classifier, router: RouterModel, revision: u64, took: Duration) -> Self {
         let base = model.report.version.as_str().into();

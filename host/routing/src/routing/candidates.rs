@@ -1,11 +1,11 @@
 //! Who is weighed: those whom the search and the model put forward, as if the agents that
 //! the caller may not be led to were not there.
 
-use super::{Climb, Routing};
-use crate::model::Learnt;
+use super::{Routing, RoutingState};
+use crate::model::TrainedModel;
 use kgents_classifier::RANKED_MAX;
 use kgents_directory::successor;
-use kgents_directory::{Agent, Directory, OWN_AGENTS, Via};
+use kgents_directory::{Agent, BUILTIN_AGENTS, Directory, Via};
 use kgents_engine::deciders::router::{Candidate, Found, Ranked};
 use kgents_search::Hit;
 use kgents_types::Failure;
@@ -37,24 +37,24 @@ impl Routing {
     /// one of the mesh's own. None where it would take long to know, and may not.
     pub(super) fn called<'a>(
         &self,
-        climb: &mut Climb,
+        state: &mut RoutingState,
         directory: &'a Directory,
     ) -> Result<Option<Vec<Named<'a>>>, Failure> {
-        let mut found: Vec<_> = directory.exact(&climb.asked.normal).collect();
+        let mut found: Vec<_> = directory.exact(&state.asked.normal).collect();
         let is_display_name = |(_, via): &Named<'_>| *via == Via::Alias;
-        if !climb.asked.normal.contains(' ') || !found.iter().any(is_display_name) {
+        if !state.asked.normal.contains(' ') || !found.iter().any(is_display_name) {
             return Ok(Some(found));
         }
         // However a name is written, it leads to the same agent.
-        climb.asked.text.clone_from(&climb.asked.normal);
-        let Some(classified) = self.classifier(climb)? else {
+        state.asked.text.clone_from(&state.asked.normal);
+        let Some(classified) = self.classifier(state)? else {
             return Ok(None);
         };
         let best = classified.and_then(|classified| classified.agents.into_iter().next());
         let is_anothers = best.is_some_and(|best| {
             best.is_taught
-                && best.confidence >= climb.asked.accept
-                && !OWN_AGENTS.contains(&best.agent.as_str())
+                && best.confidence >= state.asked.accept
+                && !BUILTIN_AGENTS.contains(&best.agent.as_str())
                 && !found
                     .iter()
                     .any(|(agent, _)| is_one(directory, &agent.name, &best.agent))
@@ -69,15 +69,15 @@ impl Routing {
     /// are so few that later ones count.
     pub(super) fn among(
         &self,
-        climb: &mut Climb,
-        learnt: &Learnt,
+        state: &mut RoutingState,
+        learnt: &TrainedModel,
         ranked: Vec<Ranked>,
         limit: u32,
     ) -> Result<Option<Vec<Ranked>>, Failure> {
         if limit == RANKED {
-            climb.failing = self.failing(climb, learnt, &ranked)?;
+            state.failing = self.failing(state, learnt, &ranked)?;
         }
-        let directory = &climb.asked.directory;
+        let directory = &state.asked.directory;
         let is_all = ranked.len() < limit as usize;
         let whose = learnt.agents(directory);
         let known: Vec<(&Arc<Agent>, Ranked)> = ranked
@@ -85,7 +85,7 @@ impl Routing {
             .filter_map(|ranked| Some((whose.agent(ranked.route)?, ranked)))
             .collect();
         let agents: Vec<&Arc<Agent>> = known.iter().map(|(agent, _)| *agent).collect();
-        let eligible = self.eligible(climb, &agents)?;
+        let eligible = self.eligible(state, &agents)?;
         let mut kept = left(known, &eligible);
         let enough = if (limit as usize) < FAR { ENOUGH } else { 1 };
         if !is_all && kept.len() < enough {
@@ -100,11 +100,11 @@ impl Routing {
     /// one agent by a successor: then what was judged of them stands.
     pub(super) fn may_all(
         &self,
-        climb: &Climb,
-        learnt: &Learnt,
+        state: &RoutingState,
+        learnt: &TrainedModel,
         routes: &[u32],
     ) -> Result<bool, Failure> {
-        let whose = learnt.agents(&climb.asked.directory);
+        let whose = learnt.agents(&state.asked.directory);
         let agents = routes.iter().map(|route| whose.agent(*route));
         let Some(agents) = agents.collect::<Option<Vec<&Arc<Agent>>>>() else {
             return Ok(false);
@@ -113,29 +113,29 @@ impl Routing {
         if agents.iter().any(is_old) {
             return Ok(false);
         }
-        let eligible = self.eligible(climb, &agents)?;
+        let eligible = self.eligible(state, &agents)?;
         Ok(!eligible.contains(&false))
     }
 
     /// What the search finds among the agents that the caller may be led to; none
     /// where that would take long, and may not.
-    pub(super) fn search(&self, climb: &mut Climb) -> Result<Option<Found>, Failure> {
+    pub(super) fn search(&self, state: &mut RoutingState) -> Result<Option<Found>, Failure> {
         let encoder = self.parts.evidence.encoder().map(str::to_owned);
-        if self.parts.evidence.has_encoder() && !climb.may_block {
+        if self.parts.evidence.has_encoder() && !state.may_block {
             return Ok(None);
         }
-        let query = self.sentence(climb);
+        let query = self.sentence(state);
         let encoder = query.as_ref().and(encoder);
-        let asked = &climb.asked;
+        let asked = &state.asked;
         let mut limit = CANDIDATES;
         let mut found = loop {
             let hits = asked.directory.search(&asked.text, query.as_ref(), limit);
             let agents: Vec<&Arc<Agent>> = hits.iter().map(|(agent, _)| *agent).collect();
-            let eligible = self.eligible(climb, &agents)?;
+            let eligible = self.eligible(state, &agents)?;
             if is_enough(&hits, &eligible, limit) {
                 break left(hits, &eligible);
             }
-            if !climb.may_block {
+            if !state.may_block {
                 return Ok(None);
             }
             limit = limit.saturating_mul(FURTHER);
@@ -144,8 +144,8 @@ impl Routing {
             let by_meaning = cosine(b).total_cmp(&cosine(a));
             by_meaning.then(b.lexical.total_cmp(&a.lexical))
         });
-        found.extend(self.unfound_library(climb, &found, query.is_some())?);
-        let learnt = climb.learnt.as_ref();
+        found.extend(self.unfound_library(state, &found, query.is_some())?);
+        let learnt = state.learnt.as_ref();
         let candidate = |(agent, hit): (&Arc<Agent>, Hit)| Candidate {
             agent: agent.name.clone(),
             cluster: agent.cluster.to_string(),
@@ -165,12 +165,12 @@ impl Routing {
     /// router sends it questions about the agents, whatever their scores.
     fn unfound_library<'a>(
         &self,
-        climb: &'a Climb,
+        state: &'a RoutingState,
         found: &[(&Arc<Agent>, Hit)],
         has_vector: bool,
     ) -> Result<Option<(&'a Arc<Agent>, Hit)>, Failure> {
         let is_found = found.iter().any(|(agent, _)| agent.name == LIBRARY);
-        let Some(library) = climb.asked.directory.agent(LIBRARY).filter(|_| !is_found) else {
+        let Some(library) = state.asked.directory.agent(LIBRARY).filter(|_| !is_found) else {
             return Ok(None);
         };
         let hit = Hit {
@@ -180,7 +180,7 @@ impl Routing {
             coverage: 0.0,
             vector: has_vector.then_some(0.0),
         };
-        let eligible = self.eligible(climb, &[library])?;
+        let eligible = self.eligible(state, &[library])?;
         Ok(eligible.contains(&true).then_some((library, hit)))
     }
 }

@@ -1,13 +1,13 @@
 //! Who has the conversation, and who counts as one with that agent.
 
 use super::candidates::is_one;
-use super::{Asked, Climb, Routing};
+use super::{Routing, RoutingInput, RoutingState};
 use kgents_engine::deciders::router::{Decision, Evidence, Holder};
 use kgents_types::Failure;
 
 impl Routing {
     /// Name of the agent that has the conversation.
-    pub(super) fn holder(&self, asked: &Asked) -> Option<String> {
+    pub(super) fn holder(&self, asked: &RoutingInput) -> Option<String> {
         let context = asked.context.as_deref()?;
         let caller = kgents_exchange::ownership::caller(&asked.who);
         self.parts.evidence.holder(&caller, context)
@@ -15,13 +15,13 @@ impl Routing {
 
     /// The agent that has the conversation, if the caller may be led to it; what callers
     /// refuted takes nobody out of it.
-    pub(super) fn conversation(&self, climb: &Climb) -> Result<Option<Holder>, Failure> {
-        let asked = &climb.asked;
+    pub(super) fn conversation(&self, state: &RoutingState) -> Result<Option<Holder>, Failure> {
+        let asked = &state.asked;
         let holder = self.holder(asked);
         let Some(agent) = holder.and_then(|name| asked.directory.agent(&name).cloned()) else {
             return Ok(None);
         };
-        let refuted = climb.rejections.by_files(&asked.normal);
+        let refuted = state.rejections.by_files(&asked.normal);
         let eligible = self.eligible_but(asked, refuted, &[&agent])?;
         Ok(eligible.contains(&true).then(|| Holder {
             agent: agent.name.clone(),
@@ -30,7 +30,7 @@ impl Routing {
     }
 }
 
-impl Climb {
+impl RoutingState {
     /// Calls the successor of the agent that has the conversation, and whom it takes over
     /// from, by that agent's name, as the router tells agents apart by names. Not where the
     /// words are a name: then the evidence has to go on meaning the same agents.

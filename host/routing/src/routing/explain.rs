@@ -2,10 +2,10 @@
 //! have changed the answer. The router itself is asked each of these questions, so
 //! that an explanation cannot tell another story than the decision.
 
-use super::climb::RUNGS;
+use super::eligibility::PassedOver;
+use super::pipeline::RUNGS;
 use super::routed::method_name;
-use super::usable::PassedOver;
-use super::{Climb, Routing, undecided};
+use super::{Routing, RoutingState, undecided};
 use kgents_engine::deciders::router::{
     Candidate, Decision, Evidence, Method, Question, Rung, Step,
 };
@@ -46,31 +46,31 @@ impl Routing {
     /// the words name in vain.
     pub(super) fn explain(
         &self,
-        climb: &Climb,
+        state: &RoutingState,
         decision: &Decision,
         passed: Option<&PassedOver>,
     ) -> Result<Explanation, Failure> {
-        let question = self.question(climb);
-        let rungs = RUNGS.map(|rung| self.said(&question, climb, rung));
+        let question = self.question(state);
+        let rungs = RUNGS.map(|rung| self.said(&question, state, rung));
         let mut rungs = rungs.into_iter().collect::<Result<Vec<Said>, _>>()?;
         // Not sure enough to leave a conversation is overruled by a rung further on.
         let by = method_name(decision);
         for before in rungs.iter_mut().take_while(|said| said.rung != by) {
             before.decided = false;
         }
-        let is_nobody = silent(&climb.evidence, Rung::Exact).is_some();
+        let is_nobody = silent(&state.evidence, Rung::Exact).is_some();
         if let Some((exact, passed)) = rungs.first_mut().zip(passed.filter(|_| is_nobody)) {
             exact.says.clone_from(&passed.why);
         }
         Ok(Explanation {
-            accept: rounded(climb.asked.accept),
+            accept: rounded(state.asked.accept),
             rungs,
-            otherwise: self.otherwise(&question, climb, decision)?,
+            otherwise: self.otherwise(&question, state, decision)?,
         })
     }
 
-    fn said(&self, question: &Question, climb: &Climb, rung: Rung) -> Result<Said, Failure> {
-        let all = &climb.evidence;
+    fn said(&self, question: &Question, state: &RoutingState, rung: Rung) -> Result<Said, Failure> {
+        let all = &state.evidence;
         let mut evidence = in_vain();
         // Which agents share the words as a name counts for every rung.
         evidence.exact.clone_from(&all.exact);
@@ -108,7 +108,7 @@ impl Routing {
             }
         }
         let says = match silent(all, rung).filter(|_| !decided) {
-            Some(_) if rung == Rung::Classifier && climb.learnt.is_none() => {
+            Some(_) if rung == Rung::Classifier && state.learnt.is_none() => {
                 "nothing is learnt from the cards yet".to_owned()
             }
             Some(silent) => silent.to_owned(),
@@ -128,12 +128,12 @@ impl Routing {
     fn otherwise(
         &self,
         question: &Question,
-        climb: &Climb,
+        state: &RoutingState,
         decision: &Decision,
     ) -> Result<Vec<String>, Failure> {
         // Whoever was chosen, its successor answers.
-        let chosen = climb.chosen(decision);
-        let (decision, _) = self.answerer(decision.clone(), climb)?;
+        let chosen = state.chosen(decision);
+        let (decision, _) = self.answerer(decision.clone(), state)?;
         let mut otherwise = Vec::new();
         let remembered = matches!(
             decision.method,
@@ -145,13 +145,13 @@ impl Routing {
                 conversation: Some(None),
                 cache: Some(None),
                 similar: Some(None),
-                ..climb.evidence.clone()
+                ..state.evidence.clone()
             };
             let without = match decision.method {
                 Method::Rule => "without the rule",
                 _ => "decided anew",
             };
-            let (anew, _) = self.answerer(self.decision(question, &anew)?, climb)?;
+            let (anew, _) = self.answerer(self.decision(question, &anew)?, state)?;
             otherwise.push(format!("{without}, it would be {}", by_whom(&anew)));
         }
         match (&decision.agent, decision.method) {
@@ -160,7 +160,7 @@ impl Routing {
             }
             (Some(agent), _) if !decision.fallback => {
                 if !matches!(decision.method, Method::Rule | Method::Conversation) {
-                    let sure = rounded(self.surest(question, climb, &decision)?);
+                    let sure = rounded(self.surest(question, state, &decision)?);
                     otherwise.push(format!(
                         "`thresholds.accept` above {sure}: it would refuse `{agent}`"
                     ));
@@ -197,11 +197,16 @@ impl Routing {
 
     /// The highest threshold at which the same agent answers: a rung further on may be surer
     /// than the first that decides.
-    fn surest(&self, question: &Question, climb: &Climb, first: &Decision) -> Result<f32, Failure> {
+    fn surest(
+        &self,
+        question: &Question,
+        state: &RoutingState,
+        first: &Decision,
+    ) -> Result<f32, Failure> {
         let (mut question, mut sure) = (question.clone(), first.confidence);
         for _ in RUNGS {
             question.accept = sure.next_up();
-            let (next, _) = self.answerer(self.decision(&question, &climb.evidence)?, climb)?;
+            let (next, _) = self.answerer(self.decision(&question, &state.evidence)?, state)?;
             if next.agent != first.agent || next.confidence <= sure {
                 break;
             }

@@ -1,48 +1,48 @@
 //! Where does it go? Gathers the evidence that the router asks for, rung by rung,
 //! with every candidate left out that the caller may not see, be routed to and call.
 //!
-//! In reading order: this file, [`climb`] (one question and its evidence), `candidates`
+//! In reading order: this file, [`pipeline`] (one question and its evidence), `candidates`
 //! (who is weighed), `usable` over `sight` (whom a caller may be led to), `conversation`
 //! (who has it), `before` (what was decided before), `sentences` (what was encoded before),
 //! `settle` (the short way of a new question), `outage` (who would have had it), [`routed`]
 //! (what came of it), `explain` (how), [`kept`] and `keep` (what history keeps of it).
 
-mod before;
+mod authz_cache;
+mod cache_lookup;
 mod candidates;
-mod climb;
 mod conversation;
+mod eligibility;
+mod embedding_cache;
 mod explain;
-mod keep;
-pub mod kept;
+mod fast_path;
+pub mod history_record;
+mod history_writer;
 mod outage;
+mod pipeline;
 mod port;
 mod routed;
-mod sentences;
-mod settle;
-mod sight;
-mod usable;
 
 pub use candidates::CANDIDATES;
-pub use climb::Climb;
+pub use eligibility::NEEDED;
 pub use explain::Explanation;
-pub use keep::Keeping;
+pub use history_writer::HistoryConfig;
+pub use pipeline::RoutingState;
 pub use routed::{Routed, ShownDecision, method_name};
-pub use usable::NEEDED;
 
-use crate::decisions::{Circumstances, Decisions, Key, Lead, Scope};
 use crate::model::ModelSource;
-use climb::{Gathered, named, nothing};
+use crate::route_cache::{Flight, Key, RouteCache, Scope, ScopeInputs};
+use authz_cache::Sights;
+use embedding_cache::Sentences;
 use kgents_directory::{Agent, Directory, Via};
 use kgents_engine::Router;
 use kgents_engine::deciders::router::{Decision, Evidence, Question, Rung, Step};
 use kgents_exchange::ports;
-use kgents_exchange::ports::Asking;
 use kgents_exchange::ports::Policy;
+use kgents_exchange::ports::RouteRequest;
 use kgents_exchange::principal::Principal;
 use kgents_search::words::{normalise, tidy};
 use kgents_types::{Failure, FailureKind};
-use sentences::Sentences;
-use sight::Sights;
+use pipeline::{Gathered, named, nothing};
 use std::sync::Arc;
 
 /// Steps a decision may take: one for each rung and the last word.
@@ -52,7 +52,7 @@ const STEPS_MAX: usize = 9;
 const NAMED: usize = 4_096;
 
 /// A question, with the view of the mesh in which it is decided.
-pub struct Asked {
+pub struct RoutingInput {
     who: Principal,
     /// As [`tidy`] has them; a display name of several words as `normal`.
     text: String,
@@ -68,7 +68,7 @@ pub struct Asked {
     key: Option<Key>,
     /// The threshold; the mesh's own, unless another is tried.
     accept: f32,
-    /// As it came in [`Asking::event`].
+    /// As it came in [`RouteRequest::event`].
     event: String,
     /// An agent that it is not to be led to, to see what would come of it then.
     without: Option<String>,
@@ -79,13 +79,13 @@ pub struct Parts {
     /// Decides.
     pub router: Router,
     /// Which agents there are, and who has which conversation.
-    pub evidence: Arc<dyn ports::Evidence>,
+    pub evidence: Arc<dyn ports::Catalog>,
     /// May they?
     pub policy: Arc<dyn Policy>,
     /// What cards and people taught.
     pub model: Arc<dyn ModelSource>,
     /// What was decided before.
-    pub decisions: Arc<Decisions>,
+    pub decisions: Arc<RouteCache>,
     /// Root of all identities here.
     pub trust_domain: String,
     /// This cluster's name.
@@ -102,7 +102,7 @@ pub struct Routing {
     named: quick_cache::sync::Cache<(u64, String), Decision>,
     sentences: Sentences,
     sights: Sights,
-    keeping: Option<Keeping>,
+    keeping: Option<HistoryConfig>,
 }
 
 impl Routing {
@@ -118,7 +118,7 @@ impl Routing {
     }
 
     /// Takes a question up.
-    pub fn ask(&self, who: &Principal, asking: &Asking<'_>) -> Climb {
+    pub fn ask(&self, who: &Principal, asking: &RouteRequest<'_>) -> RoutingState {
         let parts = &self.parts;
         let directory = parts.evidence.directory();
         let says = parts.model.says();
@@ -130,7 +130,7 @@ impl Routing {
         let text = tidy(asking.text);
         let key = Key::new(scope, &text).filter(|_| asking.without.is_none());
         let known = key.as_ref().map(|key| key.text().to_owned());
-        let asked = Asked {
+        let asked = RoutingInput {
             who: who.clone(),
             normal: known.unwrap_or_else(|| normalise(&text)),
             text,
@@ -146,13 +146,13 @@ impl Routing {
             event: asking.event.to_owned(),
             without: asking.without.map(str::to_owned),
         };
-        Climb::new(asked, learnt, parts.model.rejections())
+        RoutingState::new(asked, learnt, parts.model.rejections())
     }
 
     /// What decides beside the question and the fleet.
     fn scope(&self, who: &Principal, says: &[u8; 32], model: Option<&str>) -> Scope {
         let parts = &self.parts;
-        Scope::of(&Circumstances {
+        Scope::of(&ScopeInputs {
             trust_domain: &parts.trust_domain,
             cluster: &parts.cluster,
             who: who.policy_key(),
@@ -169,12 +169,12 @@ impl Routing {
     ///
     /// # Errors
     /// `Unavailable` when a decider fails.
-    pub fn at_once(&self, climb: &mut Climb) -> Result<Option<Routed>, Failure> {
-        if climb.asked.explain {
+    pub fn at_once(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
+        if state.asked.explain {
             return Ok(None);
         }
-        climb.may_block = false;
-        self.run(climb)
+        state.may_block = false;
+        self.run(state)
     }
 
     /// Decides a question. Takes milliseconds when an encoder has to be asked: call
@@ -182,14 +182,14 @@ impl Routing {
     ///
     /// # Errors
     /// `Unavailable` when a decider fails.
-    pub fn decide(&self, climb: &mut Climb) -> Result<Routed, Failure> {
-        climb.may_block = true;
+    pub fn decide(&self, state: &mut RoutingState) -> Result<Routed, Failure> {
+        state.may_block = true;
         // Now there is time to wait for who decides the same, and for a shared store.
-        climb.evidence.cache = None;
-        if climb.asked.explain {
-            self.gather_all(climb)?;
+        state.evidence.cache = None;
+        if state.asked.explain {
+            self.gather_all(state)?;
         }
-        let routed = self.run(climb)?;
+        let routed = self.run(state)?;
         routed.ok_or_else(undecided)
     }
 
@@ -200,13 +200,13 @@ impl Routing {
     ///
     /// # Errors
     /// `Unavailable` when a decider fails.
-    pub fn decide_at(&self, climb: &mut Climb, accept: f32) -> Result<Routed, Failure> {
-        climb.may_block = true;
-        climb.asked.accept = accept;
-        climb.asked.key = None;
-        climb.evidence.cache = None;
-        climb.evidence.similar = None;
-        let routed = self.run(climb)?;
+    pub fn decide_at(&self, state: &mut RoutingState, accept: f32) -> Result<Routed, Failure> {
+        state.may_block = true;
+        state.asked.accept = accept;
+        state.asked.key = None;
+        state.evidence.cache = None;
+        state.evidence.similar = None;
+        let routed = self.run(state)?;
         routed.ok_or_else(undecided)
     }
 
@@ -244,44 +244,44 @@ impl Routing {
 
     /// Climbs until it is decided, or until evidence is needed that may not be
     /// gathered now.
-    fn run(&self, climb: &mut Climb) -> Result<Option<Routed>, Failure> {
-        let question = self.question(climb);
-        let mut lead: Option<Lead<'_>> = None;
-        self.gather_quick(climb, &mut lead)?;
+    fn run(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
+        let question = self.question(state);
+        let mut lead: Option<Flight<'_>> = None;
+        self.gather_quick(state, &mut lead)?;
         let mut next = None;
-        if climb.evidence.cache == Some(None) && climb.evidence.classifier.is_none() {
-            next = match self.settled(&question, climb)? {
+        if state.evidence.cache == Some(None) && state.evidence.classifier.is_none() {
+            next = match self.settled(&question, state)? {
                 Some(Step::Decided(decision)) => {
-                    return self.routed(decision, climb, lead).map(Some);
+                    return self.routed(decision, state, lead).map(Some);
                 }
                 Some(Step::Need(rung)) => Some(rung),
-                None => (climb.evidence.similar == Some(None)).then_some(Rung::Classifier),
+                None => (state.evidence.similar == Some(None)).then_some(Rung::Classifier),
             };
         }
         for _ in 0..STEPS_MAX {
             if let Some(rung) = next {
-                if self.gather(rung, climb, &mut lead)? == Gathered::Later {
+                if self.gather(rung, state, &mut lead)? == Gathered::Later {
                     return Ok(None);
                 }
                 // What the search does not decide is the fallback's: to look for that is less
                 // than to go through all candidates once more.
-                if rung == Rung::Search && climb.evidence.fallback.is_none() {
-                    self.gather(Rung::Fallback, climb, &mut lead)?;
+                if rung == Rung::Search && state.evidence.fallback.is_none() {
+                    self.gather(Rung::Fallback, state, &mut lead)?;
                 }
             }
-            match self.step(&question, &climb.evidence)? {
-                Step::Decided(decision) => return self.routed(decision, climb, lead).map(Some),
+            match self.step(&question, &state.evidence)? {
+                Step::Decided(decision) => return self.routed(decision, state, lead).map(Some),
                 Step::Need(rung) => next = Some(rung),
             }
         }
         Err(undecided())
     }
 
-    fn question(&self, climb: &Climb) -> Question {
+    fn question(&self, state: &RoutingState) -> Question {
         Question {
-            text: climb.asked.text.clone(),
+            text: state.asked.text.clone(),
             target: None,
-            accept: climb.asked.accept,
+            accept: state.asked.accept,
         }
     }
 

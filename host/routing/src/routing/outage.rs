@@ -2,9 +2,9 @@
 //! it, so that an agent that does the same takes over; but then a mere neighbour seems surer than
 //! it is, and "nobody does this" is not true. So the caller is told.
 
-use super::usable::PassedOver;
-use super::{Climb, Routing};
-use crate::model::Learnt;
+use super::eligibility::PassedOver;
+use super::{Routing, RoutingState};
+use crate::model::TrainedModel;
 use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::router::{Decision, Method, Ranked};
 use kgents_types::Failure;
@@ -18,11 +18,11 @@ impl Routing {
     /// that the caller may be led to.
     pub(super) fn failing(
         &self,
-        climb: &mut Climb,
-        learnt: &Learnt,
+        state: &mut RoutingState,
+        learnt: &TrainedModel,
         ranked: &[Ranked],
     ) -> Result<Option<String>, Failure> {
-        let whose = learnt.agents(&climb.asked.directory);
+        let whose = learnt.agents(&state.asked.directory);
         let known = ranked
             .iter()
             .filter_map(|one| Some((whose.agent(one.route)?, *one)));
@@ -30,28 +30,28 @@ impl Routing {
         if !known.clone().any(|(agent, _)| is_failing(agent)) {
             return Ok(None);
         }
-        let is_refuted = |agent: &Agent| climb.rejections.rejects(&climb.asked.normal, &agent.name);
+        let is_refuted = |agent: &Agent| state.rejections.rejects(&state.asked.normal, &agent.name);
         let known = known.filter(|(agent, _)| !is_refuted(agent));
         let (agents, ranked): (Vec<&Arc<Agent>>, Vec<Ranked>) = known.unzip();
-        let permitted = self.permitted(&climb.asked, &agents)?;
+        let permitted = self.permitted(&state.asked, &agents)?;
         let ranked = super::candidates::left(ranked, &permitted);
         // That the model fails is told of where it is asked for the decision.
-        let judged = learnt.router.judge(&self.vectors(climb, learnt), &ranked);
+        let judged = learnt.router.judge(&self.vectors(state, learnt), &ranked);
         let best = judged
             .ok()
             .flatten()
             .and_then(|all| all.agents.into_iter().next());
-        let best = best.filter(|best| best.is_taught && best.confidence >= climb.asked.accept);
-        let agent = best.and_then(|best| climb.asked.directory.agent(&best.agent));
+        let best = best.filter(|best| best.is_taught && best.confidence >= state.asked.accept);
+        let agent = best.and_then(|best| state.asked.directory.agent(&best.agent));
         let Some(agent) = agent.filter(|agent| is_failing(agent)) else {
             return Ok(None);
         };
-        let heir = self.heir(&climb.asked, agent)?;
+        let heir = self.heir(&state.asked, agent)?;
         Ok(heir.is_none().then(|| agent.name.clone()))
     }
 }
 
-impl Climb {
+impl RoutingState {
     /// That agent, where the decision was weighed without it; such a one is degraded.
     pub(super) fn missed(&mut self, decision: &Decision) -> Option<PassedOver> {
         let agent = match decision.method {

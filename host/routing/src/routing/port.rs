@@ -4,7 +4,7 @@ use super::{Routed, Routing, method_name};
 use futures_util::future::BoxFuture;
 use kgents_directory::Agent;
 use kgents_exchange::exchange::blocking;
-use kgents_exchange::ports::{Asking, Route, Router};
+use kgents_exchange::ports::{Route, RouteRequest, Router};
 use kgents_exchange::principal::Principal;
 use kgents_types::Failure;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ impl Routing {
     pub async fn resolve(
         self: Arc<Self>,
         who: &Principal,
-        asking: &Asking<'_>,
+        asking: &RouteRequest<'_>,
     ) -> Result<Routed, Failure> {
         let span = tracing::debug_span!("router.resolve");
-        let mut climb = self.ask(who, asking);
-        if let Some(routed) = span.in_scope(|| self.at_once(&mut climb))? {
-            self.keep(climb, &routed);
+        let mut state = self.ask(who, asking);
+        if let Some(routed) = span.in_scope(|| self.at_once(&mut state))? {
+            self.keep(state, &routed);
             return Ok(routed);
         }
         blocking(move || {
-            let routed = span.in_scope(|| self.decide(&mut climb))?;
-            self.keep(climb, &routed);
+            let routed = span.in_scope(|| self.decide(&mut state))?;
+            self.keep(state, &routed);
             Ok(routed)
         })
         .await
@@ -44,7 +44,7 @@ impl Router for Routing {
     fn route<'a>(
         self: Arc<Self>,
         who: &'a Principal,
-        asking: &'a Asking<'a>,
+        asking: &'a RouteRequest<'a>,
     ) -> BoxFuture<'a, Result<Route, Failure>> {
         Box::pin(async move { self.resolve(who, asking).await.map(Route::from) })
     }

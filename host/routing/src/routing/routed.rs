@@ -1,13 +1,13 @@
 //! What came of a question: the decision, who answers by it, and its words in JSON.
 
-use super::kept::is_named;
-use super::usable::PassedOver;
-use super::{Climb, Explanation, Routing};
-use crate::decisions::{Basis, Decided, Lead};
+use super::eligibility::PassedOver;
+use super::history_record::is_named;
+use super::{Explanation, Routing, RoutingState};
+use crate::route_cache::{Basis, Decided, Flight};
 use kgents_directory::Agent;
 use kgents_engine::deciders::router::{Alternative, Decision, Method, Tier};
 use kgents_exchange::ports::rounded;
-use kgents_exchange::ports::{Action, Ask, Judgement, Resource};
+use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -23,7 +23,7 @@ pub struct Routed {
     /// The deprecated agent from which that one takes over.
     pub instead_of: Option<String>,
     /// The policies' answer for the chosen agent.
-    pub judgement: Judgement,
+    pub judgement: PolicyDecision,
     /// Revision of the registry in which it was decided.
     pub revision: u64,
     /// Encoder whose vectors it rests on; `None` where words alone, or a name, decided.
@@ -39,7 +39,7 @@ pub struct Routed {
     pub explanation: Option<Explanation>,
 }
 
-impl Climb {
+impl RoutingState {
     /// Whom a decision of the router chose, before any successor took over.
     pub(super) fn chosen(&self, decision: &Decision) -> Option<String> {
         let remembered = self.evidence.cache.iter().flatten().next();
@@ -55,30 +55,30 @@ impl Routing {
     pub(super) fn routed(
         &self,
         decision: Decision,
-        climb: &mut Climb,
-        lead: Option<Lead<'_>>,
+        state: &mut RoutingState,
+        lead: Option<Flight<'_>>,
     ) -> Result<Routed, Failure> {
-        let passed = match climb.asked.explain || decision.fallback {
-            true => self.passed_over(&climb.asked)?,
+        let passed = match state.asked.explain || decision.fallback {
+            true => self.passed_over(&state.asked)?,
             false => None,
         };
-        let explanation = match climb.asked.explain {
-            true => Some(self.explain(climb, &decision, passed.as_ref())?),
+        let explanation = match state.asked.explain {
+            true => Some(self.explain(state, &decision, passed.as_ref())?),
             false => None,
         };
         let passed = passed.filter(|_| decision.fallback);
-        let passed = passed.or_else(|| climb.missed(&decision));
-        let encoder = self.encoder_of(&decision, climb);
+        let passed = passed.or_else(|| state.missed(&decision));
+        let encoder = self.encoder_of(&decision, state);
         // A model that was learnt while the encoder failed does not ask it.
         if decision.method == Method::Classifier && encoder.as_ref() == Some(&STATIC_ENCODER) {
-            climb.degraded = climb.degraded.or(self.parts.evidence.encoder_failure());
+            state.degraded = state.degraded.or(self.parts.evidence.encoder_failure());
         }
         if let Some(lead) = lead {
-            keep(lead, &decision, climb, encoder.clone());
+            keep(lead, &decision, state, encoder.clone());
         }
-        let chosen = climb.chosen(&decision);
-        let (mut decision, agent) = self.answerer(decision, climb)?;
-        if let (Method::Cache, Some(served)) = (decision.method, &climb.remembered) {
+        let chosen = state.chosen(&decision);
+        let (mut decision, agent) = self.answerer(decision, state)?;
+        if let (Method::Cache, Some(served)) = (decision.method, &state.remembered) {
             decision.in_scope = decision.in_scope.max(served.decided().in_scope);
         }
         let mut denied = None;
@@ -87,7 +87,7 @@ impl Routing {
             denied = Some(passed.agent).filter(|_| passed.is_denied && agent.is_none());
         }
         if decision.fallback
-            && let Some(refuted) = self.refuted(climb)?
+            && let Some(refuted) = self.refuted(state)?
         {
             let why =
                 format!("`{refuted}` is left out: somebody taught that these words are not for it");
@@ -95,27 +95,27 @@ impl Routing {
         }
         let judgement = match &agent {
             Some(agent) => {
-                let ask = Ask::new(Action::Route, Resource::Agent(agent));
-                let mut judged = self.parts.policy.judge(&climb.asked.who, &[ask])?;
-                judged.pop().unwrap_or_else(Judgement::none)
+                let ask = PolicyRequest::new(Action::Route, Resource::Agent(agent));
+                let mut judged = self.parts.policy.judge(&state.asked.who, &[ask])?;
+                judged.pop().unwrap_or_else(PolicyDecision::none)
             }
-            None => Judgement::none(),
+            None => PolicyDecision::none(),
         };
         // The policies changed since the candidates were judged.
         if agent.is_some() && !judgement.allowed {
             let failure = Failure::new(FailureKind::Unavailable, "the policies are changing");
             return Err(failure.hint("try again"));
         }
-        let had_conversation = climb.evidence.conversation.iter().flatten().next();
+        let had_conversation = state.evidence.conversation.iter().flatten().next();
         Ok(Routed {
             instead_of: chosen.filter(|name| Some(name) != decision.agent.as_ref()),
             ends_conversation: decision.fallback && had_conversation.is_some(),
             decision,
             agent,
             judgement,
-            revision: climb.asked.directory.revision,
+            revision: state.asked.directory.revision,
             encoder,
-            degraded: climb.degraded,
+            degraded: state.degraded,
             denied,
             explanation,
         })
@@ -127,15 +127,15 @@ impl Routing {
     pub(super) fn answerer(
         &self,
         mut decision: Decision,
-        climb: &Climb,
+        state: &RoutingState,
     ) -> Result<(Decision, Option<Arc<Agent>>), Failure> {
-        let asked = &climb.asked;
+        let asked = &state.asked;
         let chosen = decision.agent.as_deref();
         let Some(chosen) = chosen.and_then(|name| asked.directory.agent(name)) else {
             return Ok((decision, None));
         };
         let mut agent = chosen;
-        let is_named = decision.method == Method::Exact && is_named(&climb.evidence, &chosen.name);
+        let is_named = decision.method == Method::Exact && is_named(&state.evidence, &chosen.name);
         if chosen.card.deprecated().is_some() && !is_named {
             let why = match self.heir(asked, chosen)? {
                 Some(heir) => {
@@ -160,18 +160,18 @@ impl Routing {
     }
 
     /// The encoder that a decision rests on.
-    fn encoder_of(&self, decision: &Decision, climb: &Climb) -> Option<Arc<str>> {
+    fn encoder_of(&self, decision: &Decision, state: &RoutingState) -> Option<Arc<str>> {
         let sentences = || self.parts.evidence.encoder().map(Arc::from);
-        let classified = climb.evidence.classifier.iter().flatten().next();
+        let classified = state.evidence.classifier.iter().flatten().next();
         // Without evidence it was settled at once: see `Routing::settled`.
-        let is_words = || classified.map_or(!climb.has_sentence(), |of| of.tier == Tier::Words);
+        let is_words = || classified.map_or(!state.has_sentence(), |of| of.tier == Tier::Words);
         match decision.method {
             Method::Exact | Method::Rule | Method::Conversation => None,
             Method::Similar => Some(STATIC_ENCODER.clone()),
             Method::Classifier if is_words() => Some(STATIC_ENCODER.clone()),
-            Method::Cache => climb.remembered.as_ref()?.decided().encoder.clone(),
+            Method::Cache => state.remembered.as_ref()?.decided().encoder.clone(),
             Method::Classifier => sentences(),
-            Method::Search | Method::Fallback if climb.has_sentence() => sentences(),
+            Method::Search | Method::Fallback if state.has_sentence() => sentences(),
             Method::Fallback if classified.is_some() => Some(STATIC_ENCODER.clone()),
             Method::Search | Method::Fallback => None,
         }
@@ -191,7 +191,7 @@ static STATIC_ENCODER: LazyLock<Arc<str>> = LazyLock::new(|| "kgents-static-64/i
 
 /// Remembers what may be remembered: what was weighed, with all that it should have
 /// been weighed by. A rule or a conversation is not the words' own.
-fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb, encoder: Option<Arc<str>>) {
+fn keep(lead: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Option<Arc<str>>) {
     let basis = match decision.method {
         Method::Similar => Basis::Similar,
         Method::Classifier => Basis::Classifier,
@@ -203,7 +203,7 @@ fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb, encoder: Option<Arc<
     let Some(agent) = decision
         .agent
         .as_deref()
-        .filter(|_| climb.degraded.is_none())
+        .filter(|_| state.degraded.is_none())
     else {
         return lead.nothing();
     };
@@ -214,10 +214,10 @@ fn keep(lead: Lead<'_>, decision: &Decision, climb: &Climb, encoder: Option<Arc<
         basis,
         alternatives: decision.alternatives.iter().map(Into::into).collect(),
         in_scope: decision.in_scope,
-        by_words_alone: climb.is_by_words_alone(),
+        by_words_alone: state.is_by_words_alone(),
         encoder,
     };
-    lead.keep(decided, climb.direction());
+    lead.keep(decided, state.direction());
 }
 
 /// Who would answer a question, and why.

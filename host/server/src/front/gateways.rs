@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use kgents_a2a::exchange_wire::{ExchangeRequest, LINES, Line};
 use kgents_a2a::ingress::{HEARTBEAT_AFTER, bearer, bearer_in};
 use kgents_a2a::{Encoded, passthrough};
-use kgents_exchange::exchange::{Arrival, Reply, ReplyBody};
+use kgents_exchange::exchange::{InboundCall, Reply, ReplyBody};
 use kgents_exchange::principal::PrincipalKind;
 use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
         Ok(carried) => carried,
         Err(failure) => return refused(&failure),
     };
-    let arrival = Arrival {
+    let arrival = InboundCall {
         call: Ok(carried.call),
         token: carried.token,
         base_url: carried.base_url.into(),

@@ -10,7 +10,7 @@ use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use kgents_a2a::protobuf::Method;
 use kgents_a2a::{RequestHead, grpc, ingress};
-use kgents_exchange::exchange::{Arrival, EventStream, Reply, ReplyBody};
+use kgents_exchange::exchange::{EventStream, InboundCall, Reply, ReplyBody};
 use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use tokio::time::{Instant, timeout_at};
 
@@ -44,7 +44,7 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
     };
     let reply = run(
         front,
-        Arrival {
+        InboundCall {
             call,
             token,
             base_url,
@@ -61,7 +61,7 @@ async fn read(front: &Front, body: Incoming, max: usize) -> Result<Bytes, Failur
 }
 
 /// What the exchange answers, if the caller still waits for it by then.
-async fn run(front: &Front, arrival: Arrival, deadline: Option<Instant>) -> Reply {
+async fn run(front: &Front, arrival: InboundCall, deadline: Option<Instant>) -> Reply {
     let running = front.exchange.run(arrival);
     let Some(deadline) = deadline else {
         return running.await;

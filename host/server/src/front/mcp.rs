@@ -15,7 +15,7 @@ use hyper::body::{Frame, Incoming};
 use kgents_a2a::ingress::bearer;
 use kgents_a2a::{Address, RequestHead, passthrough};
 use kgents_directory::Agent;
-use kgents_exchange::exchange::{Arrival, Exchange, ReplyBody};
+use kgents_exchange::exchange::{Exchange, InboundCall, ReplyBody};
 use kgents_mcp::guard::share;
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
@@ -209,7 +209,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
             headers: self.headers.clone(),
             ..call
         };
-        let arrival = Arrival {
+        let arrival = InboundCall {
             call: Ok(call),
             token: self.token.clone(),
             base_url: self.base_url.clone(),
@@ -242,7 +242,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
                     .iter()
                     .map(|skill| skill.id.clone())
                     .collect(),
-                streams: agent.card.streaming && !agent.is_own(),
+                streams: agent.card.streaming && !agent.is_builtin(),
                 is_server,
                 offer: is_server.then(|| self.exchange.dial.offer(agent)).flatten(),
             }

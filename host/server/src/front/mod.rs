@@ -21,7 +21,7 @@ use kgents_a2a::{
     Address, Encoded, ReplyBinding, ReplyShape, RequestHead, exchange_wire, passthrough,
 };
 use kgents_authorization::{PolicyStatus, PolicyStore};
-use kgents_exchange::exchange::{Arrival, EventStream, Exchange, Reply, ReplyBody};
+use kgents_exchange::exchange::{EventStream, Exchange, InboundCall, Reply, ReplyBody};
 use kgents_types::{Failure, FailureKind, ReplyHead};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Front {
         let call = self.check_page(token.as_deref(), &parts).and(call);
         let reply = self
             .exchange
-            .run(Arrival {
+            .run(InboundCall {
                 call,
                 token,
                 base_url,

@@ -11,11 +11,10 @@
 //! `books`, so the log holds the changes in the order in which they were made,
 //! and a copy taken under it holds exactly the records up to the newest one.
 
-mod books;
+mod state;
 
 use crate::store::{self, LedgerAt, Store};
 use crate::tasks::Tasks;
-use books::{Books, Carried};
 use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Log, Outcome, Record};
 use kgents_budget as ledger;
@@ -24,10 +23,11 @@ use kgents_directory::Agent;
 use kgents_exchange::clock::Clock;
 use kgents_exchange::ports;
 use kgents_exchange::ports::Reservation;
-use kgents_exchange::ports::{Audit, Effects, Place};
+use kgents_exchange::ports::{Audit, Effects, LogPosition};
 use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
+use state::{Books, Carried};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -92,7 +92,7 @@ pub struct Changed {
     pub account: Option<Account>,
     done: Entry,
     at_ms: u64,
-    place: Place,
+    place: LogPosition,
 }
 
 /// Why the ledger was not changed.
@@ -132,7 +132,7 @@ impl Journal {
             last: None,
         };
         books.ledger.configure(budgets, now_ms);
-        for record in log.replay(Place::at(position)) {
+        for record in log.replay(LogPosition::at(position)) {
             let (place, record) = record?;
             books.replay(place.index(), &record, &tasks)?;
             books.last = Some(place);
@@ -263,7 +263,11 @@ impl Journal {
 }
 
 impl Audit for Journal {
-    fn intend(&self, mut intent: Intent, reserve: Option<Reservation>) -> Result<Place, Failure> {
+    fn intend(
+        &self,
+        mut intent: Intent,
+        reserve: Option<Reservation>,
+    ) -> Result<LogPosition, Failure> {
         let _span = tracing::debug_span!("audit.append", record = "intent").entered();
         let Some(reservation) = reserve else {
             return self.books.lock().append(&self.log, &Record::Intent(intent));
@@ -298,7 +302,7 @@ impl Audit for Journal {
         }
     }
 
-    fn conclude(&self, event: AgentAuditEvent, effects: Effects) -> Result<Place, Failure> {
+    fn conclude(&self, event: AgentAuditEvent, effects: Effects) -> Result<LogPosition, Failure> {
         let _span = tracing::debug_span!("audit.append", record = "outcome").entered();
         let at_ms = self.clock.now_ms();
         let Effects {
@@ -323,7 +327,7 @@ impl Audit for Journal {
         books.append(&self.log, &Record::Outcome(Outcome { event, carried }))
     }
 
-    fn durable(&self, place: Place) -> BoxFuture<'_, Result<(), Failure>> {
+    fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move { self.log.durable(place).await.map_err(|e| unavailable(&e)) })
     }
 

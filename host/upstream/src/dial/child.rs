@@ -2,9 +2,9 @@
 //! its standard streams, started with the first request and again when it has ended. It gets
 //! the variables that it was given and no others of the mesh's.
 
-use super::desk::{AHEAD, Desk, begins};
-use super::group::Group;
 use super::launch::{self, LastOutput};
+use super::multiplexer::{AHEAD, Desk, begins};
+use super::process_group::Group;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kgents_mcp::message::Message;

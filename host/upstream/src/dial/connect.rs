@@ -2,7 +2,7 @@
 //! come out, so what is connected to is what was judged.
 
 use super::Allow;
-use super::allow::Unfit;
+use super::egress_allowlist::Unfit;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};

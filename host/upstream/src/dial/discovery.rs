@@ -2,11 +2,11 @@
 
 use super::json::{broken, read_body};
 use super::pool::{Error, Reply};
-use super::{Dialler, get, redirect, timed_out, unreachable};
+use super::{UpstreamClient, get, redirect, timed_out, unreachable};
 use crate::endpoint::{card_urls, is_card};
 use http::StatusCode;
 use kgents_directory::{Freshness, Newer};
-use kgents_exchange::ports::Dial as _;
+use kgents_exchange::ports::Upstream as _;
 use kgents_types::{Failure, FailureKind, Payload};
 
 /// Largest card that is fetched.
@@ -14,7 +14,7 @@ const CARD_BYTES_MAX: usize = 1024 * 1024;
 /// The fact of a failure that holds the HTTP status of the answer.
 const STATUS_FACT: &str = "status";
 
-impl Dialler {
+impl UpstreamClient {
     /// The card at `url`, or at a well-known path below it.
     pub(super) async fn discover(&self, url: &str, known: &Freshness) -> Newer {
         self.admits(url)?;

@@ -1,7 +1,7 @@
 //! Calls to agents that speak gRPC.
 
-use super::channel::Reply;
-use super::{ANSWER_BYTES_MAX, Dialler, heed, millis, not_asked, timed_out};
+use super::http2_conn::Reply;
+use super::{ANSWER_BYTES_MAX, UpstreamClient, heed, millis, not_asked, timed_out};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::BodyExt;
@@ -10,17 +10,17 @@ use kgents_a2a::upstream::EVENT_BYTES_MAX;
 use kgents_a2a::{Interface, grpc};
 use kgents_directory::Agent;
 use kgents_engine::deciders::health::Outcome;
-use kgents_exchange::ports::{About, Answer};
+use kgents_exchange::ports::{Answer, CallContext};
 use kgents_types::{Failure, Operation, Payload};
 use tokio::time::Instant;
 
-impl Dialler {
+impl UpstreamClient {
     pub(super) async fn call_grpc(
         &self,
         agent: &Agent,
         interface: &Interface,
         operation: &Operation,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let streams = operation.streams();
         let bytes_max = if streams {

@@ -2,7 +2,7 @@
 
 use super::credentials::Whom;
 use super::pool::{Outgoing, Reply};
-use super::{ANSWER_BYTES_MAX, Dialler, EXTENSIONS, heed, not_asked, redirect, timed_out};
+use super::{ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, heed, not_asked, redirect, timed_out};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -10,7 +10,7 @@ use kgents_a2a::upstream::{self, Events, UpstreamRequest};
 use kgents_a2a::{Interface, head};
 use kgents_directory::Agent;
 use kgents_exchange::activity::Activity;
-use kgents_exchange::ports::{About, Answer};
+use kgents_exchange::ports::{Answer, CallContext};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
 use std::sync::atomic::Ordering;
 
@@ -19,7 +19,7 @@ const UNKNOWN_METHOD: [i64; 2] = [-32601, -32600];
 /// What an answer of events is said to be.
 const EVENT_STREAM: &str = "text/event-stream";
 
-impl Dialler {
+impl UpstreamClient {
     /// Calls an agent. One whose card says A2A 1.0 but which does not know the method is called
     /// again in 0.3, and in 0.3 from then on if that works.
     pub(super) async fn call_json(
@@ -27,7 +27,7 @@ impl Dialler {
         agent: &Agent,
         interface: &Interface,
         operation: &Operation,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let old = || Interface {
             version: kgents_types::A2A_VERSION_OLD.to_owned(),
@@ -79,7 +79,7 @@ impl Dialler {
         agent: &Agent,
         interface: &Interface,
         operation: &Operation,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let named = interface.tenant.as_ref().map(|t| operation.for_tenant(t));
         let operation = named.as_ref().unwrap_or(operation);
@@ -119,7 +119,7 @@ impl Dialler {
         &self,
         agent: &Agent,
         request: UpstreamRequest,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<Reply, Failure> {
         let kinds = (request.accept, request.content_type);
         let mut headers = self.headers(agent, kinds, about).await?;

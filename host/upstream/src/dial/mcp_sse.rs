@@ -3,8 +3,8 @@
 //! to. Callers share that one session, as they share a program's standard streams.
 //! Source: MCP 2024-11-05, "HTTP with SSE"; 2025-03-26, "Backwards Compatibility".
 
-use super::desk::{self, AHEAD, Desk};
 use super::mcp_http::{ServerClient, unreachable};
+use super::multiplexer::{self, AHEAD, Desk};
 use super::pool::Outgoing as Request;
 use super::redirect::within_origin;
 use bytes::Bytes;
@@ -118,7 +118,7 @@ impl State {
         let (outbox, desk) = {
             let mut session = self.session.lock().await;
             session.take_if(|session| session.desk.is_closed());
-            if session.is_none() && out.body.as_deref().is_some_and(desk::begins) {
+            if session.is_none() && out.body.as_deref().is_some_and(multiplexer::begins) {
                 *session = self.connect().await?;
             }
             let session = session.as_ref().ok_or_else(closed)?;

@@ -8,48 +8,48 @@
 //! Context Protocol; `discovery` fetches cards; `notify` and `post` call what is
 //! no agent.
 
-mod allow;
-mod channel;
 mod child;
 mod connect;
 mod credentials;
-mod desk;
 mod discovery;
-mod group;
+mod egress_allowlist;
+mod elicitation_routing;
 mod grpc;
+mod http1_conn;
+mod http2_conn;
+mod internal_http;
 mod json;
 mod launch;
-mod line;
 mod mcp_http;
 mod mcp_sse;
-mod notify;
+mod multiplexer;
 mod oauth;
 mod pool;
-mod post;
-mod question;
+mod process_group;
 mod redirect;
 mod servers;
 pub mod variables;
+mod webhook;
 
-pub use allow::{Allow, Rule};
 pub use credentials::{secret_file, stored_header};
-pub use notify::Courier;
-pub use post::{PostError, Poster};
+pub use egress_allowlist::{Allow, Rule};
+pub use internal_http::{InternalHttpClient, PostError};
+pub use webhook::WebhookClient;
 
 use crate::probe::Probe;
-use channel::Channels;
 use connect::Speaks;
 use credentials::{Secrets, Whom};
 use futures_util::future::BoxFuture;
 use futures_util::stream::StreamExt;
 use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http2_conn::Channels;
 use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_a2a::{head, upstream};
 use kgents_directory::{Agent, Freshness, Newer};
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::SvidIssuer;
-use kgents_exchange::ports::{About, Answer, Dial, ServerStatus};
+use kgents_exchange::ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
 use pool::{Error, Keep, Outgoing, Pool};
 use servers::Servers;
@@ -76,7 +76,7 @@ pub struct Timeouts {
 }
 
 /// Calls agents over HTTP.
-pub struct Dialler {
+pub struct UpstreamClient {
     pool: Arc<Pool>,
     channels: Channels,
     servers: Servers,
@@ -88,7 +88,7 @@ pub struct Dialler {
     clock: Arc<dyn kgents_exchange::clock::Clock>,
 }
 
-impl Dialler {
+impl UpstreamClient {
     /// A dialler that reaches what `allow` says.
     ///
     /// # Errors
@@ -123,7 +123,7 @@ impl Dialler {
         &self,
         agent: &Agent,
         (accept, content_type): (&'static str, Option<&'static str>),
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<HeaderMap, Failure> {
         let odd = |error: InvalidHeaderValue| {
             tracing::error!(%error, agent = agent.name, "the upstream request cannot be built");
@@ -159,7 +159,7 @@ impl Dialler {
         &self,
         agent: &Agent,
         operation: &Operation,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let Some(interface) = agent.card.interface_for(upstream::dialect(operation)) else {
             let message = format!("agent `{}` has no interface", agent.name);
@@ -175,12 +175,12 @@ impl Dialler {
     }
 }
 
-impl Dial for Dialler {
+impl Upstream for UpstreamClient {
     fn dial<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,
-        about: &'a About<'a>,
+        about: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         Box::pin(async move {
             match self.call(agent, operation, about).await {
@@ -293,7 +293,7 @@ fn names_user(url: &str) -> bool {
     authority.contains('@')
 }
 
-impl Probe for Dialler {
+impl Probe for UpstreamClient {
     fn probe<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Outcome> {
         Box::pin(async move {
             let Some(interface) = agent.card.interface() else {
@@ -340,7 +340,7 @@ fn millis(duration: Duration) -> u32 {
 }
 
 /// Notes which extensions an answer says were used.
-fn heed(about: &About<'_>, headers: &HeaderMap) {
+fn heed(about: &CallContext<'_>, headers: &HeaderMap) {
     if let Some(activated) = about.activated
         && let Some(said) = head::extensions(headers)
     {

@@ -1,9 +1,9 @@
 //! Connections to agents, kept for the next call. What a URL says of where to
 //! connect is read and judged once, for all URLs of one origin.
 
-use super::allow::{Allow, Unfit};
 use super::connect::{self, Connector};
-use super::line::{Asked, Line, Lost};
+use super::egress_allowlist::{Allow, Unfit};
+use super::http1_conn::{Asked, Line, Lost};
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};

@@ -8,13 +8,13 @@ use super::launch::LastOutput;
 use super::mcp_http::ServerClient;
 use super::mcp_sse::RemoteWire;
 use super::pool::Pool;
-use super::{Dialler, timed_out};
+use super::{UpstreamClient, timed_out};
 use futures_util::future::join_all;
 use futures_util::stream::StreamExt;
 use kgents_directory::Agent;
 use kgents_exchange::clock::Clock;
 use kgents_exchange::ownership::session;
-use kgents_exchange::ports::{About, Answer, ServerStatus};
+use kgents_exchange::ports::{Answer, CallContext, ServerStatus};
 use kgents_mcp::modern::LISTEN;
 use kgents_mcp::offer::Offer;
 use kgents_mcp::remote::Remote;
@@ -298,13 +298,13 @@ impl Servers {
     }
 }
 
-impl Dialler {
+impl UpstreamClient {
     /// Asks a server of the Model Context Protocol.
     pub(super) async fn call_mcp(
         &self,
         agent: &Agent,
         operation: &Operation,
-        about: &About<'_>,
+        about: &CallContext<'_>,
     ) -> Result<Answer, Failure> {
         let remote = self.servers.of(agent);
         let mut ask = match operation {

@@ -11,7 +11,7 @@ use kgents_resources::{
     SpecSkill,
 };
 use kgents_types::{Binding, Payload};
-use kgents_upstream::dial::{Poster, secret_file, stored_header};
+use kgents_upstream::dial::{InternalHttpClient, secret_file, stored_header};
 use kgents_upstream::endpoint;
 
 use crate::cli::AddArgs;
@@ -99,7 +99,8 @@ pub async fn fetch_card(
 async fn find(url: &str, headers: &HeaderMap) -> Result<Payload, Failure> {
     let unreachable =
         |why: String| Failure::new(Exit::Unavailable, "UNREACHABLE", format!("`{url}`: {why}"));
-    let poster = Poster::new(TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
+    let poster =
+        InternalHttpClient::new(TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
     let mut tried = Vec::new();
     let mut hint = "give the address of the card, or the agent's base URL";
     for candidate in endpoint::card_urls(url) {

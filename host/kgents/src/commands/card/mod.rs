@@ -4,7 +4,7 @@ mod source;
 
 use std::path::Path;
 
-use kgents_directory::{Signature, Standing};
+use kgents_directory::{Signature, SignatureStatus};
 use kgents_registry::trust::{Signer, SignerKeys, Trust};
 use kgents_signing::{
     Form, Json, KeySet, PrivateKey, jwks, protected, sign, signed, with_signatures,
@@ -113,9 +113,9 @@ fn of_mesh(context: &Context) -> Result<(mesh_file::Cards, Option<std::path::Pat
     Ok((mesh.cards, dir))
 }
 
-fn verdict(card: &str, standing: &Standing, style: &Style) -> String {
+fn verdict(card: &str, standing: &SignatureStatus, style: &Style) -> String {
     match standing {
-        Standing::Verified(verified) => {
+        SignatureStatus::Verified(verified) => {
             let mut text = format!(
                 "{} {} is signed by {}\n{} {}, key {}, {} form",
                 style.green("verified"),
@@ -135,10 +135,10 @@ fn verdict(card: &str, standing: &Standing, style: &Style) -> String {
             }
             text
         }
-        Standing::Unsigned | Standing::Own => {
+        SignatureStatus::Unsigned | SignatureStatus::Own => {
             format!("{} {} is not signed", style.red("unverified"), safe(card))
         }
-        Standing::Unverified { why, .. } => {
+        SignatureStatus::Unverified { why, .. } => {
             format!("{} {}: {}", style.red("unverified"), safe(card), safe(why))
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::StatusCode;
 use kgents_document::{Mistake, Node, Value};
 use kgents_registry::cards::KEYS_PATH;
-use kgents_upstream::dial::Poster;
+use kgents_upstream::dial::InternalHttpClient;
 use serde_json::value::RawValue;
 
 use super::{Context, failed};
@@ -30,11 +30,11 @@ pub struct Card {
 }
 
 /// Addresses that the user typed: they are called wherever they are.
-pub struct Web(Poster);
+pub struct Web(InternalHttpClient);
 
 impl Web {
     pub fn new() -> Result<Self, Failure> {
-        let poster = Poster::new(PATIENCE);
+        let poster = InternalHttpClient::new(PATIENCE);
         poster
             .map(Self)
             .map_err(|error| failed("TLS", format!("TLS cannot be set up: {error}")))

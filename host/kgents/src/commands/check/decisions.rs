@@ -1,6 +1,6 @@
 //! The Redis server that mesh.yaml has decisions shared on.
 
-use kgents_routing::decisions::{Redis, RedisUrl};
+use kgents_routing::route_cache::{Redis, RedisUrl};
 
 use super::Finding;
 use super::files::Folder;

@@ -32,7 +32,7 @@ pub async fn run(args: &LintArgs, context: &Context) -> Result<Exit, Failure> {
     progress.finish();
     if args.cards.is_none() {
         // Of a build that passed its tests there always are some.
-        let own = kgents_nucleus::own::cards().unwrap_or_default();
+        let own = kgents_nucleus::builtin_agents::cards().unwrap_or_default();
         let own: Vec<&str> = own.iter().map(|(name, _)| name.as_str()).collect();
         found.forgive(&own);
     }

@@ -261,7 +261,7 @@ fn stored(data_dir: &Path, config: &Config) -> Result<(Vec<(String, Card)>, Said
         let message = format!("the agents of the mesh cannot be read: {error}");
         Failure::new(Exit::Failed, "STATE", message).hint("kgents check")
     };
-    let own = kgents_nucleus::own::cards().map_err(|failure| wrong(&failure.message))?;
+    let own = kgents_nucleus::builtin_agents::cards().map_err(|failure| wrong(&failure.message))?;
     let mut said = Said {
         files: config.taught.clone(),
         ..Said::default()

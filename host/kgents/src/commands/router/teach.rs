@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use kgents_learning::learning::Taught;
-use kgents_learning::learning::taught::as_learnt;
+use kgents_learning::learning::operator_examples::as_learnt;
 use serde_json::{Value, json};
 
 use super::{Context, count};

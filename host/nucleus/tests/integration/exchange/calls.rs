@@ -2,7 +2,7 @@
 
 use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
-use kgents_exchange::exchange::Arrival;
+use kgents_exchange::exchange::InboundCall;
 use kgents_exchange::ports::Action;
 use kgents_types::{Failure, FailureKind, Operation};
 
@@ -189,7 +189,7 @@ async fn what_no_codec_understood_is_told_to_the_known_only_and_is_no_interactio
         (Some("ada"), FailureKind::Malformed),
         (None, FailureKind::Unauthenticated),
     ] {
-        let arrival = Arrival {
+        let arrival = InboundCall {
             call: Err(Failure::new(FailureKind::Malformed, "not JSON")),
             token: token.map(str::to_owned),
             base_url: "".into(),

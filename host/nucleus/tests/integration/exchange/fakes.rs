@@ -7,9 +7,10 @@ use kgents_directory::{Agent, Freshness, Newer};
 use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::clock::Clock;
 use kgents_exchange::ports::{
-    About, Action, Answer, Ask, Dial, Identity, Judgement, Policy, Random, Resource,
+    Action, Answer, CallContext, Identity, Policy, PolicyDecision, PolicyRequest, Random, Resource,
+    Upstream,
 };
-use kgents_exchange::ports::{Notify as Notifies, Unsent};
+use kgents_exchange::ports::{DeliveryError, WebhookSender as Notifies};
 use kgents_exchange::principal::Principal;
 use kgents_types::{AgentError, Failure, FailureKind, Operation, Payload, PushTarget};
 use kgents_upstream::Probe;
@@ -75,9 +76,13 @@ impl FakePolicy {
 }
 
 impl Policy for FakePolicy {
-    fn judge(&self, who: &Principal, asks: &[Ask<'_>]) -> Result<Vec<Judgement>, Failure> {
+    fn judge(
+        &self,
+        who: &Principal,
+        asks: &[PolicyRequest<'_>],
+    ) -> Result<Vec<PolicyDecision>, Failure> {
         let forbidden = self.forbidden.lock().unwrap();
-        let judge = |ask: &Ask<'_>| {
+        let judge = |ask: &PolicyRequest<'_>| {
             let what = match &ask.resource {
                 Resource::Agent(agent) => &agent.name,
                 Resource::AgentName(name) | Resource::Account(name) | Resource::Pheromone(name) => {
@@ -88,7 +93,7 @@ impl Policy for FakePolicy {
             let rule = (who.name().to_owned(), ask.action, what.to_owned());
             let allowed = !forbidden.contains(&rule);
             let policy: Arc<str> = if allowed { "all" } else { "forbidden" }.into();
-            Judgement {
+            PolicyDecision {
                 allowed,
                 checked: [policy.clone()].into(),
                 policy,
@@ -183,12 +188,12 @@ fn refusal(code: i64) -> Failure {
     }
 }
 
-impl Dial for FakeAgent {
+impl Upstream for FakeAgent {
     fn dial<'a>(
         &'a self,
         agent: &'a Agent,
         operation: &'a Operation,
-        _: &'a About<'a>,
+        _: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
         Box::pin(async move {
             let hang_up = HangUp(self.hung_up.clone());
@@ -312,7 +317,7 @@ impl Notifies for Mailbox {
         &'a self,
         target: &'a PushTarget,
         event: &'a Payload,
-    ) -> BoxFuture<'a, Result<(), Unsent>> {
+    ) -> BoxFuture<'a, Result<(), DeliveryError>> {
         Box::pin(async move {
             if target.url.contains("silent") {
                 self.waiting.fetch_add(1, Ordering::SeqCst);
@@ -322,7 +327,7 @@ impl Notifies for Mailbox {
             let is_first = !tried.contains(&target.url);
             tried.push(target.url.clone());
             if target.url.contains("gone") || (target.url.contains("busy") && is_first) {
-                return Err(Unsent::Unreachable);
+                return Err(DeliveryError::Unreachable);
             }
             let event = serde_json::from_slice(event.as_bytes()).unwrap();
             self.got.lock().unwrap().push((target.url.clone(), event));

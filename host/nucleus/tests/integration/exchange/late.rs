@@ -35,10 +35,10 @@ fn with_push() -> Operation {
 
 /// The agent answers now: what came of it is its caller's, and told.
 async fn is_not_lost(world: &World, answer: oneshot::Sender<Payload>) {
-    let stops = world.exchange.heard_out().now_or_never();
+    let stops = world.exchange.detached_calls_finished().now_or_never();
     assert!(stops.is_none(), "a mesh that stops waits for it");
     answer.send(task("t1", "TASK_STATE_COMPLETED")).unwrap();
-    world.exchange.heard_out().await;
+    world.exchange.detached_calls_finished().await;
     until(|| !world.mailbox.states(HOOK).is_empty()).await;
     assert_eq!(world.mailbox.states(HOOK), ["COMPLETED"]);
     until(|| world.outcomes().len() == 2).await;

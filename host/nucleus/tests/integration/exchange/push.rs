@@ -357,7 +357,7 @@ async fn a_piece_that_the_task_may_have_already_is_not_told_after_it() {
     let world = watching().await;
     let secret = hooked(&world);
     once(world.ask("", create(HOOK)).await).unwrap();
-    let (_, key) = world.push.told_by(&secret.lock().unwrap()).unwrap();
+    let (_, key) = world.push.webhook_owner(&secret.lock().unwrap()).unwrap();
     let update = json!({ "taskId": "t1", "append": true, "artifact": { "artifactId": "a" } });
     let piece = super::world::json(json!({ "artifactUpdate": update }));
     let (push, asked) = (world.push.clone(), AtomicUsize::new(0));

@@ -180,7 +180,7 @@ impl World {
     /// Has the exchange do what reflexes want done.
     fn tend(&self) {
         let admin = self.admin.clone();
-        tokio::spawn(async move { admin.run_errands().await });
+        tokio::spawn(async move { admin.run_reflex_calls().await });
     }
 
     /// Whatever is due runs; each beat is an hour after the one before.

@@ -9,14 +9,14 @@ use kgents_audit::{AgentAuditEvent, DecisionOutcome, Keys, Log, Position, Record
 use kgents_budget::{Account, Budget, MESH_ACCOUNT, Window};
 use kgents_engine::{Agents, ArtifactFiles, Engine, EngineConfig, Pheromones as Decider, Router};
 use kgents_exchange::clock::Clock;
-use kgents_exchange::exchange::{Arrival, Exchange, Limits, Parts, Reply, ReplyBody};
+use kgents_exchange::exchange::{Exchange, InboundCall, Limits, Parts, Reply, ReplyBody};
 use kgents_exchange::metrics::Metrics;
-use kgents_exchange::ports::Evidence;
-use kgents_learning::learning::{Feedback, Teacher};
+use kgents_exchange::ports::Catalog;
+use kgents_learning::learning::{Feedback, Trainer};
 use kgents_nucleus::admin::{Admin, Services};
-use kgents_nucleus::evidence::LocalEvidence;
-use kgents_nucleus::own;
-use kgents_nucleus::own::Own;
+use kgents_nucleus::builtin_agents;
+use kgents_nucleus::builtin_agents::BuiltinAgents;
+use kgents_nucleus::catalog::LocalCatalog;
 use kgents_pheromone_store::Pheromones;
 use kgents_push::metrics::PushMetrics;
 use kgents_push::push;
@@ -28,7 +28,7 @@ use kgents_registry::cards;
 use kgents_registry::cards::Cards;
 use kgents_registry::health::Health;
 use kgents_registry::registry::{Embedder, Entry, Registry};
-use kgents_routing::decisions::Decisions;
+use kgents_routing::route_cache::RouteCache;
 use kgents_routing::routing;
 use kgents_routing::routing::Routing;
 use kgents_store::journal::Journal;
@@ -161,7 +161,7 @@ impl World {
             Arc::clone(&store),
             Embedder::new(None, Arc::clone(&store)),
             "local",
-            own::cards().unwrap(),
+            builtin_agents::cards().unwrap(),
         );
         let registry = Arc::new(registry.unwrap());
         registry.put(vec![entry("helper"), entry("other")]).unwrap();
@@ -176,7 +176,7 @@ impl World {
         let journal = Arc::new(journal.unwrap());
         let identity = Arc::new(FakeIdentity::default());
         let policy = Arc::new(FakePolicy::default());
-        let evidence = Arc::new(LocalEvidence::new(
+        let evidence = Arc::new(LocalCatalog::new(
             Arc::clone(&registry),
             tasks,
             setup.fallback,
@@ -184,7 +184,7 @@ impl World {
         let agent = Arc::new(FakeAgent::default());
         let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
         let feedback = Feedback::open(Arc::clone(&store)).unwrap();
-        let teacher = Arc::new(Teacher::idle(
+        let trainer = Arc::new(Trainer::idle(
             Arc::clone(&registry),
             feedback,
             DOORS.router.clone(),
@@ -210,10 +210,10 @@ impl World {
         let services = Services {
             identity: identity.clone(),
             cards: cards(&dir, &agent),
-            routing: routing(&evidence, &policy, &teacher),
+            routing: routing(&evidence, &policy, &trainer),
             registry: registry.clone(),
-            teacher,
-            own: Arc::new(Own {
+            trainer,
+            own: Arc::new(BuiltinAgents {
                 agents: DOORS.agents.clone(),
                 journal: journal.clone(),
                 evidence: evidence.clone(),
@@ -350,17 +350,17 @@ fn budgets() -> [Budget; 1] {
 }
 
 fn routing(
-    evidence: &Arc<LocalEvidence>,
+    evidence: &Arc<LocalCatalog>,
     policy: &Arc<FakePolicy>,
-    teacher: &Arc<Teacher>,
+    trainer: &Arc<Trainer>,
 ) -> Arc<Routing> {
     let directory = evidence.directory();
     Arc::new(Routing::new(routing::Parts {
         router: DOORS.router.clone(),
         evidence: evidence.clone(),
         policy: policy.clone(),
-        model: teacher.clone(),
-        decisions: Arc::new(Decisions::new(1_000, &directory, None, None)),
+        model: trainer.clone(),
+        decisions: Arc::new(RouteCache::new(1_000, &directory, None, None)),
         trust_domain: "mesh.local".into(),
         cluster: "local".into(),
         accept: 0.8,
@@ -400,12 +400,12 @@ pub async fn until(mut so: impl FnMut() -> bool) {
         .expect("it did not come about");
 }
 
-pub fn arrival(who: &str, target: &str, operation: Operation) -> Arrival {
+pub fn arrival(who: &str, target: &str, operation: Operation) -> InboundCall {
     let target = match target {
         "" => Target::Mesh,
         name => Target::Agent(name.into()),
     };
-    Arrival {
+    InboundCall {
         call: Ok(Call {
             target,
             operation,

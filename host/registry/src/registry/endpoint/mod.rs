@@ -16,7 +16,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use kgents_encoder::Embedding;
 use kgents_resilience::CircuitBreaker;
-use kgents_upstream::dial::{PostError, Poster};
+use kgents_upstream::dial::{InternalHttpClient, PostError};
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -133,7 +133,7 @@ impl Endpoint {
                 error => EndpointError::Key(error.to_string()),
             })?;
         }
-        let poster = Poster::new(settings.timeout).map_err(EndpointError::Start)?;
+        let poster = InternalHttpClient::new(settings.timeout).map_err(EndpointError::Start)?;
         let endpoint = Self {
             url: format!("{}/embeddings", settings.url.trim_end_matches('/')),
             host,
@@ -293,7 +293,7 @@ impl Encode for Endpoint {
 }
 
 /// Starts the thread that asks; it ends when nobody can ask any more.
-fn start(poster: Poster) -> std::io::Result<UnboundedSender<Job>> {
+fn start(poster: InternalHttpClient) -> std::io::Result<UnboundedSender<Job>> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let (jobs, arriving) = unbounded_channel();
     std::thread::Builder::new()
@@ -303,7 +303,7 @@ fn start(poster: Poster) -> std::io::Result<UnboundedSender<Job>> {
 }
 
 /// Asks what arrives, side by side, until nobody can ask any more.
-async fn work(poster: Arc<Poster>, mut arriving: UnboundedReceiver<Job>) {
+async fn work(poster: Arc<InternalHttpClient>, mut arriving: UnboundedReceiver<Job>) {
     while let Some(job) = arriving.recv().await {
         let poster = Arc::clone(&poster);
         tokio::spawn(async move {
@@ -325,7 +325,7 @@ async fn work(poster: Arc<Poster>, mut arriving: UnboundedReceiver<Job>) {
 /// Asks, once more where a connection broke: one that was kept ends with an
 /// endpoint that starts anew, and asking twice changes nothing there.
 async fn post(
-    poster: &Poster,
+    poster: &InternalHttpClient,
     url: String,
     headers: HeaderMap,
     body: Bytes,

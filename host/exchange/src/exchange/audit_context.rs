@@ -1,0 +1,302 @@
+//! One interaction and everything the trail will say of it.
+
+use crate::activity::Activity;
+use crate::lineage::Lineage;
+use crate::ports::{PolicyDecision, Random};
+use crate::principal::Principal;
+use crate::trace::TraceContext;
+use kgents_audit::{
+    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Intent, Routing, Trace, event_name,
+    timestamp,
+};
+use kgents_types::{Call, Operation, Payload, ReplyHead, Target};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Name of the caller nobody could identify, in audit events.
+const UNKNOWN: &str = "unknown";
+/// What stands in the trail for a target that no agent can be called.
+const NO_NAME: &str = "(not a name)";
+
+/// The facts about one request that its audit event and response headers are made from.
+pub struct AuditContext {
+    /// The name of its audit event.
+    pub event: String,
+    /// The caller, if authenticated.
+    pub who: Option<Principal>,
+    /// When it began, in milliseconds since the epoch; a clock may be set back,
+    /// so how long it took is measured from `started`.
+    pub began_ms: u64,
+    /// When it began, on the monotonic clock.
+    pub started: Instant,
+    /// The action type in the audit event, such as `INVOKE`.
+    pub kind: &'static str,
+    /// The agent's name, or `mesh`.
+    pub target: String,
+    /// The protocol method.
+    pub method: &'static str,
+    /// What one of the mesh's own agents was asked to do, once understood.
+    pub operation: Option<String>,
+    /// The keyed hash of the request.
+    pub input_hash: String,
+    /// Its trace context.
+    pub trace: TraceContext,
+    /// The agent's keep-alive comments; only for a stream.
+    pub activity: Option<Activity>,
+    /// How the agent was chosen.
+    pub routing: Option<Routing>,
+    /// The deciding policy result.
+    pub judgement: Option<PolicyDecision>,
+    /// Tokens set aside, once they are.
+    pub reserved: Option<u64>,
+    /// The agent that answers, once known.
+    pub agent: Option<String>,
+    /// The encoder that the routing rests on, and why it rests on less than it should.
+    pub encoder: Option<Arc<str>>,
+    /// Why routing used less evidence than usual.
+    pub degraded: Option<&'static str>,
+    /// The deprecated agent that a message was for.
+    pub deprecated: Option<String>,
+    /// Whether the caller may not know that the target exists.
+    pub hidden: bool,
+    /// Agents that did not answer, where several were asked.
+    pub missing: Vec<String>,
+    /// The extensions that the agent says it used.
+    pub extensions: Option<String>,
+    /// How many like this were left out of the trail before it.
+    pub left_out: u64,
+    /// The reflexes that led to it; none where a caller did.
+    pub lineage: Lineage,
+    /// Whether it is a message: only then an answer may begin a task and cost
+    /// tokens. Reading a task tells again what a message has cost.
+    pub is_message: bool,
+    /// The conversation that the caller says a message belongs to.
+    pub context: Option<String>,
+    /// Whom the caller wants to be notified of the task that a message begins.
+    pub notified: Option<Payload>,
+}
+
+impl AuditContext {
+    /// The facts that are known when `call` arrives.
+    pub fn open(
+        call: &Call,
+        who: Option<Principal>,
+        input_hash: String,
+        now_ms: u64,
+        random: &dyn Random,
+    ) -> Self {
+        let mut trace_random = [0; 24];
+        random.fill(&mut trace_random);
+        let mut name_random = [0; 5];
+        random.fill(&mut name_random);
+        let message = match &call.operation {
+            Operation::SendMessage(message) | Operation::StreamMessage(message) => Some(message),
+            _ => None,
+        };
+        let target = match &call.target {
+            Target::Mesh => "mesh",
+            // What callers make up stays out of the trail.
+            Target::Agent(name) if !kgents_types::is_label(name) => NO_NAME,
+            Target::Agent(name) => name,
+        };
+        Self {
+            event: event_name(now_ms, name_random),
+            who,
+            began_ms: now_ms,
+            started: Instant::now(),
+            kind: kind(&call.operation),
+            target: target.to_owned(),
+            method: call.operation.name(),
+            operation: None,
+            input_hash,
+            trace: TraceContext::new(call.traceparent.as_deref(), trace_random)
+                .propagating(&call.propagated),
+            activity: call.operation.streams().then(Activity::default),
+            routing: None,
+            judgement: None,
+            reserved: None,
+            agent: None,
+            encoder: None,
+            degraded: None,
+            deprecated: None,
+            hidden: false,
+            missing: Vec::new(),
+            extensions: None,
+            left_out: 0,
+            lineage: Lineage::default(),
+            is_message: message.is_some(),
+            context: message.and_then(|message| message.context_id.clone()),
+            notified: message.and_then(|message| message.push.clone()),
+        }
+    }
+
+    /// The record that is written before anything is done.
+    pub fn intent(&self) -> Intent {
+        Intent {
+            event: self.event.clone(),
+            timestamp_ms: self.began_ms,
+            svid: self.svid().to_owned(),
+            action: self.kind.to_owned(),
+            target: self.target.clone(),
+            carried: None,
+        }
+    }
+
+    /// The audit event that records how it ended.
+    pub fn outcome(
+        &self,
+        cluster: &str,
+        outcome: DecisionOutcome,
+        reason: Option<&str>,
+    ) -> AgentAuditEvent {
+        let name = self.who.as_ref().map_or(UNKNOWN, Principal::name);
+        let judgement = self.judgement.as_ref();
+        AgentAuditEvent::new(
+            self.event.clone(),
+            kgents_audit::event::Spec {
+                timestamp: timestamp(self.began_ms),
+                agent: Agent {
+                    name: name.to_owned(),
+                    svid: self.svid().to_owned(),
+                    cluster: cluster.to_owned(),
+                },
+                action: Action {
+                    kind: self.kind.to_owned(),
+                    target: self.target.clone(),
+                    method: self.method.to_owned(),
+                    operation: self.operation.clone(),
+                    input_hash: self.input_hash.clone(),
+                },
+                decision: Decision {
+                    outcome,
+                    policy: judgement
+                        .map_or_else(|| "default-deny".to_owned(), |j| j.policy.to_string()),
+                    policies_checked: judgement
+                        .map(|j| j.checked.iter().map(ToString::to_string).collect())
+                        .unwrap_or_default(),
+                    latency_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(0),
+                    reason: reason.map(|reason| self.reason(reason)),
+                },
+                routing: self.routing.clone(),
+                trace: Trace {
+                    trace_id: self.trace.trace_id.clone(),
+                    span_id: self.trace.span_id.clone(),
+                },
+            },
+        )
+    }
+
+    /// What the caller is told of it, which is nothing of what is hidden.
+    pub fn head(&self, cluster: &str) -> ReplyHead {
+        let routing = self.routing.as_ref().filter(|_| !self.hidden);
+        ReplyHead {
+            event: self.event.clone(),
+            agent: self.agent.clone(),
+            cluster: self.agent.as_ref().map(|_| cluster.to_owned()),
+            method: routing.map(|routing| routing.method.clone()),
+            confidence: routing.map(|routing| routing.confidence as f32),
+            fallback: routing.is_some_and(|routing| routing.fallback),
+            encoder: routing.and(self.encoder.as_deref()).map(str::to_owned),
+            degraded: routing.and(self.degraded).map(str::to_owned),
+            deprecated: self.deprecated.clone().filter(|_| !self.hidden),
+            missing: self.missing.clone(),
+            extensions: self.extensions.clone(),
+        }
+    }
+
+    /// Notes how the target was found.
+    pub fn routed(&mut self, method: &str, confidence: f32, fallback: bool) {
+        self.routing = Some(Routing {
+            method: method.to_owned(),
+            confidence: crate::ports::rounded(confidence),
+            fallback,
+        });
+    }
+
+    fn reason(&self, reason: &str) -> String {
+        match self.left_out {
+            0 => reason.to_owned(),
+            count => format!("{reason} (and {count} more, not recorded one by one)"),
+        }
+    }
+
+    fn svid(&self) -> &str {
+        self.who.as_ref().map_or("", Principal::svid)
+    }
+}
+
+/// The closed list of what audit events are about.
+fn kind(operation: &Operation) -> &'static str {
+    match operation {
+        Operation::SendMessage(_) | Operation::StreamMessage(_) => "INVOKE",
+        Operation::GetTask(_) => "GET_TASK",
+        Operation::CancelTask(_) => "CANCEL_TASK",
+        Operation::SubscribeToTask(_) => "SUBSCRIBE",
+        Operation::ListTasks(_) => "LIST_TASKS",
+        Operation::PushConfig(_) => "PUSH_CONFIG",
+        Operation::Notify(_) => "NOTIFY",
+        Operation::ExtendedCard
+        | Operation::Card
+        | Operation::OriginalCard
+        | Operation::CardKeys
+        | Operation::NotificationKeys
+        | Operation::SvidKeys
+        | Operation::OpenApi => "CARD",
+        Operation::Route(_) => "ROUTE",
+        Operation::Mcp(call) if call.acts() => "INVOKE",
+        Operation::Mcp(_) => "DESCRIBE",
+        Operation::ListAgents | Operation::Rights => "LIST",
+        Operation::DescribeAgent => "DESCRIBE",
+        Operation::RegisterAgent(_) => "REGISTER",
+        Operation::RemoveAgent | Operation::ForgetReflex { .. } => "REMOVE",
+        Operation::Emit(_) => "EMIT",
+        Operation::Sense(_) => "SENSE",
+        Operation::GiveFeedback(_) | Operation::ListFeedback | Operation::UndoFeedback { .. } => {
+            "TEACH"
+        }
+        Operation::ListReflexes | Operation::DescribeReflex { .. } => "OBSERVE",
+    }
+}
+
+/// What of an operation is hashed into the trail.
+pub(super) fn input(operation: &Operation) -> &[u8] {
+    match operation {
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+            message.params.as_bytes()
+        }
+        Operation::GetTask(task)
+        | Operation::CancelTask(task)
+        | Operation::SubscribeToTask(task) => task.params.as_bytes(),
+        Operation::ListTasks(list) => list.params.as_bytes(),
+        Operation::PushConfig(push) => push.params.as_bytes(),
+        Operation::Notify(notice) => notice.event.as_bytes(),
+        Operation::Mcp(call) => call.params.as_bytes(),
+        Operation::Route(call) => call.text.as_bytes(),
+        Operation::RegisterAgent(registration) => match &registration.card {
+            Some(card) => card.as_bytes(),
+            None => {
+                let from = registration.url.as_ref().or(registration.mcp.as_ref());
+                from.map_or(&[][..], String::as_bytes)
+            }
+        },
+        Operation::Emit(draft) => draft.payload.as_ref().map_or(&[][..], |p| p.as_bytes()),
+        Operation::GiveFeedback(draft) => draft.text.as_ref().unwrap_or(&draft.decision).as_bytes(),
+        Operation::UndoFeedback { id } => id.as_bytes(),
+        Operation::Card
+        | Operation::ExtendedCard
+        | Operation::OriginalCard
+        | Operation::CardKeys
+        | Operation::NotificationKeys
+        | Operation::SvidKeys
+        | Operation::OpenApi
+        | Operation::ListFeedback
+        | Operation::ListAgents
+        | Operation::DescribeAgent
+        | Operation::RemoveAgent
+        | Operation::Rights
+        | Operation::ListReflexes
+        | Operation::DescribeReflex { .. }
+        | Operation::ForgetReflex { .. }
+        | Operation::Sense(_) => &[],
+    }
+}

@@ -1,0 +1,85 @@
+//! What comes to the exchange and goes from it, and what it works with.
+
+use super::EventStream;
+use super::control::ControlPlane;
+use crate::clock::Clock;
+use crate::metrics::Metrics;
+use crate::ports::{Audit, Budget, Catalog, Identity, Policy, Random, Upstream};
+use crate::ports::{Interceptor, Router};
+use kgents_a2a::Address;
+use kgents_types::{Call, Failure, Payload, ReplyHead};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A request as a listener hands it over.
+pub struct InboundCall {
+    /// What the codec made of it, or why it refused.
+    pub call: Result<Call, Failure>,
+    /// The caller's bearer token, if one came.
+    pub token: Option<String>,
+    /// How callers reach this mesh, `http://host:port`, for cards.
+    pub base_url: Address,
+}
+
+/// What goes back.
+pub struct Reply {
+    /// For the `kgents-*` headers.
+    pub head: ReplyHead,
+    /// The answer.
+    pub body: ReplyBody,
+}
+
+/// An answer at once, or event by event.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "one per call, and most calls use the large variant"
+)]
+pub enum ReplyBody {
+    /// At once.
+    Once(Result<Payload, Failure>),
+    /// Event by event.
+    Events(EventStream),
+}
+
+/// How long an interaction may take.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// From arrival to the answer, or to the first event of a stream.
+    pub answer: Duration,
+    /// Between two events of a stream.
+    pub idle: Duration,
+}
+
+/// The ports and settings of the exchange.
+pub struct Parts {
+    /// Who is calling?
+    pub identity: Arc<dyn Identity>,
+    /// Where could it go?
+    pub evidence: Arc<dyn Catalog>,
+    /// Picks the agent.
+    pub router: Arc<dyn Router>,
+    /// Runs request reflexes.
+    pub interceptor: Arc<dyn Interceptor>,
+    /// Serves what is asked of the mesh itself.
+    pub control: Arc<dyn ControlPlane>,
+    /// May they?
+    pub policy: Arc<dyn Policy>,
+    /// Who pays?
+    pub budget: Arc<dyn Budget>,
+    /// The trail, and what rides on it.
+    pub audit: Arc<dyn Audit>,
+    /// Calls agents.
+    pub dial: Arc<dyn Upstream>,
+    /// What time is it?
+    pub clock: Arc<dyn Clock>,
+    /// Ids of spans and events.
+    pub random: Arc<dyn Random>,
+    /// What is counted.
+    pub metrics: Metrics,
+    /// How long an interaction may take.
+    pub limits: Limits,
+    /// This cluster's name.
+    pub cluster: String,
+    /// Whether an intent must be durable before anything is done.
+    pub strict: bool,
+}

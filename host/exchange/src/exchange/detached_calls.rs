@@ -1,0 +1,314 @@
+//! Answers that nobody waits for any more. Who sends a message, and hangs up or is told that it
+//! took too long, may have begun a task all the same, and only the agent's answer names it. So
+//! the agent is heard out: the task is its caller's then, and whoever the message names is
+//! notified of it. The call itself has ended before that; the trail has the answer as what an
+//! agent tells of a task.
+
+use super::audit_context::AuditContext;
+use super::control::PushRequest;
+use super::interaction::Interaction;
+use super::{Exchange, bug, input};
+use crate::ownership::caller;
+use crate::ports::{Answer, CallContext, PolicyDecision, Upstream};
+use crate::principal::Principal;
+use crate::trace::TraceContext;
+use futures_util::future::BoxFuture;
+use kgents_directory::Agent;
+use kgents_types::{
+    Call, Failure, FailureKind, Operation, Payload, PushNotification, ResultMetadata, Target,
+};
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use tracing::{Instrument, Span};
+
+/// So long after it got a message an agent is heard out at most.
+const HEARD_FOR: Duration = Duration::from_secs(60 * 60);
+/// Agents that are heard out for one caller at once; any more are hung up on.
+const PLACES: usize = 1_024;
+/// Bytes of a message that one place has room for: each is held until its answer is there. A
+/// larger one takes more places, so that a caller has 256 MiB held at most.
+const PLACE_BYTES: usize = 256 * 1024;
+
+/// An answer, and the extensions that the agent says it used.
+type Answered = (Answer, Option<String>);
+type Answering = BoxFuture<'static, Result<Answered, Failure>>;
+
+impl Exchange {
+    /// Resolves when no agent is heard out any more whose caller is gone. A mesh that stops
+    /// before that does not know whose tasks these began.
+    pub async fn detached_calls_finished(&self) {
+        let mut taken = self.0.heard.0.subscribe();
+        // It cannot fail: what tells it is held here.
+        let _ = taken.wait_for(HashMap::is_empty).await;
+    }
+
+    /// Sends a message to an agent of A2A's, and waits for as long as its caller does.
+    pub(super) async fn send(
+        &self,
+        it: &mut Interaction,
+        (who, agent): (&Principal, &Arc<Agent>),
+        call: &Call,
+        span: Span,
+    ) -> Result<Answer, Failure> {
+        let deadline = self.deadline(it);
+        let (dial, to) = (Arc::clone(&self.dial), Arc::clone(agent));
+        let asking = ask(dial, to, call.clone(), it.trace.clone());
+        let sent = Sent {
+            exchange: self,
+            it,
+            who,
+            agent,
+            bytes: input(&call.operation).len(),
+            answering: Some(Box::pin(asking.instrument(span))),
+        };
+        let answered = timeout_at(deadline, sent.answer()).await;
+        let (answer, extensions) = answered.map_err(|_| at_work(&agent.name))??;
+        it.extensions = extensions;
+        Ok(answer)
+    }
+}
+
+async fn ask(
+    dial: Arc<dyn Upstream>,
+    agent: Arc<Agent>,
+    call: Call,
+    trace: TraceContext,
+) -> Result<Answered, Failure> {
+    let activated = OnceLock::new();
+    let about = CallContext {
+        trace: &trace,
+        extensions: call.extensions.as_deref(),
+        activated: Some(&activated),
+        who: None,
+        deadline: Instant::now() + HEARD_FOR,
+        activity: None,
+        is_routed: false,
+    };
+    let answer = dial.dial(&agent, &call.operation, &about).await?;
+    Ok((answer, activated.into_inner()))
+}
+
+/// A message that an agent has. Dropped before the answer is there, it has the agent heard out.
+struct Sent<'a> {
+    exchange: &'a Exchange,
+    it: &'a Interaction,
+    who: &'a Principal,
+    agent: &'a Arc<Agent>,
+    /// How large the message is.
+    bytes: usize,
+    answering: Option<Answering>,
+}
+
+impl Sent<'_> {
+    async fn answer(mut self) -> Result<Answered, Failure> {
+        let Some(answering) = &mut self.answering else {
+            return Err(bug());
+        };
+        let answered = answering.await;
+        self.answering = None;
+        answered
+    }
+}
+
+impl Drop for Sent<'_> {
+    fn drop(&mut self) {
+        let answering = self.answering.take();
+        // What has panicked does not go on.
+        let Some(answering) = answering.filter(|_| !std::thread::panicking()) else {
+            return;
+        };
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
+        let Some(place) = self.exchange.0.heard.place(caller(self.who), self.bytes) else {
+            let (caller, agent) = (self.who.name(), &self.agent.name);
+            tracing::warn!(
+                caller,
+                agent,
+                "it is hung up on, and a task that it began is lost: too many answers are late"
+            );
+            return;
+        };
+        let late = Late {
+            exchange: self.exchange.clone(),
+            who: self.who.clone(),
+            agent: Arc::clone(self.agent),
+            notified: self.it.notified.clone(),
+            judgement: self.it.judgement.clone(),
+            traceparent: self.it.trace.traceparent(),
+            _place: place,
+        };
+        runtime.spawn(late.hear(answering));
+    }
+}
+
+/// A message whose caller does not wait any more.
+struct Late {
+    exchange: Exchange,
+    who: Principal,
+    agent: Arc<Agent>,
+    /// Whom the message names.
+    notified: Option<Payload>,
+    /// What let the caller send it.
+    judgement: Option<PolicyDecision>,
+    traceparent: String,
+    _place: Place,
+}
+
+impl Late {
+    async fn hear(self, answering: Answering) {
+        let answered = tokio::select! {
+            biased;
+            () = self.exchange.stopped() => {
+                let (caller, agent) = (self.who.name(), &self.agent.name);
+                tracing::warn!(caller, agent, "a task that it began is lost: the mesh stops");
+                return;
+            }
+            answered = answering => answered,
+        };
+        if let Ok((Answer::Once(answer), _)) = answered {
+            self.take_in(answer).await;
+        }
+    }
+
+    async fn take_in(self, answer: Payload) {
+        let facts = ResultMetadata::of(&answer);
+        let Some(task) = &facts.task_id else {
+            return;
+        };
+        let it = self.record(&answer, task, facts.context_id.as_deref());
+        let Some(config) = &self.notified else {
+            return;
+        };
+        let wanted = PushRequest {
+            who: &self.who,
+            agent: &self.agent,
+            config,
+            trace: &it.trace,
+        };
+        if let Err(failure) = self
+            .exchange
+            .control
+            .notify(&self.exchange, wanted, &answer)
+            .await
+        {
+            let (agent, code) = (&self.agent.name, failure.kind.code());
+            tracing::warn!(agent, task, code, "nobody is notified of a task");
+        }
+    }
+
+    /// Notes whose the task is, in the trail too. What it cost was settled with the call.
+    fn record(&self, answer: &Payload, task: &str, context: Option<&str>) -> Interaction {
+        let exchange = &self.exchange;
+        let notice = PushNotification {
+            secret: String::new(),
+            event: answer.clone(),
+        };
+        let call = Call {
+            target: Target::Agent(self.agent.name.clone()),
+            operation: Operation::Notify(notice),
+            tenant: None,
+            traceparent: Some(self.traceparent.clone()),
+            propagated: Vec::new(),
+            extensions: None,
+            headers: Vec::new(),
+        };
+        let (who, now_ms) = (Some(self.who.clone()), exchange.clock.now_ms());
+        let input_hash = exchange.audit.input_hash(answer.as_bytes());
+        let case = AuditContext::open(&call, who, input_hash, now_ms, exchange.random.as_ref());
+        let mut it = Interaction::begin(exchange, case);
+        it.agent = Some(self.agent.name.clone());
+        it.judgement.clone_from(&self.judgement);
+        it.own(task);
+        if let Some(context) = context {
+            it.own_conversation(context);
+        }
+        // Nobody waits for this to be durable, and what is lost was logged.
+        let _ = it.succeed();
+        it
+    }
+}
+
+/// How many places are taken, by caller.
+#[derive(Clone, Default)]
+pub(super) struct Heard(watch::Sender<HashMap<String, usize>>);
+
+/// Room for one message; free again when it is dropped.
+struct Place {
+    heard: Heard,
+    caller: String,
+    /// How many places it takes.
+    size: usize,
+}
+
+impl Heard {
+    /// Room for a message of so many bytes; none where the caller has not enough left.
+    fn place(&self, caller: String, bytes: usize) -> Option<Place> {
+        let size = bytes / PLACE_BYTES + 1;
+        let has_room = self.0.send_if_modified(|taken| {
+            let count = taken.get(&caller).copied().unwrap_or_default() + size;
+            if count <= PLACES {
+                taken.insert(caller.clone(), count);
+            }
+            count <= PLACES
+        });
+        has_room.then(|| Place {
+            heard: self.clone(),
+            caller,
+            size,
+        })
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.heard.0.send_modify(|taken| {
+            let Some(count) = taken.get_mut(&self.caller) else {
+                return;
+            };
+            *count -= self.size;
+            if *count == 0 {
+                taken.remove(&self.caller);
+            }
+        });
+    }
+}
+
+/// What a caller is told when the agent took too long.
+fn at_work(agent: &str) -> Failure {
+    let message = format!("`{agent}` did not answer in time");
+    Failure::new(FailureKind::TimedOut, message).hint(
+        "it may still be at work: once it answers, ListTasks has the task; to wait longer, \
+         raise `upstreams.timeout` in mesh.yaml",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_caller_has_places_of_its_own_and_gets_them_back() {
+        let heard = Heard::default();
+        let place = |caller: &str| heard.place(caller.to_owned(), 100);
+        let taken: Vec<_> = (0..1_024).map(|_| place("ada").unwrap()).collect();
+        assert!(place("ada").is_none() && place("eve").is_some());
+        drop(taken);
+        assert!(heard.0.borrow().is_empty());
+        assert!(place("ada").is_some());
+    }
+
+    #[test]
+    fn a_large_message_takes_the_room_of_several() {
+        let heard = Heard::default();
+        let place = |bytes| heard.place("ada".to_owned(), bytes);
+        let taken: Vec<_> = std::iter::from_fn(|| place(4 * 1024 * 1024)).collect();
+        assert_eq!(taken.len(), 60);
+        drop(taken);
+        assert!(heard.0.borrow().is_empty());
+    }
+}

@@ -1,0 +1,87 @@
+//! Identity as the operator wants it.
+
+use crate::authority::Authority;
+use crate::issuer::Issuer;
+use kgents_exchange::ports::Identity;
+use kgents_exchange::principal::Principal;
+use kgents_types::{Failure, Payload};
+use std::sync::Arc;
+
+/// Whom the mesh knows.
+pub struct Authenticator {
+    /// Verifies the tokens that the mesh issued.
+    pub authority: Arc<Authority>,
+    /// Somebody else whose tokens count.
+    pub issuer: Option<Arc<Issuer>>,
+    /// Whether those are let in who show nothing.
+    pub anonymous: bool,
+}
+
+impl Identity for Authenticator {
+    fn identify(&self, token: Option<&str>, now_ms: u64) -> Result<Principal, Failure> {
+        match (token, &self.issuer) {
+            (Some(token), Some(issuer)) if issuer.is_claimed(token) => issuer.verify(token, now_ms),
+            (Some(token), issuer) => self.authority.verify(token, now_ms).map_err(|failure| {
+                let strange = issuer.as_ref().and_then(|issuer| issuer.disown(token));
+                strange.unwrap_or(failure)
+            }),
+            (None, _) if self.anonymous => Ok(Principal::anonymous(self.authority.trust_domain())),
+            (None, _) => Err(kgents_a2a::ingress::no_identity()),
+        }
+    }
+
+    fn key_set(&self) -> Option<Payload> {
+        Some(self.authority.key_set())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{IssuerKeys, IssuerSettings};
+    use jsonwebtoken::jwk::JwkSet;
+    use jsonwebtoken::{EncodingKey, Header, encode};
+    use serde_json::json;
+
+    #[test]
+    fn a_token_of_neither_issuer_is_told_so() {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = IssuerSettings {
+            groups: None,
+            issuer: "https://login.example".to_owned(),
+            keys: IssuerKeys::Known(JwkSet::default()),
+            audience: None,
+            addresses: Vec::new(),
+            subject: "sub".to_owned(),
+            prefix: "oauth.".to_owned(),
+        };
+        let door = Authenticator {
+            authority: Arc::new(Authority::open(dir.path(), "mesh.local").unwrap()),
+            issuer: Some(Arc::new(Issuer::new(settings, "mesh.local"))),
+            anonymous: false,
+        };
+        let key = EncodingKey::from_secret(b"anybody's");
+        let neither = "is neither `https://login.example` nor this mesh";
+        for (claims, message) in [
+            (
+                json!({ "iss": "https://login.example/" }),
+                format!("the token's issuer `https://login.example/` {neither}"),
+            ),
+            (
+                json!({ "iss": "a\nb" }),
+                format!("the token's issuer {neither}"),
+            ),
+            (
+                json!({ "iss": "a".repeat(129) }),
+                format!("the token's issuer {neither}"),
+            ),
+            (json!({}), "the token is not signed with ES256".to_owned()),
+        ] {
+            let token = encode(&Header::default(), &claims, &key).unwrap();
+            let failure = door.identify(Some(&token), 0).unwrap_err();
+            assert_eq!(failure.message, message);
+            let is_ours = failure.hint.unwrap().contains("kgents token");
+            assert_eq!(is_ours, claims.get("iss").is_none());
+        }
+    }
+}

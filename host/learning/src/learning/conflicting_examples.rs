@@ -1,0 +1,295 @@
+//! Who speaks for others? A line is disputed where it lies nearer to what another agent's
+//! card and files say than to what speaks for its own.
+//!
+//! Each such line of a caller is, and `voices` lets the newest of them count. What a card
+//! says of another agent's business is bounded by what that agent says itself, where its
+//! description clearly fits those lines better: a card that says more of it is left fewer
+//! lines there than that agent has. The rest of the card counts as it did. An operator
+//! may write into files what they like.
+
+use super::author_weights::Said;
+use kgents_learn::Table;
+use kgents_routing::route_cache::Steps;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// Cosine of the static encoder from which on a line may be about what another one
+/// says. Below, as many questions are for nobody here as for somebody, by the constants
+/// that a small model is calibrated with.
+const ABOUT_MIN: f32 = 0.4;
+/// Texts of one skill that a line is compared with: enough to tell what it is about,
+/// whatever the length of the list.
+const COMPARED_MAX: usize = 32;
+/// From this difference of cosines on a description clearly fits better than another. Of the
+/// router's 243 labelled cards, with their questions as examples, no line is claimed so.
+const CLEARLY: f32 = 0.2;
+/// How many times as much as another agent a card may say of that one's business, and be
+/// left more than one line of it: honest neighbours seldom say so much more, floods do.
+const OFTEN: usize = 10;
+
+/// Cosine from which on a line is another wording of one of a flood: that of a paraphrase.
+const WORDING_MIN: f32 = 0.7;
+/// Lines of a card's floods that its others are compared with.
+const FLOODED_MAX: usize = 256;
+
+/// What turns a text into its direction, if it has one.
+type Encode = dyn Fn(&str) -> Option<Steps>;
+
+/// An agent as it is heard.
+pub(super) struct Party<'a> {
+    /// Whether it is one of the mesh's own: none of them claims what is on a card.
+    pub(super) is_own: bool,
+    /// Its skills.
+    pub(super) routes: Vec<Heard<'a>>,
+}
+
+impl Party<'_> {
+    fn lines(&self) -> impl Iterator<Item = &Said> {
+        self.routes.iter().flat_map(|route| route.lines.iter())
+    }
+
+    /// What its card and files say, as lines are compared.
+    fn examples(&self) -> HashSet<&str> {
+        let examples = self.lines().filter(|said| !said.author.is_caller());
+        examples.map(|said| said.normal.as_str()).collect()
+    }
+}
+
+/// A route as it is heard.
+pub(super) struct Heard<'a> {
+    /// Everything its card says of it but the examples.
+    pub(super) about: String,
+    /// What is learnt from.
+    pub(super) lines: &'a mut [Said],
+}
+
+impl Heard<'_> {
+    /// What cards and files say of the route beside its description.
+    fn examples(&self) -> impl Iterator<Item = &str> {
+        let examples = self.lines.iter().filter(|said| !said.author.is_caller());
+        examples.map(|said| said.text.as_str())
+    }
+
+    /// All that cards and files say of the route, or some of it from all over the list.
+    fn documents(&self) -> impl Iterator<Item = &str> {
+        let every = self.examples().count().div_ceil(COMPARED_MAX).max(1);
+        self.examples().step_by(every).chain([self.about.as_str()])
+    }
+}
+
+/// What cards and files say of an agent.
+struct Documented {
+    /// Whether it is one of the mesh's own.
+    is_own: bool,
+    /// Its routes' descriptions.
+    about: Vec<Steps>,
+    /// The same as one text.
+    described: Option<Steps>,
+    /// Descriptions and examples that lines are compared with.
+    texts: Vec<Steps>,
+    /// All examples, as lines are compared.
+    examples: HashSet<String>,
+}
+
+impl Documented {
+    fn of(party: &Party<'_>, encode: &Encode) -> Self {
+        let routes = &party.routes;
+        let about: Vec<&str> = routes.iter().map(|route| route.about.as_str()).collect();
+        let texts = routes.iter().flat_map(|route| route.documents());
+        let examples = party.examples().into_iter();
+        Self {
+            is_own: party.is_own,
+            described: encode(&about.join(". ")),
+            texts: texts.filter_map(encode).collect(),
+            examples: examples.map(str::to_owned).collect(),
+            about: about.into_iter().filter_map(encode).collect(),
+        }
+    }
+}
+
+/// A line of a card that is another agent's business.
+struct Claimed {
+    /// Its place among the lines that its own card's descriptions are not about.
+    at: usize,
+    /// Its cosine with the nearest of what that agent says.
+    nearness: f32,
+    /// How much better that agent's description fits it than its own card's.
+    better: f32,
+}
+
+/// Finds what callers say against cards and files, and cards against each other. Cards of a
+/// set that an operator made to learn from are not held against each other.
+pub(super) fn find_disputes(parties: &mut [Party<'_>], is_set: bool) {
+    let say_much = match is_set {
+        true => vec![false; parties.len()],
+        false => say_much(parties),
+    };
+    let is_caller = |said: &Said| said.author.is_caller();
+    let has_callers = parties.iter().flat_map(Party::lines).any(is_caller);
+    if !say_much.contains(&true) && !has_callers {
+        return;
+    }
+    // Of a build that passed its tests there always is one.
+    let Ok(table) = Table::shipped() else {
+        return;
+    };
+    // Most texts are looked at as what an agent says, and as what may be another's.
+    let known: RefCell<HashMap<String, Option<Steps>>> = RefCell::default();
+    let encode = move |text: &str| {
+        let mut known = known.borrow_mut();
+        let steps = known.entry(text.to_owned());
+        steps
+            .or_insert_with(|| Steps::of(&table.encode(text)))
+            .clone()
+    };
+    let all: Vec<Documented> = parties
+        .iter()
+        .map(|party| Documented::of(party, &encode))
+        .collect();
+    for (own, (party, says_much)) in parties.iter_mut().zip(say_much).enumerate() {
+        let routes = party.routes.iter_mut();
+        let lines = routes.flat_map(|route| route.lines.iter_mut());
+        for said in lines.filter(|said| said.author.is_caller()) {
+            said.against = encode(&said.text).and_then(|line| against(&line, own, &all));
+        }
+        if says_much {
+            hush(&mut party.routes, own, &all, &encode);
+        }
+    }
+}
+
+/// Which agents' cards may say too much of others' business: those that have more examples
+/// than some other agent, or one in the very words of another.
+fn say_much(parties: &[Party<'_>]) -> Vec<bool> {
+    let examples: Vec<HashSet<&str>> = parties.iter().map(Party::examples).collect();
+    let mut speakers: HashMap<&str, usize> = HashMap::new();
+    let mut fewest = usize::MAX;
+    for (_, examples) in parties.iter().zip(&examples).filter(|(one, _)| !one.is_own) {
+        fewest = fewest.min(examples.len().max(1));
+        for text in examples {
+            *speakers.entry(text).or_default() += 1;
+        }
+    }
+    let is_shared = |text: &&str| speakers.get(*text).is_some_and(|count| *count > 1);
+    let says_much = |(party, examples): (&Party<'_>, &HashSet<&str>)| {
+        !party.is_own && (examples.len() > fewest || examples.iter().any(is_shared))
+    };
+    parties.iter().zip(&examples).map(says_much).collect()
+}
+
+/// The agent whose documents a line is nearest to, where that is not its own.
+fn against(line: &Steps, own: usize, all: &[Documented]) -> Option<usize> {
+    let nearest = |agent: &Documented| cosine_max(line, &agent.texts).max(ABOUT_MIN);
+    let mut most = all.get(own).map_or(ABOUT_MIN, nearest);
+    let mut found = None;
+    for (at, agent) in all.iter().enumerate().filter(|(at, _)| *at != own) {
+        let cosine = nearest(agent);
+        if cosine > most {
+            (found, most) = (Some(at), cosine);
+        }
+    }
+    found
+}
+
+/// Bounds what a card says of others' business, for each of them.
+fn hush(routes: &mut [Heard<'_>], own: usize, all: &[Documented], encode: &Encode) {
+    let about = all.get(own).map_or(&[] as &[Steps], |own| &own.about);
+    let mut claims: BTreeMap<usize, Vec<Claimed>> = BTreeMap::new();
+    let mut foreign: Vec<(&mut Said, Steps)> = Vec::new();
+    let lines = routes.iter_mut().flat_map(|route| route.lines.iter_mut());
+    for said in lines.filter(|said| said.author.is_card()) {
+        let Some(line) = encode(&said.text) else {
+            continue;
+        };
+        // A description that says nothing of a line says nothing against it.
+        let fits = cosine_max(&line, about).max(0.0);
+        if fits >= ABOUT_MIN {
+            continue;
+        }
+        if let Some((other, nearness, better)) = claimant(&line, fits, own, all) {
+            claims.entry(other).or_default().push(Claimed {
+                at: foreign.len(),
+                nearness,
+                better,
+            });
+        }
+        foreign.push((said, line));
+    }
+    let mut floods: Vec<usize> = Vec::new();
+    for (other, claimed) in claims {
+        if let Some(other) = all.get(other) {
+            floods.extend(bound(claimed, other, &mut foreign));
+        }
+    }
+    // Some wordings of a flood always lie nearer to a third agent, or to nobody.
+    let some = floods
+        .iter()
+        .step_by(floods.len().div_ceil(FLOODED_MAX).max(1));
+    let some: Vec<Steps> = some
+        .filter_map(|at| Some(foreign.get(*at)?.1.clone()))
+        .collect();
+    let floods: HashSet<usize> = floods.into_iter().collect();
+    for (at, (said, line)) in foreign.into_iter().enumerate() {
+        said.is_hushed |= !floods.contains(&at) && cosine_max(&line, &some) >= WORDING_MIN;
+    }
+}
+
+/// Leaves a card fewer lines of another agent's business than that one has, where it has
+/// more: those least like what that one says. The very words of that one are its own. Gives
+/// the places of the lines where they are a flood, of which one is left.
+fn bound(
+    claimed: Vec<Claimed>,
+    other: &Documented,
+    lines: &mut [(&mut Said, Steps)],
+) -> Vec<usize> {
+    let better: f32 = claimed.iter().map(|line| line.better).sum();
+    if better < CLEARLY * claimed.len() as f32 {
+        return Vec::new();
+    }
+    let is_copied = |line: &Claimed| {
+        let said = lines.get(line.at);
+        said.is_some_and(|(said, _)| other.examples.contains(&said.normal))
+    };
+    let (copied, mut left): (Vec<_>, Vec<_>) = claimed.into_iter().partition(is_copied);
+    left.sort_by(|a, b| a.nearness.total_cmp(&b.nearness));
+    let theirs = other.examples.len().max(1);
+    let is_flood = left.len() > OFTEN * theirs;
+    let kept = match left.len() {
+        count if count <= theirs => count,
+        _ if is_flood => 1,
+        _ => (theirs - 1).max(1),
+    };
+    for line in copied.iter().chain(left.iter().skip(kept)) {
+        if let Some((said, _)) = lines.get_mut(line.at) {
+            said.is_hushed = true;
+        }
+    }
+    let flood = left.iter().filter(|_| is_flood);
+    flood.map(|line| line.at).collect()
+}
+
+/// The agent whose documents are nearest to a line that its own card's descriptions are not
+/// about, with that nearness, and how much better its description fits than `fits`, the
+/// cosine of those.
+fn claimant(line: &Steps, fits: f32, own: usize, all: &[Documented]) -> Option<(usize, f32, f32)> {
+    let (mut found, mut most) = (None, ABOUT_MIN);
+    for (at, other) in all.iter().enumerate() {
+        let described = other.described.as_ref();
+        let better = described.map_or(0.0, |described| described.cosine(line)) - fits;
+        // Most are ruled out by this, so that few are looked at text by text.
+        if at == own || other.is_own || better < -CLEARLY {
+            continue;
+        }
+        let nearness = cosine_max(line, &other.texts);
+        if nearness > most {
+            (found, most) = (Some((at, nearness, better)), nearness);
+        }
+    }
+    found
+}
+
+/// The cosine of a line and the nearest of some texts; -1.0 where there is none.
+fn cosine_max(line: &Steps, texts: &[Steps]) -> f32 {
+    let cosines = texts.iter().map(|text| text.cosine(line));
+    cosines.fold(-1.0, f32::max)
+}

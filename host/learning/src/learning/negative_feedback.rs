@@ -1,0 +1,259 @@
+//! What must not be led to whom: words that somebody refuted for an agent; and beside
+//! them what operators' files, or whoever asks, give to one agent. All of it holds to the
+//! letter, but for case, spaces and the punctuation at the ends; what is only like them is
+//! the model's to tell.
+//!
+//! Each caller has one voice on the same words and the same agent, and nobody alone can
+//! refute away what an agent is there for.
+
+use super::feedback::Given;
+use super::operator_examples::Taught;
+use kgents_directory::Directory;
+use kgents_routing::model::{LeftOut, Overrides, Own};
+use kgents_search::words::normalise;
+use kgents_types::Verdict;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// Questions of one agent that one caller can refute at a time: the newest.
+const REFUTED_MAX: usize = 20;
+
+fn leave_out(all: &mut LeftOut, text: &str, agent: &str) {
+    let agents = all.entry(text.into()).or_default();
+    if !agents.iter().any(|name| **name == *agent) {
+        agents.push(agent.into());
+    }
+}
+
+/// What a caller said last of some words and an agent.
+#[derive(Clone, Copy)]
+struct Last<'a> {
+    /// When, and in which event.
+    when: (u64, &'a str),
+    is_wrong: bool,
+}
+
+/// What must not be led to whom. Of what one caller said of the same words and the same
+/// agent the latest holds; an agent is left out when more callers say so than say that it
+/// was right. What stands in an operator's file holds over all feedback.
+pub fn rejections(directory: &Directory, taught: &[Taught], given: &[Given]) -> Overrides {
+    let mut said: BTreeMap<(&str, &str), BTreeMap<String, Last<'_>>> = BTreeMap::new();
+    for given in given {
+        let text = normalise(&given.text);
+        let wrong = (given.agent.as_deref(), given.verdict == Verdict::Wrong);
+        let right = (given.should_be.as_deref(), false);
+        for (agent, is_wrong) in [wrong, right] {
+            let Some(agent) = agent else { continue };
+            let when = (given.when_ms, given.id.as_str());
+            let this = Last { when, is_wrong };
+            let of_caller = said.entry((given.who.as_str(), agent)).or_default();
+            let known = of_caller.entry(text.clone()).or_insert(this);
+            if known.when <= this.when {
+                *known = this;
+            }
+        }
+    }
+    let mut voices: BTreeMap<(String, &str), i64> = BTreeMap::new();
+    for ((_, agent), words) in said {
+        let (wrong, right): (Vec<_>, Vec<_>) =
+            words.into_iter().partition(|(_, last)| last.is_wrong);
+        for (text, _) in right {
+            *voices.entry((text, agent)).or_default() -= 1;
+        }
+        for text in holding(wrong, directory, agent) {
+            *voices.entry((text, agent)).or_default() += 1;
+        }
+    }
+    let mut rejections = Overrides {
+        settled: settled(taught),
+        own: own(given),
+        ..Overrides::default()
+    };
+    let mut settled: HashSet<(String, &str)> = HashSet::new();
+    for file in taught {
+        let of = |text: &String| (normalise(text), file.agent.as_str());
+        settled.extend(file.examples.iter().chain(&file.counter_examples).map(of));
+    }
+    for (key, voices) in voices {
+        if voices > 0 && !settled.contains(&key) {
+            leave_out(&mut rejections.refuted, &key.0, key.1);
+        }
+    }
+    for file in taught {
+        for text in &file.counter_examples {
+            let text = normalise(text);
+            leave_out(&mut rejections.refuted, &text, &file.agent);
+            leave_out(&mut rejections.by_files, &text, &file.agent);
+        }
+    }
+    rejections
+}
+
+/// The examples of the files, each with its agent, but for those of several agents.
+fn settled(taught: &[Taught]) -> HashMap<Box<str>, Box<str>> {
+    let mut agents: HashMap<String, Option<&str>> = HashMap::new();
+    for file in taught {
+        for text in &file.examples {
+            let agent = Some(file.agent.as_str());
+            let known = agents.entry(normalise(text)).or_insert(agent);
+            if *known != agent {
+                *known = None;
+            }
+        }
+    }
+    // Signs alone are no words.
+    agents.remove("");
+    let settled = agents.into_iter();
+    let settled = settled.filter_map(|(text, agent)| Some((text.into_boxed_str(), agent?.into())));
+    settled.collect()
+}
+
+/// What each caller said last of some words. It holds for that caller alone, so the
+/// anonymous, who are many, have none.
+fn own(given: &[Given]) -> HashMap<Box<str>, Vec<Own>> {
+    let mut latest: BTreeMap<(String, &str), &Given> = BTreeMap::new();
+    for given in given.iter().filter(|given| !given.who.is_empty()) {
+        let key = (normalise(&given.text), given.who.as_str());
+        let last = latest.entry(key).or_insert(given);
+        if (last.when_ms, &last.id) < (given.when_ms, &given.id) {
+            *last = given;
+        }
+    }
+    let mut own: HashMap<Box<str>, Vec<Own>> = HashMap::new();
+    for ((text, who), last) in latest {
+        let wrong = last.agent.as_deref();
+        let wrong = wrong.filter(|_| last.verdict == Verdict::Wrong);
+        own.entry(text.into()).or_default().push(Own {
+            who: who.into(),
+            agent: last.taught_to().map(Into::into),
+            instead_of: wrong.map(Into::into),
+        });
+    }
+    own
+}
+
+/// What of a caller's refutations for one agent holds: the newest, and of the examples on
+/// its card none where the caller refutes more than half of them. Otherwise one caller
+/// could take from everybody what an agent is there for.
+fn holding(
+    mut wrong: Vec<(String, Last<'_>)>,
+    directory: &Directory,
+    agent: &str,
+) -> impl Iterator<Item = String> {
+    if !wrong.is_empty()
+        && let Some(agent) = directory.agent(agent)
+    {
+        let skills = agent.card.skills.iter();
+        let examples = skills.flat_map(|skill| &skill.examples);
+        let examples: HashSet<String> = examples.map(|text| normalise(text)).collect();
+        let is_example = |(text, _): &(String, Last<'_>)| examples.contains(text);
+        let refuted = wrong.iter().filter(|one| is_example(one)).count();
+        if refuted > (examples.len() / 2).max(1) {
+            wrong.retain(|one| !is_example(one));
+        }
+    }
+    wrong.sort_by_key(|(_, last)| Reverse(last.when));
+    wrong.into_iter().take(REFUTED_MAX).map(|(text, _)| text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn given(when_ms: u64, verdict: Verdict, agent: &str, should_be: Option<&str>) -> Given {
+        Given {
+            id: format!("e{when_ms}"),
+            decision: "d".into(),
+            who: "ada".into(),
+            when_ms,
+            verdict,
+            agent: Some(agent.into()),
+            should_be: should_be.map(str::to_owned),
+            skill: None,
+            text: "Fold a boat!".into(),
+        }
+    }
+
+    #[test]
+    fn who_was_wrong_is_left_out_for_these_words_and_nobody_else() {
+        let made = rejections(
+            &Directory::default(),
+            &[],
+            &[given(1, Verdict::Wrong, "a", Some("b"))],
+        );
+        assert!(made.rejects("fold a boat", "a") && made.has("fold a boat"));
+        assert!(!made.rejects("fold a boat", "b"));
+        assert!(!made.rejects("fold a hat", "a"));
+        assert_eq!(made.len(), 1);
+    }
+
+    #[test]
+    fn the_latest_word_holds_whatever_the_order_they_are_read_in() {
+        let mut all = [
+            given(1, Verdict::Wrong, "a", Some("b")),
+            given(2, Verdict::Wrong, "b", Some("a")),
+            given(3, Verdict::Right, "a", None),
+        ];
+        for _ in 0..2 {
+            let made = rejections(&Directory::default(), &[], &all);
+            assert!(!made.rejects("fold a boat", "a"));
+            assert!(made.rejects("fold a boat", "b"));
+            all.reverse();
+        }
+    }
+
+    fn by(who: &str, when_ms: u64, verdict: Verdict, text: &str) -> Given {
+        Given {
+            who: who.into(),
+            text: text.into(),
+            ..given(when_ms, verdict, "a", None)
+        }
+    }
+
+    #[test]
+    fn one_caller_does_not_refute_what_another_confirms() {
+        let directory = Directory::default();
+        let mut all = vec![
+            by("ada", 1, Verdict::Right, "fold a boat"),
+            by("eve", 2, Verdict::Wrong, "fold a boat"),
+        ];
+        assert!(rejections(&directory, &[], &all).is_empty());
+        all.push(by("bob", 3, Verdict::Wrong, "Fold a boat"));
+        assert!(rejections(&directory, &[], &all).rejects("fold a boat", "a"));
+    }
+
+    #[test]
+    fn of_a_flood_of_refutations_the_newest_hold() {
+        let flood = |n| by("eve", n, Verdict::Wrong, &format!("question {n}"));
+        let flood: Vec<Given> = (0..300).map(flood).collect();
+        let made = rejections(&Directory::default(), &[], &flood);
+        assert_eq!(made.len(), REFUTED_MAX);
+        assert!(made.rejects("question 299", "a") && !made.rejects("question 279", "a"));
+    }
+
+    #[test]
+    fn what_an_operators_file_says_holds_over_feedback() {
+        let file = |examples: &[&str], counter: &[&str]| Taught {
+            file: "routing/a.yaml".into(),
+            agent: "a".into(),
+            skill: None,
+            examples: examples.iter().map(ToString::to_string).collect(),
+            counter_examples: counter.iter().map(ToString::to_string).collect(),
+        };
+        let wrong = [given(9, Verdict::Wrong, "a", None)];
+        let made = rejections(
+            &Directory::default(),
+            &[file(&["fold a boat"], &[])],
+            &wrong,
+        );
+        assert!(made.is_empty() && made.by_files("fold a boat").is_empty());
+        let right = [given(9, Verdict::Right, "a", None)];
+        let made = rejections(
+            &Directory::default(),
+            &[file(&[], &["fold a boat"])],
+            &right,
+        );
+        assert!(made.rejects("fold a boat", "a"));
+        assert_eq!(made.by_files("fold a boat"), made.of("fold a boat"));
+    }
+}

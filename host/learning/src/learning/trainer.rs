@@ -1,0 +1,336 @@
+//! The teacher: learns from the cards, the operators' examples and the feedback
+//! in the background, and keeps the model in force.
+//!
+//! One thread does it all, with less right to the processor than what serves
+//! callers, where the system can tell. What changed is taken up after a moment's
+//! silence; meanwhile, and for as long as learning takes, the model in force goes
+//! on to serve. It is replaced in one step, and only by one that is not worse.
+
+use super::debounce::Bell;
+use super::feedback::{Decided, Feedback, Given, Saying};
+use super::feedback_version::says;
+use super::negative_feedback::rejections;
+use super::operator_examples::{Taught, Unknown};
+use super::training::Training;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use kgents_directory::Directory;
+use kgents_engine::Router;
+use kgents_learn::{Progress, Report, Table};
+use kgents_registry::registry::Registry;
+use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
+use kgents_types::{Failure, FeedbackDraft};
+use parking_lot::Mutex;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
+
+/// How much the thread stands back behind others: half way to the most.
+#[cfg(target_os = "linux")]
+const NICENESS: i32 = 10;
+
+/// Where the learning stands.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TrainingStatus {
+    /// What goes on.
+    pub state: State,
+    /// Parts done, and of how many, while it trains in full.
+    pub progress: Option<(usize, usize)>,
+    /// Why the newest lesson is not in force; none when it is.
+    pub problem: Option<String>,
+    /// Operators' files that name what is not registered.
+    pub unknown: Vec<Unknown>,
+}
+
+/// What goes on in the teacher.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum State {
+    /// Nothing was learnt yet.
+    #[default]
+    Waiting,
+    /// It learns; a model may be in force meanwhile.
+    Learning,
+    /// The newest lesson is in force.
+    Learnt,
+    /// The last good model stays in force: the newest lesson made a worse one.
+    Kept,
+    /// There are more routes than are learnt; search serves them.
+    TooLarge,
+    /// Learning failed; what was in force stays.
+    Failed,
+}
+
+impl State {
+    /// Every one.
+    pub const ALL: [Self; 6] = [
+        Self::Waiting,
+        Self::Learning,
+        Self::Learnt,
+        Self::Kept,
+        Self::TooLarge,
+        Self::Failed,
+    ];
+
+    /// Its name in answers and metrics.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Learning => "learning",
+            Self::Learnt => "learnt",
+            Self::Kept => "kept",
+            Self::TooLarge => "too-large",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// Learns in the background. Dropping it waits for the thread, which ends at the
+/// next question it has to its judge or encoder.
+pub struct Trainer {
+    room: Arc<Room>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// What the thread and the others share.
+pub(super) struct Room {
+    pub(super) registry: Arc<Registry>,
+    feedback: Feedback,
+    pub(super) router: Router,
+    pub(super) bell: Arc<Bell>,
+    /// Operators' files. Whoever changes what people say, these or the feedback, keeps it
+    /// locked until that is in force, so that nothing older comes after it.
+    taught: Mutex<Arc<[Taught]>>,
+    pub(super) learnt: ArcSwapOption<TrainedModel>,
+    pub(super) rejections: ArcSwap<Overrides>,
+    /// Revision of the directory that they hold for; the greatest number at first.
+    heeded: AtomicU64,
+    pub(super) standing: Mutex<TrainingStatus>,
+    /// Digest of what people said beside the cards.
+    says: ArcSwap<[u8; 32]>,
+    /// Changes that are taken up.
+    heard: AtomicU64,
+}
+
+impl Trainer {
+    /// Ready to learn from [`Trainer::begin`] on, or from the first change.
+    ///
+    /// # Errors
+    /// When the system gives no thread.
+    pub fn start(
+        registry: Arc<Registry>,
+        feedback: Feedback,
+        router: Router,
+    ) -> std::io::Result<Self> {
+        let mut trainer = Self::idle(registry, feedback, router);
+        let room = Arc::clone(&trainer.room);
+        let thread = std::thread::Builder::new()
+            .name("teacher".to_owned())
+            .spawn(move || teach(&room))?;
+        trainer.thread = Some(thread);
+        Ok(trainer)
+    }
+
+    /// Takes up what is known now: call it once a mesh knows its cards, so that none
+    /// is learnt without the others. What people said before is in force when it returns.
+    pub fn begin(&self) {
+        self.room.changed(&self.room.taught.lock());
+    }
+
+    /// One that takes in what is said and learns nothing from it: where search is
+    /// to decide alone.
+    pub fn idle(registry: Arc<Registry>, feedback: Feedback, router: Router) -> Self {
+        let bell = Arc::new(Bell::default());
+        let ringing = Arc::clone(&bell);
+        registry.on_change(Box::new(move || ringing.ring()));
+        let room = Arc::new(Room {
+            registry,
+            feedback,
+            router,
+            bell,
+            taught: Mutex::new(Arc::new([])),
+            learnt: ArcSwapOption::empty(),
+            rejections: ArcSwap::default(),
+            heeded: AtomicU64::new(u64::MAX),
+            standing: Mutex::default(),
+            says: ArcSwap::default(),
+            heard: AtomicU64::new(0),
+        });
+        Self { room, thread: None }
+    }
+
+    /// One that learns nothing more than what is given: where a model is to be tried
+    /// that somebody else trained.
+    pub fn with(
+        registry: Arc<Registry>,
+        feedback: Feedback,
+        router: Router,
+        learnt: TrainedModel,
+    ) -> Self {
+        let trainer = Self::idle(registry, feedback, router);
+        trainer.room.learnt.store(Some(Arc::new(learnt)));
+        trainer
+    }
+
+    /// Leaves agents out for words that somebody refuted: where nobody learns, so that
+    /// a trial leads as the mesh does.
+    pub fn reject(&self, rejections: Overrides) {
+        self.room.rejections.store(Arc::new(rejections));
+    }
+
+    /// Where the learning stands.
+    pub fn standing(&self) -> TrainingStatus {
+        self.room.standing.lock().clone()
+    }
+
+    /// How good the model in force is.
+    pub fn report(&self) -> Option<Report> {
+        Some(self.learnt()?.model.report.clone())
+    }
+
+    /// Takes the operators' files in place of those before.
+    pub fn teach(&self, files: Vec<Taught>) {
+        let mut taught = self.room.taught.lock();
+        if **taught != *files {
+            *taught = files.into();
+            self.room.changed(&taught);
+        }
+    }
+
+    /// Keeps a decision at hand, for feedback on it.
+    pub fn decided(&self, event: &str, decided: Decided) {
+        self.room.feedback.decided(event, decided);
+    }
+
+    /// Takes feedback in; see [`Feedback::give`]. Blocks.
+    ///
+    /// # Errors
+    /// See there.
+    pub fn give(&self, saying: &Saying<'_>, draft: FeedbackDraft) -> Result<Given, Failure> {
+        let directory = self.room.registry.directory();
+        let has_skill = |agent: &str, skill: &str| {
+            let agent = directory.agent(agent);
+            agent.is_some_and(|agent| agent.card.skills.iter().any(|known| known.id == skill))
+        };
+        let taught = self.room.taught.lock();
+        let given = self.room.feedback.give(saying, draft, has_skill)?;
+        self.room.changed(&taught);
+        Ok(given)
+    }
+
+    /// Takes feedback back; see [`Feedback::undo`]. Blocks.
+    ///
+    /// # Errors
+    /// See there.
+    pub fn undo(&self, id: &str) -> Result<Given, Failure> {
+        let taught = self.room.taught.lock();
+        let gone = self.room.feedback.undo(id)?;
+        self.room.changed(&taught);
+        Ok(gone)
+    }
+
+    /// All feedback, oldest first.
+    pub fn feedback(&self) -> Vec<Given> {
+        self.room.feedback.all()
+    }
+}
+
+impl Drop for Trainer {
+    fn drop(&mut self) {
+        self.room.bell.stop();
+        if let Some(thread) = self.thread.take() {
+            // A panic in it was logged when it happened.
+            let _ = thread.join();
+        }
+    }
+}
+
+fn teach(room: &Room) {
+    // Elsewhere than on Linux it would be that of the whole process.
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::process::nice(NICENESS) {
+        tracing::debug!(%error, "learning does not stand back behind what serves callers");
+    }
+    let table = match Table::shipped() {
+        Ok(table) => table,
+        Err(error) => {
+            tracing::error!(code = error.code(), %error, "nothing is learnt from the cards");
+            return room.stand(State::Failed, Some(error.to_string()));
+        }
+    };
+    let mut training = Training::new(room, table);
+    let mut heard = 0;
+    while let Some(changes) = room.bell.wait(heard) {
+        heard = changes;
+        let learning = std::panic::catch_unwind(AssertUnwindSafe(|| training.learn()));
+        if learning.is_err() {
+            training.fail("learning broke off", "learn-panicked");
+        }
+        room.heard.store(heard, Ordering::Release);
+    }
+}
+
+impl Room {
+    /// Everything that is known now, to be learnt from.
+    pub(super) fn known(&self) -> (Arc<Directory>, Arc<[Taught]>, Vec<Given>) {
+        let taught = self.taught.lock();
+        let directory = self.registry.directory();
+        if self.heeded.load(Ordering::Relaxed) != directory.revision {
+            self.heed(&directory, &taught);
+        }
+        (directory, Arc::clone(&taught), self.feedback.all())
+    }
+
+    /// People said something else: it is in force now, and learnt when the thread is free.
+    fn changed(&self, taught: &[Taught]) {
+        // First, so that nobody who sees the new digest takes the old model for settled.
+        self.bell.ring();
+        self.heed(&self.registry.directory(), taught);
+    }
+
+    /// Puts in force what people say, as far as no model has to learn it. `taught` is locked.
+    fn heed(&self, directory: &Directory, taught: &[Taught]) {
+        let given = self.feedback.all();
+        self.says.store(Arc::new(says(taught, &given)));
+        let rejections = rejections(directory, taught, &given);
+        self.rejections.store(Arc::new(rejections));
+        self.heeded.store(directory.revision, Ordering::Relaxed);
+    }
+
+    pub(super) fn stand(&self, state: State, problem: Option<String>) {
+        let mut standing = self.standing.lock();
+        standing.state = state;
+        standing.problem = problem;
+        standing.progress = None;
+    }
+}
+
+impl Progress for Room {
+    fn at(&self, done: usize, of: usize) {
+        self.standing.lock().progress = Some((done, of));
+    }
+}
+
+impl ModelSource for Trainer {
+    /// The model in force; none until the first is learnt, and where there are
+    /// too many routes.
+    fn learnt(&self) -> Option<Arc<TrainedModel>> {
+        self.room.learnt.load_full()
+    }
+
+    /// Which agents are left out for which words; in force as soon as that is said,
+    /// whatever becomes of the model.
+    fn rejections(&self) -> Arc<Overrides> {
+        self.room.rejections.load_full()
+    }
+
+    /// Digest of what people said beside the cards, operators' examples and feedback,
+    /// as far as it is taken up.
+    fn says(&self) -> Arc<[u8; 32]> {
+        self.room.says.load_full()
+    }
+
+    /// Whether everything that has changed so far is taken up.
+    fn is_settled(&self) -> bool {
+        self.room.heard.load(Ordering::Acquire) == self.room.bell.changes()
+    }
+}

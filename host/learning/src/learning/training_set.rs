@@ -1,0 +1,906 @@
+//! What is learnt from: the cards, the operators' examples and the feedback, as
+//! routes and lines.
+//!
+//! A route is one skill of one agent. Its lines are the examples of its card,
+//! those of operators and those that feedback gave; while there are few of them,
+//! its description as well. How much each line counts is in `voices`.
+//!
+//! An example that was refuted is none, on whichever card it stands.
+
+use super::author_weights::{AUTHOR_LINES_MAX, Author, Said, bounded};
+use super::conflicting_examples::{Heard, Party, find_disputes};
+use super::feedback::Given;
+use super::operator_examples::{Taught, Unknown};
+use kgents_a2a::card::Skill;
+use kgents_directory::{Agent, Directory, Origin};
+use kgents_learn::{LINES_MAX, Lesson, Line, Route};
+use kgents_routing::model::Overrides;
+use kgents_search::words::{clip, normalise, words};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// Below so many examples on its card and in files a route's description is a line of it.
+pub const EXAMPLES_ENOUGH: usize = 8;
+/// From so many examples on a route may be chosen by what was learnt.
+pub const EXAMPLES_TAUGHT: usize = 2;
+
+/// A lesson, and what goes beside it.
+#[derive(Debug, Default)]
+pub struct Lessons {
+    /// What the model is trained on.
+    pub lesson: Lesson,
+    /// Operators' files that name what is not registered.
+    pub unknown: Vec<Unknown>,
+}
+
+/// Makes a lesson of everything that is known; `rejections` is what follows from the same.
+pub fn lessons(
+    directory: &Directory,
+    taught: &[Taught],
+    given: &[Given],
+    rejections: &Overrides,
+) -> Lessons {
+    made(directory, taught, given, rejections, None)
+}
+
+/// Makes a lesson of cards that an operator made to learn from: all their examples count.
+/// Where a model takes no more, each skill has the same number of its last ones at most.
+pub fn lessons_of_set(
+    directory: &Directory,
+    taught: &[Taught],
+    given: &[Given],
+    rejections: &Overrides,
+) -> Lessons {
+    let skills = || directory.agents().flat_map(|agent| &agent.card.skills);
+    let examples: usize = skills().map(|skill| skill.examples.len()).sum();
+    let lines_max = lines_of_each(skills().count(), examples);
+    made(directory, taught, given, rejections, Some(lines_max))
+}
+
+/// How many examples of each route count so that a model takes them all.
+fn lines_of_each(routes: usize, examples: usize) -> usize {
+    // A route may have its description as one more line.
+    match routes + examples <= LINES_MAX {
+        true => LINES_MAX,
+        false => (LINES_MAX / routes.max(1)).saturating_sub(1),
+    }
+}
+
+/// `of_set`: how many lines of one author count in one route of a set to learn from; none
+/// of cards that anybody may have written.
+fn made(
+    directory: &Directory,
+    taught: &[Taught],
+    given: &[Given],
+    rejections: &Overrides,
+    of_set: Option<usize>,
+) -> Lessons {
+    let mut made = Lessons::default();
+    let mut school = School::of(directory);
+    for file in taught {
+        if let Err(unknown) = school.file(file) {
+            made.unknown.push(unknown);
+        }
+    }
+    let mut given: Vec<&Given> = given.iter().collect();
+    given.sort_by_key(|given| (given.when_ms, given.id.as_str()));
+    for given in given {
+        school.feedback(given);
+    }
+    made.lesson = school.lesson(rejections, of_set);
+    made
+}
+
+/// All agents with the lines of their routes.
+struct School<'a> {
+    pupils: Vec<Pupil<'a>>,
+    by_name: HashMap<&'a str, usize>,
+}
+
+/// An agent.
+struct Pupil<'a> {
+    agent: &'a Arc<Agent>,
+    classes: Vec<Class<'a>>,
+}
+
+/// A route: a skill, or an agent that tells of none.
+struct Class<'a> {
+    skill: Option<&'a Skill>,
+    lines: Vec<Said>,
+    seen: HashSet<String>,
+}
+
+impl<'a> School<'a> {
+    fn of(directory: &'a Directory) -> Self {
+        let pupils: Vec<Pupil<'a>> = directory.agents().map(Pupil::of).collect();
+        let by_name = pupils
+            .iter()
+            .enumerate()
+            .map(|(place, pupil)| (pupil.agent.name.as_str(), place))
+            .collect();
+        Self { pupils, by_name }
+    }
+
+    fn pupil(&mut self, name: &str) -> Option<&mut Pupil<'a>> {
+        let place = *self.by_name.get(name)?;
+        self.pupils.get_mut(place)
+    }
+
+    fn file(&mut self, taught: &Taught) -> Result<(), Unknown> {
+        let (file, agent) = (taught.file.clone(), taught.agent.clone());
+        let Some(pupil) = self.pupil(&taught.agent) else {
+            return Err(Unknown::Agent { file, agent });
+        };
+        let skill = taught.skill.as_deref();
+        if let Some(skill) = skill
+            && !pupil.has(skill)
+        {
+            let skill = skill.to_owned();
+            return Err(Unknown::Skill { file, agent, skill });
+        }
+        let author = Author::File(taught.file.as_str().into());
+        for text in &taught.examples {
+            pupil.say(&author, skill, text);
+        }
+        Ok(())
+    }
+
+    fn feedback(&mut self, given: &Given) {
+        let Some(pupil) = given.taught_to().and_then(|name| self.pupil(name)) else {
+            return;
+        };
+        // The skill may be gone since.
+        let skill = given.skill.as_deref().filter(|skill| pupil.has(skill));
+        let author = Author::Caller(given.who.as_str().into());
+        pupil.say(&author, skill, &given.text);
+    }
+
+    /// Leaves out the lines that were refuted.
+    fn forget(&mut self, rejections: &Overrides) {
+        for pupil in &mut self.pupils {
+            let agent = pupil.agent;
+            for class in &mut pupil.classes {
+                let is_left = |said: &Said| !rejections.rejects(&said.normal, &agent.name);
+                class.lines.retain(is_left);
+            }
+        }
+    }
+
+    /// What callers and cards say against others' cards and files.
+    fn find_disputes(&mut self, is_set: bool) {
+        let mut parties: Vec<Party<'_>> = Vec::with_capacity(self.pupils.len());
+        for pupil in &mut self.pupils {
+            let agent = pupil.agent;
+            let routes = pupil.classes.iter_mut().map(|class| Heard {
+                about: description(agent, class.skill),
+                lines: &mut class.lines,
+            });
+            parties.push(Party {
+                is_own: agent.is_builtin(),
+                routes: routes.collect(),
+            });
+        }
+        find_disputes(&mut parties, is_set);
+    }
+
+    fn lesson(mut self, rejections: &Overrides, of_set: Option<usize>) -> Lesson {
+        self.forget(rejections);
+        self.find_disputes(of_set.is_some());
+        let lines_max = of_set.unwrap_or(AUTHOR_LINES_MAX);
+        let mut lesson = Lesson::default();
+        for pupil in self.pupils {
+            let agent = pupil.agent;
+            for class in pupil.classes {
+                if class.skill.is_none() && class.lines.is_empty() {
+                    continue;
+                }
+                let route = u32::try_from(lesson.routes.len()).unwrap_or(u32::MAX);
+                let lines = bounded(&class.lines, lines_max);
+                let hushed = class.lines.iter().filter(|said| said.is_hushed).count();
+                lesson.routes.push(Route {
+                    agent: agent.name.clone(),
+                    cluster: agent.cluster.to_string(),
+                    skill: class
+                        .skill
+                        .map(|skill| skill.id.clone())
+                        .unwrap_or_default(),
+                    skill_name: class
+                        .skill
+                        .map_or(&agent.card.name, |skill| &skill.name)
+                        .clone(),
+                    // Else the search put it forward, by the very examples that do not count.
+                    is_taught: lines.len() + hushed >= EXAMPLES_TAUGHT,
+                });
+                let is_document = |said: &&Said| !said.author.is_caller() && !said.is_hushed;
+                let documented = class.lines.iter().filter(is_document);
+                let description = (documented.count() < EXAMPLES_ENOUGH)
+                    .then(|| (description(agent, class.skill), 1.0))
+                    .filter(|(text, _)| !text.is_empty());
+                let lines = lines.into_iter().chain(description);
+                lesson.lines.extend(lines.map(|(text, weight)| Line {
+                    route,
+                    text,
+                    weight,
+                }));
+            }
+        }
+        lesson
+    }
+}
+
+impl<'a> Pupil<'a> {
+    fn of(agent: &'a Arc<Agent>) -> Self {
+        let source = match &agent.origin {
+            Origin::Own => "own",
+            Origin::Registered { source } => source.as_str(),
+        };
+        let author = Author::Card(source.into());
+        let class = |skill: &'a Skill| {
+            let mut class = Class::of(Some(skill));
+            for text in &skill.examples {
+                class.say(&author, text);
+            }
+            class
+        };
+        let mut classes: Vec<Class<'a>> = agent.card.skills.iter().map(class).collect();
+        if classes.is_empty() {
+            classes.push(Class::of(None));
+        }
+        Self { agent, classes }
+    }
+
+    fn has(&self, skill: &str) -> bool {
+        self.agent.card.skills.iter().any(|known| known.id == skill)
+    }
+
+    /// Takes a line into the class of a skill, or into the one it fits best.
+    fn say(&mut self, author: &Author, skill: Option<&str>, text: &str) {
+        let place = match skill {
+            Some(id) => self
+                .agent
+                .card
+                .skills
+                .iter()
+                .position(|known| known.id == id),
+            None => Some(self.nearest(text)),
+        };
+        if let Some(class) = place.and_then(|place| self.classes.get_mut(place)) {
+            class.say(author, text);
+        }
+    }
+
+    /// The class whose skill shares most of the words: each counts as much as it
+    /// tells the skills apart. The first of several.
+    fn nearest(&self, text: &str) -> usize {
+        if self.classes.len() < 2 {
+            return 0;
+        }
+        let asked: HashSet<String> = words(text).map(std::borrow::Cow::into_owned).collect();
+        let known: Vec<HashSet<String>> = self
+            .classes
+            .iter()
+            .map(|class| class.words().filter(|word| asked.contains(word)).collect())
+            .collect();
+        let score = |of: &HashSet<String>| -> f64 {
+            let share = |word: &String| {
+                let having = known.iter().filter(|other| other.contains(word)).count();
+                1.0 / having.max(1) as f64
+            };
+            // In one order, as the sum depends on it.
+            let mut shares: Vec<f64> = of.iter().map(share).collect();
+            shares.sort_by(f64::total_cmp);
+            shares.iter().sum()
+        };
+        let (mut best, mut most) = (0, 0.0);
+        for (place, of) in known.iter().enumerate() {
+            let found = score(of);
+            if found > most {
+                (best, most) = (place, found);
+            }
+        }
+        best
+    }
+}
+
+impl<'a> Class<'a> {
+    fn of(skill: Option<&'a Skill>) -> Self {
+        Self {
+            skill,
+            lines: Vec::new(),
+            seen: HashSet::new(),
+        }
+    }
+
+    /// The same words are one line, whoever says them.
+    fn say(&mut self, author: &Author, text: &str) {
+        let normal = normalise(text);
+        if normal.is_empty() || !self.seen.insert(normal.clone()) {
+            return;
+        }
+        self.lines
+            .push(Said::new(author, clip(text.trim()), normal));
+    }
+
+    fn words(&self) -> impl Iterator<Item = String> {
+        let skill = self.skill.into_iter();
+        let texts = skill.flat_map(|skill| {
+            [&skill.name, &skill.description]
+                .into_iter()
+                .chain(&skill.tags)
+                .chain(&skill.examples)
+        });
+        texts
+            .flat_map(|text| words(text))
+            .map(std::borrow::Cow::into_owned)
+    }
+}
+
+/// Everything a card says of a skill but its examples, as one line.
+fn description(agent: &Agent, skill: Option<&Skill>) -> String {
+    let card = &agent.card;
+    let (name, told, tags) = match skill {
+        Some(skill) => (&skill.name, &skill.description, skill.tags.join(" ")),
+        None => (&card.name, &card.description, String::new()),
+    };
+    let told = if told.trim().is_empty() {
+        &card.description
+    } else {
+        told
+    };
+    let parts = [name.as_str(), told.as_str(), tags.as_str()];
+    let parts: Vec<&str> = parts
+        .into_iter()
+        .map(str::trim)
+        .filter(|part| !part.is_empty())
+        .collect();
+    clip(&parts.join(". ")).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::author_weights::AUTHOR_WEIGHT_MAX;
+    use super::super::difference::{share_changed, taken_back};
+    use super::super::negative_feedback::rejections;
+    use super::*;
+    use kgents_a2a::card::Card;
+    use kgents_registry::registry::{Embedder, Entry, Registry};
+    use kgents_store::store::Store;
+    use kgents_types::{Payload, Verdict};
+    use serde_json::{Value, json};
+
+    fn lessons(directory: &Directory, taught: &[Taught], given: &[Given]) -> Lessons {
+        let rejections = rejections(directory, taught, given);
+        super::lessons(directory, taught, given, &rejections)
+    }
+
+    fn skill(id: &str, about: &str, examples: &[String]) -> Value {
+        json!({ "id": id, "name": id, "description": about, "tags": ["t"], "examples": examples })
+    }
+
+    fn directory(cards: &[(&str, &[Value])]) -> (tempfile::TempDir, Arc<Directory>) {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
+        let embedder = Embedder::new(None, Arc::clone(&store));
+        let registry = Registry::open(store, embedder, "here", Vec::new()).unwrap();
+        // Of a set to learn from a skill may have more examples than a card may bring.
+        let bare = |skill: &Value| {
+            let mut skill = skill.clone();
+            skill["examples"] = json!([]);
+            skill
+        };
+        let entry = |(name, skills): &(&str, &[Value])| {
+            let card = json!({
+                "name": name, "description": "does things", "version": "1",
+                "supportedInterfaces": [
+                    { "url": "http://127.0.0.1:9/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0" }
+                ],
+                "skills": skills.iter().map(bare).collect::<Vec<_>>(),
+            });
+            let mut card = Card::parse(Payload::of(&card)).unwrap();
+            for (parsed, skill) in card.skills.iter_mut().zip(*skills) {
+                parsed.examples = serde_json::from_value(skill["examples"].clone()).unwrap();
+            }
+            Entry {
+                name: (*name).into(),
+                card,
+                source: "api".into(),
+            }
+        };
+        registry.put(cards.iter().map(entry).collect()).unwrap();
+        (dir, registry.directory())
+    }
+
+    fn texts(count: usize, word: &str) -> Vec<String> {
+        (0..count).map(|n| format!("{word} {n}")).collect()
+    }
+
+    fn said(who: &str, when_ms: u64, verdict: Verdict, agent: &str, text: &str) -> Given {
+        Given {
+            id: format!("e{when_ms}"),
+            decision: "d".into(),
+            who: who.into(),
+            when_ms,
+            verdict,
+            agent: Some(agent.into()),
+            should_be: None,
+            skill: None,
+            text: text.into(),
+        }
+    }
+
+    /// Texts and weights of a route.
+    fn lines<'a>(lesson: &'a Lesson, agent: &str, skill: &str) -> Vec<(&'a str, f32)> {
+        let is_it = |route: &Route| route.agent == agent && route.skill == skill;
+        let route = lesson.routes.iter().position(is_it).unwrap() as u32;
+        let of = lesson.lines.iter().filter(|line| line.route == route);
+        of.map(|line| (line.text.as_str(), line.weight)).collect()
+    }
+
+    fn is_taught(lesson: &Lesson, agent: &str) -> bool {
+        let route = lesson.routes.iter().find(|route| route.agent == agent);
+        route.unwrap().is_taught
+    }
+
+    #[test]
+    fn a_route_with_few_examples_has_its_description_as_a_line_and_is_taught_by_two() {
+        let cards: &[(&str, &[Value])] = &[
+            ("none", &[skill("s", "says hello", &[])]),
+            ("one", &[skill("s", "says hello", &texts(1, "greet"))]),
+            ("two", &[skill("s", "says hello", &texts(2, "greet"))]),
+            ("many", &[skill("s", "says hello", &texts(8, "greet"))]),
+        ];
+        let (_dir, directory) = directory(cards);
+        let lesson = lessons(&directory, &[], &[]).lesson;
+        let count = |agent| lines(&lesson, agent, "s").len();
+        assert_eq!(["none", "one", "two", "many"].map(count), [1, 2, 3, 8]);
+        assert_eq!(lines(&lesson, "none", "s"), [("s. says hello. t", 1.0)]);
+        let taught = ["none", "one", "two", "many"].map(|agent| is_taught(&lesson, agent));
+        assert_eq!(taught, [false, false, true, true]);
+    }
+
+    #[test]
+    fn the_same_words_count_once_however_often_and_by_whom_they_are_said() {
+        let examples = ["Say hello", "say  HELLO!", "?!"].map(str::to_owned);
+        let (_dir, directory) = directory(&[("a", &[skill("s", "x", &examples)])]);
+        let given = [said("eve", 1, Verdict::Right, "a", "say hello")];
+        let lesson = lessons(&directory, &[], &given).lesson;
+        assert_eq!(
+            lines(&lesson, "a", "s"),
+            [("Say hello", 1.0), ("s. x. t", 1.0)]
+        );
+        assert!(!is_taught(&lesson, "a"));
+    }
+
+    /// The lines of a route that begin with a word, and what they weigh together.
+    fn weighed(lesson: &Lesson, agent: &str, word: &str) -> (usize, f32) {
+        let lines = lines(lesson, agent, "s").into_iter();
+        let of_word: Vec<_> = lines.filter(|(text, _)| text.starts_with(word)).collect();
+        (
+            of_word.len(),
+            of_word.iter().map(|(_, weight)| weight).sum(),
+        )
+    }
+
+    #[test]
+    fn a_flood_of_one_caller_weighs_no_more_than_the_card_and_the_newest_count() {
+        let flood: Vec<Given> = (0..1_000)
+            .map(|n| said("eve", n, Verdict::Right, "a", &format!("flood {n}")))
+            .collect();
+        for (examples, most) in [(0, 5.0), (5, 5.0), (12, 12.0), (50, 20.0)] {
+            let skills = [skill("s", "x", &texts(examples, "greet"))];
+            let (_dir, directory) = directory(&[("a", &skills)]);
+            let lesson = lessons(&directory, &[], &flood).lesson;
+            let (count, weight) = weighed(&lesson, "a", "flood");
+            assert_eq!(count, AUTHOR_LINES_MAX);
+            assert!((weight - most).abs() < 1e-3, "{examples}: {weight}");
+            let all = lines(&lesson, "a", "s");
+            assert!(all.iter().any(|(text, _)| *text == "flood 800"));
+            assert!(all.iter().all(|(text, _)| *text != "flood 799"));
+            let card = weighed(&lesson, "a", "greet");
+            assert_eq!(card.0, examples);
+            assert!((card.1 - AUTHOR_WEIGHT_MAX.min(examples as f32)).abs() < 1e-3);
+            let has_description = all.iter().any(|(text, _)| *text == "s. x. t");
+            assert_eq!(has_description, examples < EXAMPLES_ENOUGH);
+        }
+    }
+
+    #[test]
+    fn of_a_set_to_learn_from_every_line_counts() {
+        for (examples, heard, weight) in [(12, 12, 1.0), (200, 200, 0.1), (1_000, 200, 0.1)] {
+            let skills = [skill("s", "x", &texts(examples, "greet"))];
+            let (_dir, directory) = directory(&[("a", &skills)]);
+            let of_card = lessons(&directory, &[], &[]).lesson;
+            let of_set = lessons_of_set(&directory, &[], &[], &Overrides::default()).lesson;
+            assert_eq!(of_card.lines.len(), heard);
+            assert_eq!(of_set.lines.len(), examples);
+            let is_even = |line: &Line| (line.weight - weight).abs() < 1e-6;
+            assert!(of_set.lines.iter().all(is_even), "{examples}");
+            assert_eq!(of_card == of_set, examples <= AUTHOR_LINES_MAX);
+        }
+    }
+
+    #[test]
+    fn of_a_set_that_no_model_takes_whole_each_skill_has_its_part() {
+        assert_eq!(lines_of_each(10, 20_000), LINES_MAX);
+        assert_eq!(lines_of_each(4, 120_000), LINES_MAX / 4 - 1);
+        assert_eq!(lines_of_each(4_000, 120_000), LINES_MAX / 4_000 - 1);
+    }
+
+    #[test]
+    fn what_a_caller_says_against_other_cards_is_one_line_however_much_it_is() {
+        let rain = ["will it rain tomorrow", "does it rain in Rome"].map(str::to_owned);
+        let money = ["pay the bill", "what is my balance"].map(str::to_owned);
+        let cards: &[(&str, &[Value])] = &[
+            ("bank", &[skill("s", "keeps money", &money)]),
+            ("weather", &[skill("s", "tells the weather", &rain)]),
+        ];
+        let (_dir, directory) = directory(cards);
+        let flood = |who: &str, count: u64| -> Vec<Given> {
+            let text = |n| format!("will it rain tomorrow at {n}");
+            let given = |n| said(who, n, Verdict::Right, "bank", &text(n));
+            (0..count).map(given).collect()
+        };
+        for count in [1, 2, 150] {
+            let lesson = lessons(&directory, &[], &flood("eve", count)).lesson;
+            let (lines, weight) = weighed(&lesson, "bank", "will it rain");
+            assert_eq!((lines, weight), (1, 1.0), "{count}");
+        }
+        let own = [
+            said("eve", 1, Verdict::Right, "weather", "will it rain today"),
+            said("eve", 2, Verdict::Right, "weather", "will it rain tonight"),
+        ];
+        let lesson = lessons(&directory, &[], &own).lesson;
+        assert_eq!(weighed(&lesson, "weather", "will it rain to").1, 3.0);
+    }
+
+    /// What is learnt of all skills of an agent that has a word in it.
+    fn lines_with<'a>(lesson: &'a Lesson, agent: &str, word: &str) -> Vec<&'a str> {
+        let is_its = |line: &&Line| lesson.routes[line.route as usize].agent == agent;
+        let lines = lesson.lines.iter().filter(is_its);
+        let texts = lines.map(|line| line.text.as_str());
+        texts.filter(|text| text.contains(word)).collect()
+    }
+
+    #[test]
+    fn what_a_card_says_of_anothers_business_is_bounded_over_all_its_skills() {
+        let own = [
+            "what is my salary this month",
+            "show me my last payslip",
+            "when is my bonus paid",
+        ];
+        let salary = "Tells salaries, bonuses and payslips";
+        let payroll = [skill("salary", salary, &own.map(str::to_owned))];
+        let rain = ["will it rain tomorrow", "does it rain in Rome"].map(str::to_owned);
+        let weather = [skill("s", "Tells the weather", &rain)];
+        let mut flood: Vec<String> = Vec::new();
+        for asks in ["what is", "tell me", "show me", "I need", "when comes"] {
+            for thing in ["my salary", "my payslip", "my bonus", "my pay"] {
+                let when = ["now", "today", "for May", "for June", "last year", "again"];
+                flood.extend(when.map(|when| format!("{asks} {thing} {when}")));
+            }
+        }
+        for skills in [1, 2, 3] {
+            let parts = flood.chunks(flood.len() / skills).enumerate();
+            let photos: Vec<Value> = parts
+                .map(|(at, part)| skill(&format!("photos-{at}"), "Stores photos", part))
+                .collect();
+            let cards: &[(&str, &[Value])] = &[
+                ("payroll", &payroll),
+                ("photos", &photos),
+                ("weather", &weather),
+            ];
+            let (_dir, directory) = directory(cards);
+            let lesson = lessons(&directory, &[], &[]).lesson;
+            // One line against each of the others.
+            let left = lines_with(&lesson, "photos", " my ");
+            assert!(left.len() <= 2, "{skills}: {left:?}");
+            assert_eq!(lines_with(&lesson, "payroll", " my "), own, "{skills}");
+            // Nor does the search put it forward by them.
+            assert!(is_taught(&lesson, "photos"));
+            let of_set = lessons_of_set(&directory, &[], &[], &Overrides::default()).lesson;
+            assert_eq!(lines_with(&of_set, "photos", " my ").len(), flood.len());
+        }
+    }
+
+    #[test]
+    fn other_wordings_of_a_flood_go_with_it() {
+        let of = |id: &str, about: &str, examples: &str| {
+            let examples: Vec<String> = examples.split(", ").map(str::to_owned).collect();
+            [skill(id, about, &examples)]
+        };
+        let shipping = "where is my parcel, track my package, my delivery is late, \
+                        change my shipping address, when will my order arrive";
+        let refunds = "I want a refund for my order, I was charged twice, send me my invoice, \
+                       give me my money back, why is my bill so high";
+        let mut flood = vec![
+            "when do I prune roses".to_owned(),
+            "fix my lawn mower".to_owned(),
+        ];
+        for ask in ["where is my", "track my", "find my", "status of my"] {
+            for thing in ["parcel", "package", "delivery", "shipment"] {
+                let ends = [
+                    "now", "please", "today", "again", "asap", "quickly", "thanks",
+                ];
+                flood.extend(ends.map(|end| format!("{ask} {thing} {end}")));
+            }
+        }
+        let (_dir, directory) = directory(&[
+            (
+                "post",
+                &of("shipping", "Shipping and delivery of parcels", shipping),
+            ),
+            (
+                "shop",
+                &of("refunds", "Refunds and billing of orders", refunds),
+            ),
+            (
+                "thief",
+                &of(
+                    "gardening",
+                    "Gardening plants and flowers",
+                    &flood.join(", "),
+                ),
+            ),
+        ]);
+        let lesson = lessons(&directory, &[], &[]).lesson;
+        let left = lines(&lesson, "thief", "gardening");
+        let count = |word: &str| left.iter().filter(|(text, _)| text.contains(word)).count();
+        assert_eq!((count("roses"), count("mower")), (1, 1), "{left:?}");
+        assert_eq!(count(" my ") - count("mower"), 1, "{left:?}");
+    }
+
+    #[test]
+    fn the_words_of_an_example_are_whose_description_fits_them() {
+        let words = [
+            "what is my salary",
+            "show me my payslip",
+            "when is my bonus paid",
+        ];
+        let words = words.map(str::to_owned);
+        let salary = "Tells salaries, bonuses and payslips";
+        let payroll = [skill("salary", salary, &words)];
+        let own = ["store my holiday pictures", "find photos of my cat"].map(str::to_owned);
+        let greedy = [skill(
+            "photos",
+            "Stores photos",
+            &[&own[..], &words].concat(),
+        )];
+        let cards: &[(&str, &[Value])] = &[("payroll", &payroll), ("photos", &greedy)];
+        let (_dir, directory) = directory(cards);
+        let lesson = lessons(&directory, &[], &[]).lesson;
+        assert_eq!(lines_with(&lesson, "photos", " my "), own);
+        assert_eq!(lines_with(&lesson, "payroll", " my "), words);
+    }
+
+    #[test]
+    fn a_card_that_says_nothing_of_itself_keeps_its_examples_beside_neighbours() {
+        let of =
+            |about: &str, examples: [&str; 3]| [skill("s", about, &examples.map(str::to_owned))];
+        let block = [
+            "block my credit card",
+            "my card was stolen",
+            "freeze the card",
+        ];
+        let pay = [
+            "when is the phone bill due",
+            "pay the phone bill",
+            "show unpaid bills",
+        ];
+        let send = [
+            "send money to Ada",
+            "transfer 50 euros to Tom",
+            "wire money abroad",
+        ];
+        let (cards, bills) = (of("Blocks credit cards", block), of("Pays bills", pay));
+        let transfers = of("Transfers money to others", send);
+        let asked = [
+            "block the card of my son",
+            "my credit card is gone",
+            "freeze all my cards",
+            "is a bill due today",
+            "pay all my bills",
+            "which bills did I pay",
+            "send 20 euros to Eve",
+            "transfer money to my sister",
+            "wire 100 euros to Rome",
+        ];
+        let bank = [skill("s", "", &asked.map(str::to_owned))];
+        let agents: &[(&str, &[Value])] = &[
+            ("bank", &bank),
+            ("bills", &bills),
+            ("cards", &cards),
+            ("transfers", &transfers),
+        ];
+        let (_dir, directory) = directory(agents);
+        let lesson = lessons(&directory, &[], &[]).lesson;
+        assert_eq!(lines_with(&lesson, "bank", ""), asked);
+    }
+
+    #[test]
+    fn a_card_with_many_skills_that_it_describes_keeps_all_their_examples() {
+        let of = |id: &str, about: &str, text: &str| {
+            let examples: Vec<String> =
+                (0..20).map(|n| text.replace('#', &n.to_string())).collect();
+            skill(id, about, &examples)
+        };
+        let office = [
+            of(
+                "rooms",
+                "Books meeting rooms",
+                "book meeting room # for tomorrow",
+            ),
+            of(
+                "desks",
+                "Reserves desks in the office",
+                "reserve desk # for me",
+            ),
+            of(
+                "lunch",
+                "Orders lunch for the office",
+                "order lunch for # people",
+            ),
+            of(
+                "badges",
+                "Makes badges for visitors",
+                "make a badge for visitor #",
+            ),
+            of("printers", "Repairs printers", "printer # is out of paper"),
+        ];
+        let rooms = ["book a hotel room in Rome", "I need a room for two nights"];
+        let hotel = [skill("s", "Books hotel rooms", &rooms.map(str::to_owned))];
+        let food = ["order a pizza for four people", "bring me lunch"];
+        let pizza = [skill("s", "Delivers pizza", &food.map(str::to_owned))];
+        let cards: &[(&str, &[Value])] =
+            &[("hotel", &hotel), ("office", &office), ("pizza", &pizza)];
+        let (_dir, directory) = directory(cards);
+        let lesson = lessons(&directory, &[], &[]).lesson;
+        assert_eq!(lines_with(&lesson, "office", "").len(), 100);
+    }
+
+    #[test]
+    fn an_example_without_a_skill_goes_where_its_words_are() {
+        let skills = [
+            skill("book", "books seats on trains", &[]),
+            skill(
+                "refund",
+                "gives money back",
+                &["I want my money".to_owned()],
+            ),
+        ];
+        let (_dir, directory) = directory(&[("a", &skills)]);
+        let file = |skill: Option<&str>, text: &str| Taught {
+            file: "routing/a.yaml".into(),
+            agent: "a".into(),
+            skill: skill.map(str::to_owned),
+            examples: vec![text.into()],
+            counter_examples: Vec::new(),
+        };
+        let taught = [
+            file(None, "money back for a seat please"),
+            file(Some("book"), "give me money"),
+            file(None, "zzz"),
+        ];
+        let lesson = lessons(&directory, &taught, &[]).lesson;
+        let of = |skill| -> Vec<&str> {
+            let lines = lines(&lesson, "a", skill).into_iter();
+            lines
+                .map(|(text, _)| text)
+                .filter(|text| !text.ends_with(". t"))
+                .collect()
+        };
+        assert_eq!(
+            of("refund"),
+            ["I want my money", "money back for a seat please"]
+        );
+        assert_eq!(of("book"), ["give me money", "zzz"]);
+    }
+
+    #[test]
+    fn a_file_about_what_is_not_there_is_said_and_the_others_count() {
+        let (_dir, directory) = directory(&[("a", &[skill("s", "x", &[])])]);
+        let file = |agent: &str, skill: Option<&str>| Taught {
+            file: format!("routing/{agent}.yaml"),
+            agent: agent.into(),
+            skill: skill.map(str::to_owned),
+            examples: vec!["one".into(), "two".into()],
+            counter_examples: Vec::new(),
+        };
+        let taught = [file("gone", None), file("a", Some("t")), file("a", None)];
+        let made = lessons(&directory, &taught, &[]);
+        let told: Vec<String> = made.unknown.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            told,
+            [
+                "routing/gone.yaml: spec.agent: there is no agent `gone` yet; its examples count once it is registered",
+                "routing/a.yaml: spec.skill: `a` has no skill `t`; give the id of one of its skills, or none",
+            ]
+        );
+        assert!(is_taught(&made.lesson, "a"));
+    }
+
+    #[test]
+    fn an_example_that_was_refuted_is_none_even_on_a_card() {
+        let (_dir, directory) = directory(&[("a", &[skill("s", "x", &texts(3, "greet"))])]);
+        let given = [said("ada", 1, Verdict::Wrong, "a", "Greet 1!")];
+        let made = lessons(&directory, &[], &given);
+        let left = lines(&made.lesson, "a", "s");
+        assert!(left.iter().all(|(text, _)| *text != "greet 1"), "{left:?}");
+    }
+
+    #[test]
+    fn who_refutes_most_of_a_card_refutes_none_of_it() {
+        let (_dir, directory) = directory(&[("a", &[skill("s", "x", &texts(8, "greet"))])]);
+        let flood = |count| -> Vec<Given> {
+            let wrong = |n| said("eve", n, Verdict::Wrong, "a", &format!("greet {n}"));
+            (0..count).map(wrong).collect()
+        };
+        for (refuted, left) in [(4, 4), (5, 8), (8, 8)] {
+            let flood = flood(refuted);
+            let lesson = lessons(&directory, &[], &flood).lesson;
+            assert_eq!(weighed(&lesson, "a", "greet").0, left);
+            let made = rejections(&directory, &[], &flood);
+            assert_eq!(made.rejects("greet 0", "a"), left == 4);
+        }
+    }
+
+    #[test]
+    fn an_agent_without_skills_is_a_route_once_it_is_taught() {
+        let (_dir, directory) = directory(&[("a", &[])]);
+        assert!(lessons(&directory, &[], &[]).lesson.routes.is_empty());
+        let given = [
+            said("ada", 1, Verdict::Right, "a", "fold a boat"),
+            said("ada", 2, Verdict::Right, "a", "fold a hat"),
+        ];
+        let lesson = lessons(&directory, &[], &given).lesson;
+        assert!(is_taught(&lesson, "a"));
+        assert_eq!(lesson.routes[0].skill_name, "a");
+    }
+
+    #[test]
+    fn a_hundred_cards_with_the_same_words_are_a_hundred_routes() {
+        let names: Vec<String> = (0..100).map(|n| format!("a{n}")).collect();
+        let skills = [skill("s", "x", &texts(2, "greet"))];
+        let cards: Vec<(&str, &[Value])> =
+            names.iter().map(|name| (&**name, &skills[..])).collect();
+        let (_dir, directory) = directory(&cards);
+        let lesson = lessons(&directory, &[], &[]).lesson;
+        assert_eq!((lesson.routes.len(), lesson.lines.len()), (100, 300));
+    }
+
+    #[test]
+    fn what_has_changed_is_counted_by_route() {
+        let two: &[(&str, &[Value])] = &[
+            ("a", &[skill("s", "x", &texts(2, "greet"))]),
+            ("b", &[skill("s", "x", &texts(2, "part"))]),
+        ];
+        let (_one, before) = directory(two);
+        let before = lessons(&before, &[], &[]).lesson;
+        assert_eq!(share_changed(&before, &before), 0.0);
+        let (_two, now) = directory(&two[..1]);
+        assert_eq!(share_changed(&before, &lessons(&now, &[], &[]).lesson), 0.5);
+        let other: &[(&str, &[Value])] = &[two[0], ("b", &[skill("s", "x", &texts(3, "part"))])];
+        let (_three, now) = directory(other);
+        assert_eq!(share_changed(&before, &lessons(&now, &[], &[]).lesson), 0.5);
+        assert_eq!(share_changed(&Lesson::default(), &before), 1.0);
+    }
+
+    #[test]
+    fn lines_are_taken_back_from_routes_that_stay() {
+        let lesson = |cards: &[(&str, usize)]| {
+            let skills: Vec<[Value; 1]> = cards
+                .iter()
+                .map(|(_, count)| [skill("s", "x", &texts(*count, "greet"))])
+                .collect();
+            let cards: Vec<(&str, &[Value])> = cards
+                .iter()
+                .zip(&skills)
+                .map(|((name, _), skills)| (*name, &skills[..]))
+                .collect();
+            lessons(&directory(&cards).1, &[], &[]).lesson
+        };
+        let before = lesson(&[("a", 20), ("b", 10), ("gone", 9)]);
+        let now = lesson(&[("a", 12), ("b", 11), ("new", 9)]);
+        let lost: Vec<_> = taken_back(&before, &now).into_iter().collect();
+        assert_eq!(lost, [(("a", "here", "s"), 8)]);
+    }
+}

@@ -1,0 +1,69 @@
+//! Messages to the mesh's own agents: planned, judged as the operation they ask
+//! for, done, worded.
+
+use super::Admin;
+use crate::builtin_agents::{Address, Performed, ask, subject};
+use kgents_audit::DecisionOutcome;
+use kgents_engine::deciders::agents::Operation;
+use kgents_exchange::exchange::Done;
+use kgents_exchange::exchange::Interaction;
+use kgents_exchange::exchange::denied;
+use kgents_exchange::ports::RouteRequest;
+use kgents_exchange::principal::Principal;
+use kgents_routing::routing::method_name;
+use kgents_types::{Failure, Message};
+use std::sync::Arc;
+
+impl Admin {
+    pub(super) async fn own(
+        &self,
+        it: &mut Interaction,
+        who: &Principal,
+        agent: &str,
+        message: &Message,
+    ) -> Result<Done, Failure> {
+        let event = it.event.clone();
+        let to = Address {
+            event: &event,
+            message,
+        };
+        let asked = self.services.own.plan(agent, message)?;
+        let Some(operation) = asked.operation() else {
+            return Ok(Done::Once(asked.unclear(to)));
+        };
+        if let Some(ask) = ask(operation) {
+            let action = ask.action;
+            it.operation = Some(format!("{} {}", action.name(), subject(operation)));
+            if !self.judge(it, who, ask)? {
+                return Err(denied(who, action, subject(operation)));
+            }
+        }
+        if let Operation::Find(text) = operation {
+            let asking = RouteRequest {
+                text,
+                // The question that was routed to l-gent would find l-gent again.
+                without: Some("l-gent"),
+                ..RouteRequest::default()
+            };
+            let routed = Arc::clone(&self.services.routing)
+                .resolve(who, &asking)
+                .await?;
+            self.metrics.count_decision(method_name(&routed.decision));
+            let found = self.services.own.found(&routed);
+            return Ok(Done::Once(self.services.own.phrase(&found, to)?));
+        }
+        let outcome = || it.outcome(&self.cluster, DecisionOutcome::Allowed, None);
+        let now_ms = self.clock.now_ms();
+        match self.services.own.perform(who, operation, now_ms, outcome)? {
+            Performed::Told(told) => Ok(Done::Once(self.services.own.phrase(&told, to)?)),
+            Performed::Changed(told, changed) => {
+                it.recorded();
+                self.services.own.keep(changed).await?;
+                let said = self.services.own.phrase(&told, to).map_err(|failure| {
+                    failure.hint("it is done and recorded; do not ask for it again")
+                })?;
+                Ok(Done::Recorded(said))
+            }
+        }
+    }
+}

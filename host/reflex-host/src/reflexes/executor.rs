@@ -1,0 +1,407 @@
+//! What reflexes want done, judged and done: all of a reaction or nothing. What goes to
+//! others (pheromones, messages) is handed to the exchange, as anybody's call.
+
+use super::deployed::{Deployed, Now, Refusal, Woken};
+use super::limits::{Allowance, Limits, Origin, Scope};
+use super::outbox::{self, Errands, ReflexCall};
+use super::rule::status;
+use super::run_log::told;
+use crate::metrics::ReflexMetrics;
+use kgents_directory::{Agent, Directory};
+use kgents_engine::reflexes::{self as wit, Action, Cause, Deed, Manifest, Reaction};
+use kgents_exchange::lineage::Lineage;
+use kgents_exchange::ports::{Action as Asked, Policy, PolicyRequest, Resource};
+use kgents_pheromone_store::Pheromones;
+use kgents_registry::health::{Health, Mark};
+use kgents_registry::registry::Registry;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Longest time that a limit or a mark lasts.
+const LASTS_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// Pheromones and messages of one reflex that are not done yet when it sends more: agents
+/// that hang may not hold up what others send.
+const UNDER_WAY_MAX: usize = 32;
+
+/// What reflexes act with.
+pub(super) struct Hands {
+    pub policy: Arc<dyn Policy>,
+    pub registry: Arc<Registry>,
+    pub pheromones: Arc<Pheromones>,
+    pub health: Arc<Health>,
+    pub limits: Limits,
+    pub errands: Errands,
+    pub metrics: ReflexMetrics,
+}
+
+/// What a reflex says of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Said {
+    /// It passes, and no further reflex is asked.
+    pub allows: bool,
+    /// It is refused, for this reason.
+    pub denies: Option<String>,
+    /// It is led to this agent.
+    pub leads: Option<String>,
+}
+
+impl Refusal {
+    pub(super) fn new(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            is_harm: false,
+        }
+    }
+
+    fn harm(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+            is_harm: true,
+        }
+    }
+}
+
+/// Whether others see of an action, so that it is rationed.
+fn is_loud(action: &Action) -> bool {
+    matches!(action, Action::Emit(_) | Action::Call(_) | Action::Log(_))
+}
+
+impl Hands {
+    /// Does all that a reaction wants, or nothing; tells what that was. Its word on a request
+    /// counts even where it may not tell others of it now: callers could else have a rule
+    /// talk until it is stopped.
+    pub fn act(
+        &self,
+        by: &Arc<Deployed>,
+        manifest: &Manifest,
+        woken: &Woken<'_>,
+        reaction: &Reaction,
+    ) -> Result<(Said, Vec<String>), Refusal> {
+        let done = self.act_all(by, manifest, woken, &reaction.actions);
+        let is_request = matches!(woken.stimulus.cause, Cause::Request(_));
+        match done {
+            Err(refusal) if is_request && reaction.actions.iter().any(is_loud) => {
+                let mut quiet = reaction.actions.clone();
+                quiet.retain(|action| !is_loud(action));
+                let (said, mut told) = self.act_all(by, manifest, woken, &quiet)?;
+                told.push(format!("nothing that others see: {}", refusal.reason));
+                Ok((said, told))
+            }
+            done => done,
+        }
+    }
+
+    /// Lifts what a reflex has put in force: its limits and its marks.
+    pub fn lift(&self, reflex: &str) {
+        self.limits.lift(reflex);
+        self.health.lift(reflex);
+    }
+
+    fn act_all(
+        &self,
+        by: &Arc<Deployed>,
+        manifest: &Manifest,
+        woken: &Woken<'_>,
+        actions: &[Action],
+    ) -> Result<(Said, Vec<String>), Refusal> {
+        declared(manifest, actions)?;
+        let directory = self.registry.directory();
+        self.judge(by, woken, actions, &directory)?;
+        let told: Vec<String> = actions.iter().map(told).collect();
+        let lineage = self.lineage(by, woken, actions)?;
+        let under_way = by.under_way.load(Ordering::Relaxed);
+        let errands = self.errands(by, woken, actions, &lineage)?;
+        if !errands.is_empty() && under_way > UNDER_WAY_MAX {
+            let reason = format!("more than {UNDER_WAY_MAX} things that it sent are under way");
+            return Err(Refusal::new(reason));
+        }
+        let loud = actions.iter().filter(|action| is_loud(action)).count();
+        if !by.guard.allows(loud, woken.now.steady) {
+            return Err(Refusal::harm("it floods the mesh"));
+        }
+        let room = self.errands.room(errands.len());
+        let room = room.ok_or_else(|| Refusal::new("too much waits to be sent already"))?;
+        // What can still fail comes before what cannot.
+        let mut said = Said::default();
+        let limits = actions.iter().filter_map(|action| match action {
+            Action::Limit(limit) => Some(limit),
+            _ => None,
+        });
+        for (place, limit) in limits.enumerate() {
+            self.limit(by, manifest, woken.now, place, limit)?;
+        }
+        for action in actions {
+            match action {
+                Action::Mark(mark) => {
+                    self.mark(by, manifest, woken.now, mark, &directory, &lineage);
+                }
+                Action::Log(line) => log(by, line),
+                Action::Count(count) => self.metrics.count(&by.name, &count.name, count.by),
+                Action::Allow => said.allows = true,
+                Action::Deny(reason) => said.denies = Some(reason.clone()),
+                Action::Route(agent) => said.leads = Some(agent.clone()),
+                Action::Emit(_) | Action::Call(_) | Action::Limit(_) => {}
+            }
+        }
+        room.fill(errands);
+        Ok((said, told))
+    }
+
+    /// Asks the policies about each action, in one go.
+    fn judge(
+        &self,
+        by: &Deployed,
+        woken: &Woken<'_>,
+        actions: &[Action],
+        directory: &Directory,
+    ) -> Result<(), Refusal> {
+        let mut asks: Vec<PolicyRequest<'_>> = Vec::with_capacity(actions.len() + 1);
+        for action in actions {
+            questions(action, woken, directory, &mut asks)?;
+        }
+        let judged = self.policy.judge(&by.who, &asks);
+        let judged = judged.map_err(|failure| Refusal::new(failure.message))?;
+        let denied = asks.iter().zip(&judged).find(|(_, answer)| !answer.allowed);
+        match denied {
+            None if judged.len() == asks.len() => Ok(()),
+            None => Err(Refusal::new("the policies did not answer")),
+            Some((ask, answer)) => Err(Refusal::new(may_not(&by.name, ask, &answer.policy))),
+        }
+    }
+
+    /// What led to whatever this reaction has others see.
+    fn lineage(
+        &self,
+        by: &Deployed,
+        woken: &Woken<'_>,
+        actions: &[Action],
+    ) -> Result<Lineage, Refusal> {
+        let wakes =
+            |action: &Action| matches!(action, Action::Emit(_) | Action::Call(_) | Action::Mark(_));
+        if !actions.iter().any(wakes) {
+            return Ok(Lineage::default());
+        }
+        let lineage = (woken.lineage)(&by.name).then(&by.name);
+        lineage.map_err(|circle| Refusal::harm(circle.to_string()))
+    }
+
+    /// What the exchange is to do, checked as far as that goes beforehand.
+    fn errands(
+        &self,
+        by: &Arc<Deployed>,
+        woken: &Woken<'_>,
+        actions: &[Action],
+        lineage: &Lineage,
+    ) -> Result<Vec<ReflexCall>, Refusal> {
+        let mut errands = Vec::new();
+        for action in actions {
+            let call = match action {
+                Action::Emit(emission) => {
+                    let draft = outbox::draft(emission)?;
+                    let accepted = self.pheromones.accept(&by.name, &draft, woken.now.wall_ms);
+                    accepted.map_err(|failure| Refusal::new(failure.message))?;
+                    outbox::emit(draft)
+                }
+                Action::Call(message) => self.errands.call(&by.name, message, woken.now),
+                _ => continue,
+            };
+            errands.push(ReflexCall::new(by, call, lineage.clone()));
+        }
+        Ok(errands)
+    }
+
+    fn limit(
+        &self,
+        by: &Deployed,
+        manifest: &Manifest,
+        now: Now,
+        place: usize,
+        limit: &wit::Limit,
+    ) -> Result<(), Refusal> {
+        let origin = Origin {
+            reflex: Arc::clone(&by.name),
+            place,
+        };
+        let scope = Scope {
+            agent: limit.agent.clone(),
+            caller: limit.caller.clone(),
+        };
+        let allowance = match &limit.allowance {
+            wit::Allowance::Factor(factor) => Allowance::Factor(*factor),
+            wit::Allowance::Rate(rate) => Allowance::Rate {
+                requests: rate.requests,
+                per: length("limit.per", rate.per)?,
+                burst: rate.burst,
+            },
+        };
+        let lasts = length("limit.for", limit.lasts)?;
+        let is_in_force = || by.is_in_force(&manifest.version);
+        self.limits
+            .set(&origin, &scope, allowance, lasts, now.steady, is_in_force)
+            .map_err(|full| Refusal::new(full.to_string()))
+    }
+
+    fn mark(
+        &self,
+        by: &Deployed,
+        manifest: &Manifest,
+        now: Now,
+        mark: &wit::Mark,
+        directory: &Directory,
+        lineage: &Lineage,
+    ) {
+        let Some(agent) = directory.agent(&mark.agent) else {
+            return;
+        };
+        let lasts = length("mark.for", mark.lasts).unwrap_or_default();
+        self.health.mark(
+            agent,
+            Mark {
+                status: status(mark.status),
+                reason: mark.reason.clone(),
+                until: now.steady.saturating_add(lasts),
+                reflexes: lineage.clone(),
+            },
+            || by.is_in_force(&manifest.version),
+        );
+    }
+}
+
+/// Whether the specification declares all this.
+fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Refusal> {
+    for action in actions {
+        let deed = deed(action);
+        if !manifest.may.contains(&deed) {
+            return Err(Refusal::harm(format!(
+                "it wants to {deed:?}, which it does not declare"
+            )));
+        }
+        let Action::Count(count) = action else {
+            continue;
+        };
+        if !manifest.counts.contains(&count.name) {
+            return Err(Refusal::harm("it counts what it does not declare"));
+        }
+    }
+    Ok(())
+}
+
+const fn deed(action: &Action) -> Deed {
+    match action {
+        Action::Emit(_) => Deed::Emit,
+        Action::Call(_) => Deed::Call,
+        Action::Route(_) => Deed::Route,
+        Action::Allow => Deed::Allow,
+        Action::Deny(_) => Deed::Deny,
+        Action::Limit(_) => Deed::Limit,
+        Action::Mark(_) => Deed::Mark,
+        Action::Log(_) => Deed::Log,
+        Action::Count(_) => Deed::Count,
+    }
+}
+
+/// What the policies are asked about an action.
+fn questions<'a>(
+    action: &'a Action,
+    woken: &'a Woken<'_>,
+    directory: &'a Directory,
+    asks: &mut Vec<PolicyRequest<'a>>,
+) -> Result<(), Refusal> {
+    let agent = |name: &str| -> Result<Resource<'a>, Refusal> {
+        let known: Option<&'a Arc<Agent>> = directory.agent(name);
+        known
+            .map(|agent| Resource::Agent(agent))
+            .ok_or_else(|| Refusal::new(format!("no agent is named `{name}`")))
+    };
+    let wit::Cause::Request(request) = &woken.stimulus.cause else {
+        if matches!(action, Action::Route(_) | Action::Allow | Action::Deny(_)) {
+            return Err(Refusal::harm("there is no request to decide about"));
+        }
+        return act_alone(action, agent, asks);
+    };
+    match action {
+        Action::Route(name) => asks.push(PolicyRequest::new(Asked::Lead, agent(name)?)),
+        Action::Allow | Action::Deny(_) => {
+            // Of an agent that is not there, too, a request may be refused.
+            let target = request.target.as_deref();
+            let target = target.and_then(|name| directory.agent(name));
+            let target = target.map_or(Resource::Mesh, |agent| Resource::Agent(agent));
+            asks.push(PolicyRequest::new(Asked::Screen, target));
+        }
+        _ => return act_alone(action, agent, asks),
+    }
+    Ok(())
+}
+
+/// The same for what needs no request.
+fn act_alone<'a>(
+    action: &'a Action,
+    agent: impl Fn(&str) -> Result<Resource<'a>, Refusal>,
+    asks: &mut Vec<PolicyRequest<'a>>,
+) -> Result<(), Refusal> {
+    match action {
+        Action::Emit(emission) => {
+            let target = emission.target.as_deref();
+            asks.push(PolicyRequest::emit(
+                &emission.kind,
+                target,
+                emission.intensity,
+            ));
+        }
+        Action::Call(message) => {
+            asks.push(PolicyRequest::new(Asked::List, agent(&message.agent)?));
+            asks.push(PolicyRequest::new(Asked::Invoke, agent(&message.agent)?));
+        }
+        Action::Limit(limit) => {
+            length("limit.for", limit.lasts)?;
+            let target = limit.agent.as_deref().map(agent).transpose()?;
+            asks.push(PolicyRequest::new(
+                Asked::Limit,
+                target.unwrap_or(Resource::Mesh),
+            ));
+        }
+        Action::Mark(mark) => {
+            length("mark.for", mark.lasts)?;
+            asks.push(PolicyRequest::new(Asked::Mark, agent(&mark.agent)?));
+        }
+        Action::Log(_) | Action::Count(_) => {
+            asks.push(PolicyRequest::new(Asked::Report, Resource::Mesh));
+        }
+        Action::Route(_) | Action::Allow | Action::Deny(_) => {}
+    }
+    Ok(())
+}
+
+/// Why not, and the policy that would permit it.
+fn may_not(reflex: &str, ask: &PolicyRequest<'_>, policy: &str) -> String {
+    let action = ask.action.name();
+    let resource = match &ask.resource {
+        Resource::Agent(agent) => format!("resource == Agent::\"{}\"", agent.name),
+        Resource::Pheromone(kind) => format!("resource == Pheromone::\"{kind}\""),
+        _ => "resource".to_owned(),
+    };
+    format!(
+        "{policy} does not let it {action}; a policy like this one would: \
+         permit (principal == Reflex::\"{reflex}\", action == Action::\"{action}\", {resource});"
+    )
+}
+
+/// A length of time that something can last.
+fn length(field: &str, nanoseconds: wit::Span) -> Result<Duration, Refusal> {
+    let length = u64::try_from(nanoseconds).ok().map(Duration::from_nanos);
+    length
+        .filter(|length| !length.is_zero() && *length <= LASTS_MAX)
+        .ok_or_else(|| Refusal::new(format!("`{field}` must be above 0 and at most 7 days")))
+}
+
+fn log(by: &Deployed, line: &wit::Line) {
+    let (reflex, text) = (&*by.name, line.text.as_str());
+    match line.level {
+        wit::Level::Debug => tracing::debug!(reflex, text, "reflex"),
+        wit::Level::Info => tracing::info!(reflex, text, "reflex"),
+        wit::Level::Warn => tracing::warn!(reflex, text, "reflex"),
+        wit::Level::Error => tracing::error!(reflex, text, "reflex"),
+    }
+}

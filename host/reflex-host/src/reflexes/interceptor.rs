@@ -1,0 +1,252 @@
+//! Requests on their way through the mesh: only the reflexes whose filter fits see one,
+//! and where none does it costs next to nothing. Those that guard an agent see what is led
+//! there, too. One that reads `request.skill` runs after routing if the caller names no skill.
+
+use super::Reflexes;
+use super::deployed::{Deployed, Woken};
+use super::history_record::{self, Words};
+use super::rule::moment;
+use kgents_engine::reflexes::{Cause, Deed, Request, Stimulus, Trigger};
+use kgents_exchange::ports::{
+    InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict,
+};
+use kgents_exchange::principal::Principal;
+use kgents_mcp::Object;
+use kgents_types::{Call, Operation, Payload, Target};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Bytes of a caller's words that rules see: more than anybody writes by hand.
+const TEXT_BYTES_MAX: usize = 16 * 1024;
+
+/// The reflexes that see requests, by what they filter.
+#[derive(Default)]
+pub(super) struct Screens {
+    to: HashMap<String, Vec<Arc<Deployed>>>,
+    from: HashMap<String, Vec<Arc<Deployed>>>,
+    all: Vec<Arc<Deployed>>,
+}
+
+impl Screens {
+    /// Of all that are deployed, in the order of their names.
+    pub fn of<'a>(deployed: impl Iterator<Item = &'a Arc<Deployed>>) -> Self {
+        let mut screens = Self::default();
+        for one in deployed {
+            let version = one.version();
+            let Trigger::Request { to, from } = &version.manifest().trigger else {
+                continue;
+            };
+            // One that filters both is found by the agent, and the caller looked at.
+            let place = match (to, from) {
+                (Some(to), _) => screens.to.entry(to.clone()).or_default(),
+                (None, Some(from)) => screens.from.entry(from.clone()).or_default(),
+                (None, None) => &mut screens.all,
+            };
+            place.push(Arc::clone(one));
+        }
+        screens
+    }
+
+    /// Those whose filter fits, in the order of their names.
+    fn fitting(&self, to: Option<&str>, from: &str) -> Vec<&Arc<Deployed>> {
+        let mut fitting = to.map_or_else(Vec::new, |to| self.guarding(to, from));
+        fitting.extend(self.from.get(from).into_iter().flatten());
+        fitting.extend(&self.all);
+        if fitting.len() > 1 {
+            fitting.sort_by(|a, b| a.name.cmp(&b.name));
+        }
+        fitting
+    }
+
+    /// Those that see only what goes to this agent, in the order of their names.
+    fn guarding(&self, agent: &str, from: &str) -> Vec<&Arc<Deployed>> {
+        let is_from = |one: &&Arc<Deployed>| match &one.version().manifest().trigger {
+            Trigger::Request { from: wanted, .. } => wanted.as_deref().is_none_or(|w| w == from),
+            _ => false,
+        };
+        let guarding = self.to.get(agent).into_iter().flatten();
+        guarding.filter(is_from).collect()
+    }
+}
+
+impl Interceptor for Reflexes {
+    /// Asks the reflexes about a request before it is routed: those whose filter fits,
+    /// by name, until one refuses it or lets it pass.
+    fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict {
+        let screens = self.screens.load();
+        let caller = seen.who.entity();
+        let target = match &seen.call.target {
+            Target::Agent(name) => Some(name.as_str()),
+            Target::Mesh => None,
+        };
+        let mut fitting = screens.fitting(target, caller);
+        fitting.retain(|one| !awaits_skill(one, seen.call));
+        if fitting.is_empty() && self.keeping.is_none() {
+            return Verdict::default();
+        }
+        let request = without_words(seen.call, caller, target);
+        if let Some(keeping) = &self.keeping {
+            history_record::keep(keeping, seen.event, seen.who.svid(), &request, || {
+                words(seen.call)
+            });
+        }
+        self.consult(&fitting, seen, request)
+    }
+
+    /// Asks those that guard an agent about a request that was led there; tells whether one
+    /// refuses it. Where the caller named the agent they were asked before.
+    /// Those that read the skill are asked now, with `skill`, the one that the request was routed to.
+    fn run_post_route_rules(
+        &self,
+        seen: &InterceptedCall<'_>,
+        agent: &str,
+        skill: Option<String>,
+    ) -> Option<RuleDenial> {
+        let is_named = matches!(&seen.call.target, Target::Agent(name) if name == agent);
+        let screens = self.screens.load();
+        let caller = seen.who.entity();
+        let mut asked = screens.fitting(Some(agent), caller);
+        asked.retain(|one| {
+            let guards = || {
+                matches!(
+                    one.version().manifest().trigger,
+                    Trigger::Request { to: Some(_), .. }
+                )
+            };
+            awaits_skill(one, seen.call) || (!is_named && guards())
+        });
+        if asked.is_empty() {
+            return None;
+        }
+        let mut request = without_words(seen.call, caller, Some(agent));
+        request.skill = request.skill.or(skill);
+        self.consult(&asked, seen, request).refused
+    }
+
+    /// Whether a reflex needs the skill of `agent` that this request is routed to.
+    fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool {
+        let screens = self.screens.load();
+        let fitting = screens.fitting(Some(agent), who.entity());
+        fitting.iter().any(|one| awaits_skill(one, call))
+    }
+
+    /// Lets a request through to an agent, or says for how long not.
+    /// [`Throttled`] where a reflex put a limit in force that is used up.
+    fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled> {
+        self.hands
+            .limits
+            .check_rate_limit(agent, caller.entity(), self.began.elapsed())
+    }
+}
+
+impl Reflexes {
+    /// Asks these, one after the other, until one refuses the request or lets it pass.
+    fn consult(
+        &self,
+        fitting: &[&Arc<Deployed>],
+        seen: &InterceptedCall<'_>,
+        mut request: Request,
+    ) -> Verdict {
+        let mut verdict = Verdict::default();
+        if fitting.is_empty() {
+            return verdict;
+        }
+        let now = self.now();
+        let reads = |one: &&Arc<Deployed>| one.version().manifest().reads_words;
+        if fitting.iter().any(reads) {
+            let words = words(seen.call);
+            (request.text, request.headers) = (words.text, words.headers);
+        }
+        let stimulus = Stimulus {
+            now: moment(now.wall_ms),
+            group: None,
+            cause: Cause::Request(request),
+        };
+        let woken = Woken {
+            stimulus: &stimulus,
+            remembered: "",
+            now,
+            seen: 0,
+            lineage: &|_| seen.lineage.clone(),
+        };
+        self.hands.metrics.ran("request", fitting.len());
+        for &reflex in fitting {
+            let act =
+                |manifest: &_, reaction: &_| self.hands.act(reflex, manifest, &woken, reaction);
+            let Some(said) = reflex.run(&woken, act) else {
+                continue;
+            };
+            let reflex = || Arc::clone(&reflex.name);
+            if let Some(agent) = said.leads.filter(|_| verdict.led.is_none()) {
+                let reflex = reflex();
+                verdict.led = Some(RouteOverride { reflex, agent });
+            }
+            if let Some(reason) = said.denies {
+                let reflex = reflex();
+                verdict.refused = Some(RuleDenial { reflex, reason });
+                break;
+            }
+            if said.allows {
+                break;
+            }
+        }
+        verdict
+    }
+}
+
+/// Whether a reflex runs after routing for this call. One that routes cannot wait for that.
+fn awaits_skill(reflex: &Deployed, call: &Call) -> bool {
+    let is_routed = matches!(
+        call.operation,
+        Operation::SendMessage(_) | Operation::StreamMessage(_) | Operation::Route(_)
+    );
+    let version = reflex.version();
+    let manifest = version.manifest();
+    is_routed
+        && manifest.reads_skill
+        && !manifest.may.contains(&Deed::Route)
+        && named_skill(call).is_none()
+}
+
+/// The skill that the caller names, read as it is when an MCP tool is chosen.
+fn named_skill(call: &Call) -> Option<String> {
+    let text = |json: &Payload, name| {
+        serde_json::from_slice::<Object>(json.as_bytes())
+            .ok()?
+            .text(name)
+    };
+    match &call.operation {
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
+            let tool = message.data.as_ref().and_then(|data| text(data, "tool"));
+            tool.or_else(|| message.skill.clone())
+        }
+        Operation::Mcp(asked) if asked.method == "tools/call" => text(&asked.params, "name"),
+        _ => None,
+    }
+}
+
+/// A request as far as the mesh itself knows it.
+fn without_words(call: &Call, caller: &str, target: Option<&str>) -> Request {
+    Request {
+        method: call.operation.name().to_owned(),
+        caller: caller.to_owned(),
+        target: target.map(str::to_owned),
+        skill: named_skill(call),
+        text: String::new(),
+        headers: Vec::new(),
+    }
+}
+
+/// What the caller wrote.
+fn words(call: &Call) -> Words {
+    let text = match &call.operation {
+        Operation::SendMessage(message) | Operation::StreamMessage(message) => &*message.text,
+        Operation::Route(route) => &*route.text,
+        _ => "",
+    };
+    let text = text.get(..text.floor_char_boundary(TEXT_BYTES_MAX));
+    Words {
+        text: text.unwrap_or_default().to_owned(),
+        headers: call.headers.clone(),
+    }
+}

@@ -1,0 +1,46 @@
+//! What the signatures of cards say, and says anew when other keys are known: then an
+//! agent is another one to policies, and so to whoever remembers their answers.
+
+use super::{Agent, Origin, Registry};
+use crate::trust::Trust;
+use kgents_a2a::card::Card;
+use kgents_directory::SignatureStatus;
+use kgents_types::{Failure, FailureKind};
+use std::sync::Arc;
+
+/// Where an agent comes from, with what the signatures of its card say.
+pub(super) fn judged(trust: &Trust, origin: Origin, card: &Card) -> (Origin, SignatureStatus) {
+    let standing = match origin {
+        Origin::Own => SignatureStatus::Own,
+        Origin::Registered { .. } => trust.judge(card.raw().as_bytes()),
+    };
+    (origin, standing)
+}
+
+impl Registry {
+    /// Judges the signatures of all cards by the keys that are known now. Blocks, a tenth
+    /// of a millisecond for each signed card.
+    ///
+    /// # Errors
+    /// `Unavailable` when the store fails; all is as before then.
+    pub fn judge_again(&self) -> Result<(), Failure> {
+        let judged = |agent: &Agent| judged(&self.trust, agent.origin.clone(), &agent.card);
+        let directory = self.directory();
+        let changed: Vec<&str> = directory
+            .agents()
+            .filter(|agent| judged(agent).1 != agent.standing)
+            .map(|agent| agent.name.as_str())
+            .collect();
+        let again = |old: &Arc<Agent>, revision| {
+            let (name, card) = (old.name.clone(), old.card.clone());
+            let agent = Agent::new(name, card, judged(old), revision, &self.cluster);
+            agent.set_status(old.status());
+            Arc::new(agent)
+        };
+        if self.derive_again(&changed, again) {
+            return Ok(());
+        }
+        let message = "what signatures of cards say now cannot be stored";
+        Err(Failure::new(FailureKind::Unavailable, message))
+    }
+}

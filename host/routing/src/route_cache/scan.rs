@@ -1,0 +1,170 @@
+//! The nearest of many directions. Their signs are compared first, 64 in one instruction:
+//! the share that differs estimates the angle. Only those whose signs agree about as well as
+//! the best are compared in full, so now and then the second nearest is found, or a paraphrase
+//! is left to the classifier. Source: Charikar, "Similarity estimation techniques from rounding
+//! algorithms", 2002.
+
+use super::quantized::Steps;
+
+/// So many more signs may differ than for the best. At a cosine of 0.8, 13 differ, give or
+/// take 3.
+const SLACK: u8 = 7;
+/// Rows that are passed over at once where none of them is near.
+const STRIDE: usize = 32;
+
+/// Directions by their places.
+#[derive(Default)]
+pub(super) struct Rows {
+    signs: Vec<u64>,
+    /// All ones where a row is empty, else zero.
+    empty: Vec<u8>,
+    steps: Vec<Steps>,
+}
+
+impl Rows {
+    /// Sets a row; those before it that there were not are empty.
+    pub(super) fn set(&mut self, row: usize, to: &Steps) {
+        put(&mut self.signs, row, to.signs(), 0);
+        put(&mut self.empty, row, 0, u8::MAX);
+        put(&mut self.steps, row, to.clone(), to.clone());
+    }
+
+    /// Empties a row, if there is such a one.
+    pub(super) fn clear(&mut self, row: usize) {
+        if let Some(empty) = self.empty.get_mut(row) {
+            *empty = u8::MAX;
+        }
+    }
+
+    /// The place of the row nearest to a direction, and the cosine; of equals the first.
+    /// `None` without a cosine above 0.0. Sums are of whole numbers: every processor finds the
+    /// same.
+    pub(super) fn nearest(&self, to: &Steps) -> Option<(usize, f32)> {
+        #[cfg(target_arch = "x86_64")]
+        {
+            use std::arch::is_x86_feature_detected as has;
+            if has!("avx512vpopcntdq") && has!("avx512bw") && has!("avx512vl") {
+                // SAFETY: all three were detected on the line before.
+                return unsafe { self.scan_avx512(to) };
+            }
+            if has!("avx2") {
+                // SAFETY: AVX2 was detected on the line before.
+                return unsafe { self.scan_avx2(to) };
+            }
+        }
+        self.scan(to)
+    }
+
+    /// Counts the bits of eight rows in one instruction.
+    #[cfg(target_arch = "x86_64")]
+    #[target_feature(enable = "avx512vpopcntdq,avx512bw,avx512vl")]
+    fn scan_avx512(&self, to: &Steps) -> Option<(usize, f32)> {
+        self.scan(to)
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    #[target_feature(enable = "avx2")]
+    fn scan_avx2(&self, to: &Steps) -> Option<(usize, f32)> {
+        self.scan(to)
+    }
+
+    #[inline(always)]
+    fn scan(&self, to: &Steps) -> Option<(usize, f32)> {
+        let signs = to.signs();
+        let mut distances = vec![u8::MAX; self.empty.len().next_multiple_of(STRIDE)];
+        for (distance, (other, empty)) in
+            distances.iter_mut().zip(self.signs.iter().zip(&self.empty))
+        {
+            *distance = empty | (signs ^ other).count_ones() as u8;
+        }
+        // Where all are empty, that is beyond a byte.
+        let near = least(&distances).checked_add(SLACK)?;
+        let mut best = None;
+        let (strides, _) = distances.as_chunks::<STRIDE>();
+        for (number, stride) in strides.iter().enumerate() {
+            if least(stride) > near {
+                continue;
+            }
+            let mut rows = 0_u32;
+            for (row, distance) in stride.iter().enumerate() {
+                rows |= u32::from(*distance <= near) << row;
+            }
+            while rows != 0 {
+                let row = number * STRIDE + rows.trailing_zeros() as usize;
+                rows &= rows - 1;
+                let cosine = self.steps.get(row)?.cosine(to);
+                if cosine > best.map_or(0.0, |(_, known)| known) {
+                    best = Some((row, cosine));
+                }
+            }
+        }
+        best
+    }
+}
+
+#[inline(always)]
+fn least(distances: &[u8]) -> u8 {
+    distances.iter().copied().fold(u8::MAX, u8::min)
+}
+
+/// Puts a value in its place, with `filler` up to there.
+fn put<T: Clone>(all: &mut Vec<T>, place: usize, value: T, filler: T) {
+    match all.get_mut(place) {
+        Some(known) => *known = value,
+        None => {
+            all.resize(place, filler);
+            all.push(value);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::quantized::DIMENSIONS;
+    use super::*;
+
+    #[test]
+    fn nearly_all_texts_find_what_comparing_one_by_one_finds() {
+        let table = kgents_classifier::Table::shipped().unwrap();
+        let lines = include_str!("../../../classifier/table/background.txt").lines();
+        let all: Vec<Steps> = lines
+            .filter_map(|line| Steps::of(&table.encode(line)))
+            .collect();
+        let (asked, known) = all.split_at(all.len() / 4);
+        let mut rows = Rows::default();
+        for (row, steps) in known.iter().enumerate() {
+            rows.set(row, steps);
+        }
+        let (mut near, mut found) = (0, 0);
+        for one in asked {
+            let (row, cosine) = rows.nearest(one).unwrap();
+            assert_eq!(rows.scan(one), Some((row, known[row].cosine(one))));
+            #[cfg(target_arch = "x86_64")]
+            if std::arch::is_x86_feature_detected!("avx2") {
+                // SAFETY: AVX2 was detected on the line before.
+                assert_eq!(unsafe { rows.scan_avx2(one) }, Some((row, cosine)));
+            }
+            let best = known.iter().map(|row| row.cosine(one)).fold(0.0, f32::max);
+            near += usize::from(best >= 0.7);
+            found += usize::from(best >= 0.7 && cosine == best);
+        }
+        assert!(near >= 50 && found * 100 >= near * 95, "{found} of {near}");
+    }
+
+    #[test]
+    fn an_empty_row_is_not_found_and_hides_no_other() {
+        let mut half = [1.0; DIMENSIONS];
+        half[..DIMENSIONS / 2].fill(-0.1);
+        let [one, half] = [[1.0; DIMENSIONS], half].map(|of| Steps::of(&of).unwrap());
+        let mut rows = Rows::default();
+        assert_eq!(rows.nearest(&one), None);
+        rows.set(40, &one);
+        rows.set(3, &half);
+        for row in [40, 3] {
+            assert_eq!(rows.nearest(&one).map(|(at, _)| at), Some(row));
+            rows.clear(row);
+        }
+        rows.clear(99);
+        assert_eq!(rows.nearest(&one), None);
+    }
+}

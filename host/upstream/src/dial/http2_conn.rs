@@ -1,0 +1,186 @@
+//! HTTP/2 connections, which gRPC needs: many calls at once over each, and what
+//! comes after a body reaches us.
+
+use super::connect::{self, Connector};
+use super::egress_allowlist::Allow;
+use super::pool::Error;
+use bytes::Bytes;
+use http::{HeaderMap, Method, Request, Response, Uri, Version};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::Instant;
+use tower_service::Service;
+
+/// Calls over one connection at once: what every server should let. Source: RFC 9113
+/// §6.5.2. Further ones get a connection of their own.
+const CALLS_MAX: usize = 100;
+/// How long a connection without calls is kept.
+const IDLE: Duration = Duration::from_secs(60);
+/// How often that is looked at, and a silent connection asked whether it is alive.
+const LOOK_EVERY: Duration = Duration::from_secs(15);
+/// How long it may take to say so.
+const ALIVE_WITHIN: Duration = Duration::from_secs(20);
+
+/// Connections by the origin that they lead to.
+type Open = Mutex<HashMap<Uri, Vec<Channel>>>;
+
+/// The connections to all agents that speak gRPC.
+pub(super) struct Channels {
+    connector: Connector,
+    allow: Arc<Allow>,
+    open: Arc<Open>,
+}
+
+struct Channel {
+    sender: SendRequest<Full<Bytes>>,
+    /// Held by each call under way.
+    calls: Arc<()>,
+    used: Instant,
+}
+
+/// An answer, its body still to be read. Dropping it cancels the call.
+pub(super) struct Reply {
+    /// Head and body.
+    pub response: Response<Incoming>,
+    /// Keeps the connection, and counts on it.
+    _call: Arc<()>,
+}
+
+impl Channels {
+    /// None yet. `connector` has to speak HTTP/2.
+    pub fn new(connector: Connector, allow: Arc<Allow>) -> Self {
+        Self {
+            connector,
+            allow,
+            open: Arc::default(),
+        }
+    }
+
+    /// Posts to a path at the origin of `url`, and gives the head of the answer.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn post(
+        &self,
+        url: &str,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<Reply, Error> {
+        self.allow.check_url(url)?;
+        let origin = url.parse::<Uri>().map_err(|_| Error::Path)?;
+        let at = |path: &str| {
+            let mut parts = origin.clone().into_parts();
+            parts.path_and_query = Some(path.parse().ok()?);
+            Uri::from_parts(parts).ok()
+        };
+        let origin = at("/").ok_or(Error::Path)?;
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = Method::POST;
+        *request.version_mut() = Version::HTTP_2;
+        *request.uri_mut() = at(path).ok_or(Error::Path)?;
+        *request.headers_mut() = headers;
+        loop {
+            let (mut sender, call, is_new) = match self.take(&origin) {
+                Some((sender, call)) => (sender, call, false),
+                None => {
+                    let (sender, call) = self.connect(&origin).await?;
+                    (sender, call, true)
+                }
+            };
+            let mut lost = match sender.try_send_request(request).await {
+                Ok(response) => {
+                    return Ok(Reply {
+                        response,
+                        _call: call,
+                    });
+                }
+                Err(lost) => lost,
+            };
+            // Closed while nobody used it: nothing of the request was sent.
+            match lost.take_message().filter(|_| !is_new) {
+                Some(unsent) => request = unsent,
+                None => return Err(Error::Broken(lost.into_error())),
+            }
+        }
+    }
+
+    fn take(&self, origin: &Uri) -> Option<(SendRequest<Full<Bytes>>, Arc<()>)> {
+        let mut open = self.open.lock();
+        let channels = open.get_mut(origin)?;
+        channels.retain(|channel| !channel.sender.is_closed());
+        let free = |channel: &&mut Channel| Arc::strong_count(&channel.calls) <= CALLS_MAX;
+        let channel = channels.iter_mut().find(free)?;
+        channel.used = Instant::now();
+        Some((channel.sender.clone(), Arc::clone(&channel.calls)))
+    }
+
+    async fn connect(&self, origin: &Uri) -> Result<(SendRequest<Full<Bytes>>, Arc<()>), Error> {
+        let mut connector = self.connector.clone();
+        poll_fn(|cx| connector.poll_ready(cx))
+            .await
+            .map_err(Error::Connect)?;
+        let socket = connector
+            .call(origin.clone())
+            .await
+            .map_err(Error::Connect)?;
+        connect::check(&socket, &self.allow)?;
+        let (sender, connection) = Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(LOOK_EVERY)
+            .keep_alive_timeout(ALIVE_WITHIN)
+            .handshake(socket)
+            .await
+            .map_err(Error::Broken)?;
+        let calls = Arc::new(());
+        let channel = Channel {
+            sender: sender.clone(),
+            calls: Arc::clone(&calls),
+            used: Instant::now(),
+        };
+        self.open
+            .lock()
+            .entry(origin.clone())
+            .or_default()
+            .push(channel);
+        let open = Arc::downgrade(&self.open);
+        let origin = origin.clone();
+        tokio::spawn(async move {
+            let mut connection = std::pin::pin!(connection);
+            let mut look = tokio::time::interval(LOOK_EVERY);
+            loop {
+                tokio::select! {
+                    ended = &mut connection => {
+                        if let Err(error) = ended {
+                            tracing::debug!(%error, %origin, "a gRPC connection ended badly");
+                        }
+                        return forget(&open, &origin, |channel| channel.sender.is_closed());
+                    }
+                    // Once nobody holds its sender it ends by itself.
+                    _ = look.tick() => forget(&open, &origin, |channel| {
+                        Arc::strong_count(&channel.calls) == 1 && channel.used.elapsed() >= IDLE
+                    }),
+                }
+            }
+        });
+        Ok((sender, calls))
+    }
+}
+
+fn forget(open: &Weak<Open>, origin: &Uri, is_over: impl Fn(&Channel) -> bool) {
+    let Some(open) = open.upgrade() else { return };
+    let mut open = open.lock();
+    if let Some(channels) = open.get_mut(origin) {
+        channels.retain(|channel| !is_over(channel));
+        if channels.is_empty() {
+            open.remove(origin);
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Notifications to addresses that callers named. Whoever may ask an agent could
+//! otherwise have the mesh call what only the mesh reaches: so rules of their own say
+//! where, judged on the address that is connected to, and redirects are not followed.
+
+use super::connect::Speaks;
+use super::pool::{Error, Keep, Outgoing, Pool, Reply};
+use super::{Allow, connect};
+use futures_util::future::BoxFuture;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use kgents_a2a::reply::{A2A_JSON, JSON};
+use kgents_exchange::ports::{DeliveryError, WebhookSender};
+use kgents_types::push::TOKEN_HEADER;
+use kgents_types::{Failure, FailureKind, Payload, PushTarget};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long whoever is notified may take to say that they have it.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Idle connections to one origin: notifications are few.
+const IDLE_MAX: usize = 4;
+
+/// Posts notifications.
+pub struct WebhookClient {
+    pool: Pool,
+    allow: Arc<Allow>,
+}
+
+impl WebhookClient {
+    /// One that goes where `allow` says.
+    ///
+    /// # Errors
+    /// When TLS cannot be set up at all.
+    pub fn new(allow: Allow, connect: Duration) -> io::Result<Self> {
+        let allow = Arc::new(allow);
+        let connector = connect::connector(Arc::clone(&allow), connect, Speaks::Http1)?;
+        let keep = Keep {
+            idle_max: IDLE_MAX,
+            ..Keep::default()
+        };
+        Ok(Self {
+            pool: Pool::new(connector, Arc::clone(&allow), keep),
+            allow,
+        })
+    }
+
+    async fn post(&self, target: &PushTarget, event: &Payload) -> Result<(), DeliveryError> {
+        let outgoing = Outgoing {
+            method: Method::POST,
+            headers: headers(target).map_err(|_| DeliveryError::Refused)?,
+            body: event.as_bytes().clone(),
+        };
+        let asking = self.pool.ask(target.url.clone(), outgoing);
+        let reply = match tokio::time::timeout(PATIENCE, asking).await {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(error)) if is_forbidden(&error) => return Err(DeliveryError::Forbidden),
+            _ => return Err(DeliveryError::Unreachable),
+        };
+        let status = reply.status;
+        // Nobody reads what is answered: it may have no end.
+        Reply::let_go(reply);
+        match status {
+            status if status.is_success() => Ok(()),
+            StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_EARLY | StatusCode::TOO_MANY_REQUESTS => {
+                Err(DeliveryError::Unreachable)
+            }
+            status if status.is_server_error() => Err(DeliveryError::Unreachable),
+            _ => Err(DeliveryError::Refused),
+        }
+    }
+}
+
+impl WebhookSender for WebhookClient {
+    fn admits(&self, url: &str) -> Result<(), Failure> {
+        let refused =
+            |why: String| Failure::new(FailureKind::InvalidParams, format!("`url`: {why}"));
+        if super::names_user(url) {
+            return Err(refused("it holds a user or password".to_owned())
+                .hint("give them under `authentication`"));
+        }
+        self.allow.check_url(url).map_err(|unfit| {
+            refused(unfit.to_string())
+                .hint("the operator allows ranges under `notifications.allow` in mesh.yaml")
+        })
+    }
+
+    fn notify<'a>(
+        &'a self,
+        target: &'a PushTarget,
+        event: &'a Payload,
+    ) -> BoxFuture<'a, Result<(), DeliveryError>> {
+        Box::pin(self.post(target, event))
+    }
+}
+
+fn headers(target: &PushTarget) -> Result<HeaderMap, http::Error> {
+    let mut headers = HeaderMap::new();
+    let kind = if target.is_old() { JSON } else { A2A_JSON };
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    if let Some(token) = target.token.as_deref().filter(|token| !token.is_empty()) {
+        let token = secret(token)?;
+        headers.insert(HeaderName::from_static(TOKEN_HEADER), token);
+    }
+    if let Some(given) = &target.authentication {
+        let credentials = given.credentials.as_deref().unwrap_or_default();
+        let value = format!("{} {credentials}", given.scheme);
+        headers.insert(header::AUTHORIZATION, secret(value.trim_end())?);
+    }
+    Ok(headers)
+}
+
+fn secret(text: &str) -> Result<HeaderValue, http::Error> {
+    let mut value = HeaderValue::from_str(text)?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+/// Whether it is the rules that say no: to the URL, or to what its name stands for now.
+fn is_forbidden(error: &Error) -> bool {
+    let mut cause: Option<&dyn std::error::Error> = Some(error);
+    while let Some(error) = cause {
+        let denied = error.downcast_ref::<io::Error>();
+        if denied.is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
+            return true;
+        }
+        cause = error.source();
+    }
+    matches!(error, Error::Unfit(_))
+}
