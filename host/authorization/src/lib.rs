@@ -1,10 +1,8 @@
-//! The policy store: the set in force, its answers, and those it gave before.
+//! The policy port of the exchange: evaluates Cedar policies through the policy decider.
 //!
-//! The last good set stays in force when a new one fails; the problems are
-//! kept for whoever asks. Answers are pure functions of their inputs, so they
-//! are remembered until the set or the agent changes.
-//!
-//! `query` has what the decider is asked.
+//! When a new policy set fails to load, the last good one stays active and the errors are kept.
+//! Decisions are pure functions of their inputs, so they are cached until the set or the agent
+//! changes.
 
 mod query;
 
@@ -178,7 +176,7 @@ impl PolicyStore {
                     FailureKind::Unavailable,
                     "the policies cannot be evaluated now",
                 )
-                .hint("try again; the mesh denies what it cannot judge")
+                .hint("try again; requests are denied while policies cannot be evaluated")
             })?;
         Ok(verdicts
             .into_iter()
@@ -284,7 +282,7 @@ impl Generation {
             tracing::warn!(
                 policy = verdict.policy,
                 error,
-                "a policy erred, which denies"
+                "a policy failed to evaluate, so the request is denied"
             );
         }
         let known = self.ids.iter().find(|id| ***id == *verdict.policy);

@@ -1,5 +1,4 @@
-//! What the decider is asked: callers, and what they want, in the words of the policies'
-//! schema.
+//! Converts callers, actions and resources to the entities of the Cedar schema.
 
 use super::PolicyStore;
 use kgents_directory::Agent;

@@ -66,13 +66,13 @@ pub enum Entry {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Error {
     /// There is no such account.
-    #[error("there is no account `{account}`")]
+    #[error("account `{account}` not found")]
     NoAccount {
         /// The account asked for.
         account: String,
     },
     /// More is asked than is free.
-    #[error("`{account}` has {available} tokens free, {asked} are asked for")]
+    #[error("`{account}` has {available} tokens available, but {asked} were requested")]
     Insufficient {
         /// Who would pay.
         account: String,
@@ -83,7 +83,9 @@ pub enum Error {
     },
     /// The account counts in windows of another length than the mesh, so a
     /// token here is not a token there: moving one would make or lose some.
-    #[error("`{account}` counts by the {window}, the mesh does not: tokens cannot move between")]
+    #[error(
+        "cannot transfer tokens: the budget of `{account}` is per {window}, and the mesh's is not"
+    )]
     OtherWindow {
         /// The account asked for.
         account: String,

@@ -167,7 +167,7 @@ impl Availability for Agent {
 pub fn unknown(name: &str) -> Failure {
     Failure::new(
         FailureKind::UnknownAgent,
-        format!("there is no agent `{name}` for you here"),
+        format!("agent `{name}` not found"),
     )
     .hint("list the agents you may see: kgents agents list")
 }

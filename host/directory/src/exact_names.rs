@@ -1,6 +1,5 @@
-//! What names an agent to the letter, and what does not: a name is a name and no sentence.
-//! Whoever answers for a card writes what it calls itself, and nobody may have a question
-//! for the asking.
+//! Which texts match an agent exactly: its name, a short card name, or a one-word skill id.
+//! Longer texts do not count, or a card could capture any question by using it as a name.
 
 use crate::agent::Agent;
 use crate::sorted::Text;

@@ -1,5 +1,5 @@
-//! When a card is read again that came from a URL. Pure: told what time it is.
-//! Source: A2A 1.0.1 §8.6.2, RFC 9110 §13.1, RFC 9111 §5.2.2.1.
+//! Decides when to refetch a card from its URL. Pure: the time is passed in. Source: A2A 1.0.1
+//! §8.6.2, RFC 9110 §13.1, RFC 9111 §5.2.2.1.
 
 use http::{HeaderMap, HeaderValue, header};
 use kgents_types::{Failure, Payload};

@@ -1,5 +1,5 @@
-//! A sorted map that never changes. A change makes another, which shares all but the
-//! pieces it falls into, so that it costs as much with many entries as with few.
+//! A persistent sorted map. An update shares all chunks but those it touches, so its cost does
+//! not grow with the size of the map.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;

@@ -1,4 +1,4 @@
-//! Who takes over from a deprecated agent.
+//! Follows a deprecated agent to its successor.
 
 use crate::agent::{Agent, Status};
 use crate::directory::Directory;

@@ -1,5 +1,4 @@
-//! The only place of this crate that asks what time it is; everything else is
-//! told.
+//! The wall clock, as a port that tests can replace.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,5 +1,5 @@
-//! Which reflexes led to something. It travels with what reflexes do (pheromones,
-//! messages, marks), so that those that wake each other in a circle are found out.
+//! The chain of reflexes that caused a pheromone, message or health change. It travels with
+//! each effect, so that reflexes that trigger each other in a cycle are detected.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -62,7 +62,11 @@ impl Lineage {
 impl fmt::Display for Circle {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<String> = self.0.iter().map(|name| format!("`{name}`")).collect();
-        write!(to, "reflexes wake each other: {}", names.join(" → "))
+        write!(
+            to,
+            "reflexes trigger each other in a cycle: {}",
+            names.join(" → ")
+        )
     }
 }
 

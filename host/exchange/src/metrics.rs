@@ -1,5 +1,4 @@
-//! Metrics: counted where things happen, from real counts only. Labels are
-//! closed enums. Served as OpenMetrics by the admin listener.
+//! Metrics of the exchange. Labels come from closed sets.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -71,17 +70,17 @@ impl Metrics {
         );
         registry.register(
             "kgents_interaction_duration_seconds",
-            "From arrival to recorded outcome",
+            "Time from arrival to the recorded outcome",
             m.duration.clone(),
         );
         registry.register(
             "kgents_routing_decisions",
-            "Routing decisions by the rung that decided",
+            "Routing decisions by the stage that decided",
             m.decisions.clone(),
         );
         registry.register(
             "kgents_requests_refused",
-            "Requests that are not audited one by one, by code",
+            "Refused requests that are not audited individually, by code",
             m.refused.clone(),
         );
         registry.register(
@@ -91,7 +90,7 @@ impl Metrics {
         );
         registry.register(
             "kgents_interactions_active",
-            "Interactions under way",
+            "Interactions in flight",
             m.active.clone(),
         );
         registry.register("kgents_agents", "Agents in the registry", m.agents.clone());

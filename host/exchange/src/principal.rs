@@ -1,4 +1,4 @@
-//! Who a caller is, once verified: a SPIFFE identity and what policies see of it.
+//! An authenticated caller: its SPIFFE ID, and the attributes that policies see.
 
 use std::sync::Arc;
 
@@ -54,16 +54,18 @@ pub enum Error {
     Scheme(String),
     /// The path is not `/users|agents|gateways|reflexes/<name>`.
     #[error(
-        "`{0}` names nothing here: the path is not /users/, /agents/, /gateways/ or /reflexes/ and a name"
+        "`{0}` is not a known kind of identity: the path must be /users/, /agents/, /gateways/ \
+         or /reflexes/ followed by a name"
     )]
     Path(String),
     /// A name with characters outside `[a-zA-Z0-9._-]`, empty, or over 128.
     #[error(
-        "`{0}` has a name that is empty, too long or holds other characters than letters, digits, `.`, `_` and `-`"
+        "`{0}` has an invalid name: it is empty, too long, or has characters other than \
+         letters, digits, `.`, `_` and `-`"
     )]
     Name(String),
     /// The user `anonymous`, which is whoever has no identity.
-    #[error("`{0}` cannot be anybody's identity: `anonymous` is who shows none")]
+    #[error("`{0}` is reserved: `anonymous` is the name of unauthenticated callers")]
     Reserved(String),
 }
 

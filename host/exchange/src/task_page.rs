@@ -1,6 +1,6 @@
-//! What agents tell of a caller's tasks, in one order and in pages. A page begins behind
-//! the last task of the page before, wherever others went meanwhile.
-//! Source: A2A 1.0.1, ListTasks: newest status first.
+//! Sorts and paginates the tasks that agents report, newest status first (A2A 1.0.1,
+//! ListTasks). A page token is the position of the previous page's last task, so it stays valid
+//! when others move.
 
 use kgents_a2a::Timestamp;
 use kgents_types::{Failure, FailureKind, Payload, ResultMetadata, TaskList, TaskState};
@@ -109,12 +109,14 @@ fn micros(text: &str) -> Option<u64> {
 pub fn page(mut tasks: Vec<ListedTask>, list: &TaskList) -> Result<Payload, Failure> {
     let since = list.since.as_deref().map(|text| {
         let hint = "for example 2026-10-27T10:00:00Z";
-        micros(text).ok_or_else(|| invalid("`statusTimestampAfter` is no moment").hint(hint))
+        micros(text)
+            .ok_or_else(|| invalid("`statusTimestampAfter` is not a valid timestamp").hint(hint))
     });
     let since = since.transpose()?;
     let behind = list.page_token.as_deref().map(|token| {
         place(token).ok_or_else(|| {
-            invalid("`pageToken` is none of this mesh").hint("repeat `nextPageToken` as it was")
+            invalid("`pageToken` was not issued by this mesh")
+                .hint("send `nextPageToken` unchanged")
         })
     });
     let behind = behind.transpose()?;

@@ -1,6 +1,5 @@
-//! Heartbeats: a stream that has nothing to say for a while says that it still
-//! is there, so that nothing on the way takes it for dead, and so that a caller
-//! who has gone is noticed.
+//! Adds heartbeats to an idle stream, so that proxies keep it open and a disconnected caller is
+//! noticed.
 
 use bytes::Bytes;
 use futures_util::Stream;

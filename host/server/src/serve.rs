@@ -1,5 +1,4 @@
-//! Sockets: accepts connections, HTTP/1.1 and HTTP/2 without TLS, until told
-//! to stop; then lets what is under way finish.
+//! Accepts plaintext HTTP/1.1 and HTTP/2 connections, and drains them on shutdown.
 
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{Either, Empty};
@@ -75,7 +74,7 @@ where
         let (socket, caller, place) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(OUT_OF_SOCKETS).await;
                 continue;
             }
@@ -101,7 +100,7 @@ where
             }
             let connection = server.serve_connection(TokioIo::new(socket), service);
             if let Err(error) = watcher.watch(connection.into_owned()).await {
-                tracing::debug!(error, "a connection ended badly");
+                tracing::debug!(error, "a connection ended with an error");
             }
         });
     }
@@ -110,7 +109,7 @@ where
         .await
         .is_err()
     {
-        tracing::warn!("some calls did not finish in time and are cut off");
+        tracing::warn!("some calls did not finish within the grace period and were aborted");
     }
 }
 
@@ -171,7 +170,7 @@ fn files() -> Option<u64> {
         ..limit
     };
     if let Err(error) = setrlimit(Resource::Nofile, more) {
-        tracing::debug!(%error, "no more files can be opened than the system began with");
+        tracing::debug!(%error, "cannot raise the limit on open files");
         return current;
     }
     Some(wanted)

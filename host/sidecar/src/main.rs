@@ -58,7 +58,7 @@ async fn main() -> anyhow::Result<()> {
         .with_context(|| format!("cannot listen on {}", args.listen))?;
     let address = listener.local_addr()?;
     let log = audit::open(&args.data, &snapshot.cluster)?;
-    let front = Arc::new(wiring::front(
+    let handler = Arc::new(wiring::handler(
         snapshot,
         &args.deciders,
         log.clone(),
@@ -67,10 +67,10 @@ async fn main() -> anyhow::Result<()> {
 
     let mut terminate = signal(SignalKind::terminate())?;
     let (stop, stopping) = tokio::sync::watch::channel(false);
-    let exchange = front.exchange.clone();
+    let exchange = handler.exchange.clone();
     let serving = tokio::spawn(serve(listener, stopping, move |request, _| {
-        let front = Arc::clone(&front);
-        async move { front.answer(request).await }
+        let handler = Arc::clone(&handler);
+        async move { handler.answer(request).await }
     }));
     println!("listening on http://{address}");
     tokio::select! {

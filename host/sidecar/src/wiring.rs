@@ -16,7 +16,7 @@ use kgents_exchange::ports::FastRandom;
 use kgents_exchange::principal::Principal;
 use kgents_routing::route_cache::{ENTRIES, RouteCache};
 use kgents_routing::routing::{self, Routing};
-use kgents_server::front::Front;
+use kgents_server::http_handler::HttpHandler;
 use kgents_upstream::dial::{Allow, Rule, Timeouts, UpstreamClient};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -35,12 +35,12 @@ const TIMEOUTS: Timeouts = Timeouts {
 };
 
 /// The request handler of a sidecar that listens on `address`.
-pub fn front(
+pub fn handler(
     snapshot: Snapshot,
     deciders: &Path,
     log: Log,
     address: SocketAddr,
-) -> anyhow::Result<Front> {
+) -> anyhow::Result<HttpHandler> {
     let engine = Engine::new(EngineConfig::default())?;
     let read = |name| {
         ArtifactFiles::read(deciders, name).context("cannot read a decider from `--deciders`")
@@ -90,7 +90,7 @@ pub fn front(
     });
     let mut mcp = kgents_mcp::Endpoint::default();
     mcp.guard.is_local = true;
-    Ok(Front {
+    Ok(HttpHandler {
         exchange,
         policies,
         body_max: BODY_BYTES_MAX,

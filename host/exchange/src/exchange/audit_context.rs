@@ -1,4 +1,4 @@
-//! One interaction and everything the trail will say of it.
+//! Collects what the audit event and the response headers say about one request.
 
 use crate::activity::Activity;
 use crate::lineage::Lineage;

@@ -1,4 +1,4 @@
-//! May they? What the exchange asks the policies, and what callers are told.
+//! Authorization: evaluates policies for a request and turns a denial into a failure.
 
 use super::Exchange;
 use super::audit_context::AuditContext;
@@ -109,8 +109,9 @@ pub fn denied(who: &Principal, action: Action, what: &str) -> Failure {
     let message = format!("`{}` may not {} `{what}`", who.name(), action.name());
     let failure = Failure::new(FailureKind::Denied, message);
     match action {
-        Action::List | Action::Route | Action::Invoke => failure
-            .hint("a policy in policies/ has to permit it; kgents agents add --allow writes one"),
-        _ => failure.hint("a policy in policies/ has to permit it"),
+        Action::List | Action::Route | Action::Invoke => failure.hint(
+            "add a policy in policies/ that permits it; kgents agents add --allow writes one",
+        ),
+        _ => failure.hint("add a policy in policies/ that permits it"),
     }
 }

@@ -1,4 +1,4 @@
-//! What comes to the exchange and goes from it, and what it works with.
+//! The input and output types of the exchange, and the ports it is built from.
 
 use super::EventStream;
 use super::control::ControlPlane;

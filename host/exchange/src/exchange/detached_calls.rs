@@ -1,8 +1,7 @@
-//! Answers that nobody waits for any more. Who sends a message, and hangs up or is told that it
-//! took too long, may have begun a task all the same, and only the agent's answer names it. So
-//! the agent is heard out: the task is its caller's then, and whoever the message names is
-//! notified of it. The call itself has ended before that; the trail has the answer as what an
-//! agent tells of a task.
+//! Keeps waiting for an agent after its caller has disconnected or timed out. The message may
+//! have started a task, and only the response names it. The task is then assigned to its
+//! caller, push notifications start, and the response is audited as a notification from the
+//! agent.
 
 use super::audit_context::AuditContext;
 use super::control::PushRequest;
@@ -26,12 +25,12 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument, Span};
 
 /// So long after it got a message an agent is heard out at most.
-const HEARD_FOR: Duration = Duration::from_secs(60 * 60);
+const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// Agents that are heard out for one caller at once; any more are hung up on.
-const PLACES: usize = 1_024;
+const SLOTS: usize = 1_024;
 /// Bytes of a message that one place has room for: each is held until its answer is there. A
 /// larger one takes more places, so that a caller has 256 MiB held at most.
-const PLACE_BYTES: usize = 256 * 1024;
+const SLOT_BYTES: usize = 256 * 1024;
 
 /// An answer, and the extensions that the agent says it used.
 type Answered = (Answer, Option<String>);
@@ -57,7 +56,7 @@ impl Exchange {
         let deadline = self.deadline(it);
         let (dial, to) = (Arc::clone(&self.dial), Arc::clone(agent));
         let asking = ask(dial, to, call.clone(), it.trace.clone());
-        let sent = Sent {
+        let sent = SentMessage {
             exchange: self,
             it,
             who,
@@ -84,7 +83,7 @@ async fn ask(
         extensions: call.extensions.as_deref(),
         activated: Some(&activated),
         who: None,
-        deadline: Instant::now() + HEARD_FOR,
+        deadline: Instant::now() + WAIT_MAX,
         activity: None,
         is_routed: false,
     };
@@ -93,7 +92,7 @@ async fn ask(
 }
 
 /// A message that an agent has. Dropped before the answer is there, it has the agent heard out.
-struct Sent<'a> {
+struct SentMessage<'a> {
     exchange: &'a Exchange,
     it: &'a Interaction,
     who: &'a Principal,
@@ -103,7 +102,7 @@ struct Sent<'a> {
     answering: Option<Answering>,
 }
 
-impl Sent<'_> {
+impl SentMessage<'_> {
     async fn answer(mut self) -> Result<Answered, Failure> {
         let Some(answering) = &mut self.answering else {
             return Err(bug());
@@ -114,7 +113,7 @@ impl Sent<'_> {
     }
 }
 
-impl Drop for Sent<'_> {
+impl Drop for SentMessage<'_> {
     fn drop(&mut self) {
         let answering = self.answering.take();
         // What has panicked does not go on.
@@ -129,11 +128,12 @@ impl Drop for Sent<'_> {
             tracing::warn!(
                 caller,
                 agent,
-                "it is hung up on, and a task that it began is lost: too many answers are late"
+                "too many late responses are pending; disconnecting from the agent, so any task \
+                 it started is lost"
             );
             return;
         };
-        let late = Late {
+        let late = DetachedCall {
             exchange: self.exchange.clone(),
             who: self.who.clone(),
             agent: Arc::clone(self.agent),
@@ -147,7 +147,7 @@ impl Drop for Sent<'_> {
 }
 
 /// A message whose caller does not wait any more.
-struct Late {
+struct DetachedCall {
     exchange: Exchange,
     who: Principal,
     agent: Arc<Agent>,
@@ -156,16 +156,17 @@ struct Late {
     /// What let the caller send it.
     judgement: Option<PolicyDecision>,
     traceparent: String,
-    _place: Place,
+    _place: Slot,
 }
 
-impl Late {
+impl DetachedCall {
     async fn hear(self, answering: Answering) {
         let answered = tokio::select! {
             biased;
             () = self.exchange.stopped() => {
                 let (caller, agent) = (self.who.name(), &self.agent.name);
-                tracing::warn!(caller, agent, "a task that it began is lost: the mesh stops");
+                tracing::warn!(caller, agent, "shutting down before a late response arrived; any task the agent started \
+                     is lost");
                 return;
             }
             answered = answering => answered,
@@ -197,7 +198,12 @@ impl Late {
             .await
         {
             let (agent, code) = (&self.agent.name, failure.kind.code());
-            tracing::warn!(agent, task, code, "nobody is notified of a task");
+            tracing::warn!(
+                agent,
+                task,
+                code,
+                "cannot set up push notifications for a task"
+            );
         }
     }
 
@@ -235,28 +241,28 @@ impl Late {
 
 /// How many places are taken, by caller.
 #[derive(Clone, Default)]
-pub(super) struct Heard(watch::Sender<HashMap<String, usize>>);
+pub(super) struct DetachedCalls(watch::Sender<HashMap<String, usize>>);
 
 /// Room for one message; free again when it is dropped.
-struct Place {
-    heard: Heard,
+struct Slot {
+    heard: DetachedCalls,
     caller: String,
     /// How many places it takes.
     size: usize,
 }
 
-impl Heard {
+impl DetachedCalls {
     /// Room for a message of so many bytes; none where the caller has not enough left.
-    fn place(&self, caller: String, bytes: usize) -> Option<Place> {
-        let size = bytes / PLACE_BYTES + 1;
+    fn place(&self, caller: String, bytes: usize) -> Option<Slot> {
+        let size = bytes / SLOT_BYTES + 1;
         let has_room = self.0.send_if_modified(|taken| {
             let count = taken.get(&caller).copied().unwrap_or_default() + size;
-            if count <= PLACES {
+            if count <= SLOTS {
                 taken.insert(caller.clone(), count);
             }
-            count <= PLACES
+            count <= SLOTS
         });
-        has_room.then(|| Place {
+        has_room.then(|| Slot {
             heard: self.clone(),
             caller,
             size,
@@ -264,7 +270,7 @@ impl Heard {
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.heard.0.send_modify(|taken| {
             let Some(count) = taken.get_mut(&self.caller) else {
@@ -282,7 +288,7 @@ impl Drop for Place {
 fn at_work(agent: &str) -> Failure {
     let message = format!("`{agent}` did not answer in time");
     Failure::new(FailureKind::TimedOut, message).hint(
-        "it may still be at work: once it answers, ListTasks has the task; to wait longer, \
+        "it may still be working: once it responds, ListTasks shows the task; to wait longer, \
          raise `upstreams.timeout` in mesh.yaml",
     )
 }
@@ -293,7 +299,7 @@ mod tests {
 
     #[test]
     fn each_caller_has_places_of_its_own_and_gets_them_back() {
-        let heard = Heard::default();
+        let heard = DetachedCalls::default();
         let place = |caller: &str| heard.place(caller.to_owned(), 100);
         let taken: Vec<_> = (0..1_024).map(|_| place("ada").unwrap()).collect();
         assert!(place("ada").is_none() && place("eve").is_some());
@@ -304,7 +310,7 @@ mod tests {
 
     #[test]
     fn a_large_message_takes_the_room_of_several() {
-        let heard = Heard::default();
+        let heard = DetachedCalls::default();
         let place = |bytes| heard.place("ada".to_owned(), bytes);
         let taken: Vec<_> = std::iter::from_fn(|| place(4 * 1024 * 1024)).collect();
         assert_eq!(taken.len(), 60);

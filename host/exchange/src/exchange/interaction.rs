@@ -1,6 +1,5 @@
-//! One interaction under way: whatever becomes of it, also when whoever waits
-//! for it goes away or something panics, it is recorded once how it ended and
-//! what was set aside for it is settled.
+//! A request in flight. Its outcome is recorded and its reservation settled exactly once, even
+//! if it is cancelled or panics.
 
 use super::Exchange;
 use super::audit_context::AuditContext;

@@ -1,5 +1,5 @@
-//! All tasks of a caller, wherever they run. The mesh knows which are whose; how they are
-//! doing, their agents tell. Who does not answer in time is named with the answer.
+//! ListTasks across agents. The mesh knows which tasks a caller owns and asks their agents for
+//! the status. Agents that time out are named in the response.
 
 use super::interaction::Interaction;
 use super::shutdown::blocking;
@@ -32,7 +32,7 @@ const READ_MAX: usize = 256;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// What one agent told.
-struct Heard {
+struct AgentTasks {
     tasks: Vec<ListedTask>,
     /// Why that is not all.
     lacks: Option<Failure>,
@@ -78,9 +78,9 @@ impl Exchange {
             activity: None,
             is_routed: false,
         };
-        let heard: Vec<(Arc<Agent>, Heard)> = stream::iter(asked)
+        let heard: Vec<(Arc<Agent>, AgentTasks)> = stream::iter(asked)
             .map(|(agent, tasks)| async {
-                let heard = self.hear(&agent, tasks, list, &about).await;
+                let heard = self.read_tasks(&agent, tasks, list, &about).await;
                 (agent, heard)
             })
             .buffer_unordered(AGENTS_AT_ONCE)
@@ -132,33 +132,33 @@ impl Exchange {
     }
 
     /// What an agent tells of these tasks.
-    async fn hear(
+    async fn read_tasks(
         &self,
         agent: &Arc<Agent>,
         mut left: BTreeSet<String>,
         list: &TaskList,
         about: &CallContext<'_>,
-    ) -> Heard {
-        let mut heard = Heard {
+    ) -> AgentTasks {
+        let mut heard = AgentTasks {
             tasks: Vec::new(),
             lacks: None,
         };
         if left.len() > FEW
             && self
-                .hear_list(agent, &mut left, list, about, &mut heard)
+                .read_task_pages(agent, &mut left, list, about, &mut heard)
                 .await
         {
             return heard;
         }
         if left.len() > READ_MAX {
             let message = format!(
-                "`{}` has more of your tasks than are read at once",
+                "`{}` has too many of your tasks to read in one request",
                 agent.name
             );
             heard.lacks = Some(Failure::new(FailureKind::Unavailable, message));
         }
         let mut reading = stream::iter(left.into_iter().take(READ_MAX))
-            .map(|task| self.hear_one(agent, task, list, about))
+            .map(|task| self.read_task(agent, task, list, about))
             .buffer_unordered(TASKS_AT_ONCE);
         while let Some(read) = reading.next().await {
             match read {
@@ -178,13 +178,13 @@ impl Exchange {
     }
 
     /// Goes through an agent's own list; whether that told of all there is.
-    async fn hear_list(
+    async fn read_task_pages(
         &self,
         agent: &Arc<Agent>,
         left: &mut BTreeSet<String>,
         list: &TaskList,
         about: &CallContext<'_>,
-        heard: &mut Heard,
+        heard: &mut AgentTasks,
     ) -> bool {
         let mut token = None;
         for _ in 0..PAGES_MAX {
@@ -216,7 +216,7 @@ impl Exchange {
         false
     }
 
-    async fn hear_one(
+    async fn read_task(
         &self,
         agent: &Arc<Agent>,
         task_id: String,
@@ -248,7 +248,7 @@ impl Exchange {
             Answer::Events(_) => Err(Failure::new(
                 FailureKind::InvalidAgentResponse,
                 format!(
-                    "`{}` answered a stream where one answer was asked for",
+                    "`{}` sent a stream where a single response was expected",
                     agent.name
                 ),
             )),

@@ -1,5 +1,4 @@
-//! Requests of the Model Context Protocol to one server: an agent like any other, to the
-//! policies, the budget and the trail.
+//! Forwards MCP requests to one server, under the same policies, budget and audit as A2A.
 
 use super::interaction::Interaction;
 use super::request_state::Seal;
@@ -29,9 +28,9 @@ impl Exchange {
         self.authorize_agent(it, who, &agent, Action::Invoke)?;
         it.agent = Some(agent.name.clone());
         if !agent.card.is_server() {
-            let message = format!("agent `{name}` is no server of the Model Context Protocol");
+            let message = format!("agent `{name}` is not an MCP server");
             return Err(Failure::new(FailureKind::Unsupported, message)
-                .hint("its skills are tools of the mesh itself, at /mcp"));
+                .hint("its skills are available as tools at /mcp"));
         }
         for task in asked.tasks() {
             self.check_owner(who, &agent, &task)?;

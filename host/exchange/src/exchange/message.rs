@@ -1,4 +1,4 @@
-//! Messages: to a named agent, or to whoever the router finds.
+//! Forwards a message to the agent that it names, or to the one that the router picks.
 
 use super::interaction::Interaction;
 use super::request_rules::rule;
@@ -266,14 +266,17 @@ fn without_stream(call: &Call, agent: &Agent) -> Result<Option<Call>, Failure> {
 
 /// The answer to who wants a stream of an agent whose card has none.
 pub(super) fn no_streams(agent: &Agent) -> Failure {
-    let message = format!("`{}` does not stream, as its card says", agent.name);
+    let message = format!(
+        "`{}` does not support streaming, according to its card",
+        agent.name
+    );
     Failure::new(FailureKind::Unsupported, message)
 }
 
 fn empty_stream(agent: &str) -> Failure {
     Failure::new(
         FailureKind::InvalidAgentResponse,
-        format!("`{agent}` answered an empty stream"),
+        format!("`{agent}` sent an empty stream"),
     )
 }
 
@@ -283,8 +286,9 @@ fn nobody(routed: &Route) -> Failure {
         .iter()
         .map(|(agent, confidence)| format!("{agent} {:.2}", hundredths(*confidence)))
         .collect();
-    let mut failure = Failure::new(FailureKind::NobodyFound, routed.reason.clone())
-        .hint("say it with other words, name an agent, or let `fallback` be one that you may call");
+    let mut failure = Failure::new(FailureKind::NobodyFound, routed.reason.clone()).hint(
+        "rephrase the request, name an agent, or set `fallback` to an agent that you may call",
+    );
     if !near.is_empty() {
         failure = failure.fact("nearest", near.join(", "));
     }

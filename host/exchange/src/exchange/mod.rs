@@ -1,33 +1,17 @@
-//! The exchange: the one path that every interaction takes, whoever calls and
-//! wherever it entered.
+//! The request path: authenticate, route, authorize, reserve budget, record the intent,
+//! forward, record the outcome.
 //!
-//! 1. arrive · 2. who · 3. where to, and may they · 4. reserve · 5. intend ·
-//! 6. do · 7. remember.
+//! Every decoded request (an interaction) gets one audit event, which is durable before the
+//! last byte of the response is sent. A request that cannot be decoded is only counted, in
+//! `kgents_requests_refused`. Refusals of unauthenticated callers are audited up to a rate.
 //!
-//! One audit event per interaction: allowed, denied or failed; recorded durably before the last byte of the answer leaves.
+//! An interaction has one deadline, from arrival to the response or the first stream event.
+//! After that, the idle timeout applies between events. A caller that disconnects drops the
+//! future, and the outcome is recorded as failed with `CANCELLED`; `detached_calls` still waits
+//! for the agent. Operations that change the mesh run to completion once started.
 //!
-//! An interaction is a call that a codec understood. What no codec understood
-//! asks nothing of anybody: it is answered in its protocol's words and counted
-//! (`kgents_requests_refused`), not audited. Refusals of callers whom nobody
-//! knows are audited up to a rate; see `strangers`.
-//!
-//! Deadlines and cancellation: an interaction has one deadline, from arrival to
-//! its answer or to the first event of its stream; between two events of a
-//! stream no more than the idle limit may pass. A caller that goes away drops
-//! the future, and with it what was asked of the agent; that is recorded as
-//! failed, `CANCELLED`. An agent that has a message is heard out nevertheless,
-//! for the task that it began; see `late`. What changes the mesh itself
-//! (registering, removing, emitting) is finished once it is begun. What is under
-//! way for too long when the mesh stops is cut off, and recorded; see `stop`.
-//!
-//! A conversation (`contextId`) is the agent's affair: it is passed on as it
-//! comes. The mesh remembers who answered last in it, for its caller alone, so
-//! that the next question goes there. Tasks belong to their callers, and so do
-//! conversations with an agent.
-//!
-//! Reading order: `parts`, this file, `case`, `interaction`, `strangers`, `permit`,
-//! `reflex`, `message`, `late`, `task`, `subscription`, `list`, `push`, `watch`, `mcp`, `operation`,
-//! `shown`, `rights`, `extended`, `teach`, `own`, `standing`, `stream`, `stop`.
+//! A `contextId` is forwarded unchanged. The mesh remembers, per caller, which agent answered
+//! last in it, and routes follow-ups there. Tasks and conversations belong to their callers.
 
 mod audit_context;
 mod authorize;
@@ -62,7 +46,7 @@ use crate::metrics::Refused;
 use crate::ports::Action;
 use crate::principal::Principal;
 use audit_context::input;
-use detached_calls::Heard;
+use detached_calls::DetachedCalls;
 use futures_util::FutureExt;
 use futures_util::stream::BoxStream;
 use kgents_a2a::Address;
@@ -85,7 +69,7 @@ struct Inner {
     parts: Parts,
     strangers: UnauthenticatedLimit,
     stop: Stop,
-    heard: Heard,
+    heard: DetachedCalls,
 }
 
 /// How an interaction went well.
@@ -114,7 +98,7 @@ impl Exchange {
             parts,
             strangers,
             stop: Stop::default(),
-            heard: Heard::default(),
+            heard: DetachedCalls::default(),
         }))
     }
 
@@ -127,7 +111,7 @@ impl Exchange {
         let exchange = self.clone();
         let finishing = tokio::spawn(async move { exchange.authenticate(arrival).await });
         finishing.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "a change was cut off");
+            tracing::error!(%error, "an admin operation was interrupted");
             Reply::plain(Err(stopping()))
         })
     }
@@ -319,7 +303,7 @@ impl Exchange {
 
     fn too_late(&self) -> Failure {
         let seconds = self.limits.answer.as_secs_f32();
-        let message = format!("no answer came within {seconds} s");
+        let message = format!("timed out after {seconds} s waiting for a response");
         Failure::new(FailureKind::TimedOut, message)
             .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
     }
@@ -351,13 +335,15 @@ const fn changes_the_mesh(call: &Call) -> bool {
 pub fn bug() -> Failure {
     Failure::new(
         FailureKind::Internal,
-        "the mesh made a mistake; its log has the detail",
+        "internal error; see the mesh's log for details",
     )
 }
 
 /// The answer to who tells of a task that nobody watches.
 pub fn unknown_webhook() -> Failure {
-    let message = "nobody is notified by this address";
-    Failure::new(FailureKind::Unauthenticated, message)
-        .hint("an address is for one task, and only for as long as somebody is notified of it")
+    let message = "unknown notification URL";
+    Failure::new(FailureKind::Unauthenticated, message).hint(
+        "a notification URL is valid for one task, and only while that task has a push \
+             notification config",
+    )
 }

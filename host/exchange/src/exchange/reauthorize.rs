@@ -1,5 +1,4 @@
-//! Who listens to a server does so without end, and for longer than its token may be good or
-//! policies stay as they are. So both are looked at again for as long as it listens.
+//! Re-authorizes long-lived MCP subscriptions, which can outlive a token or a policy.
 
 use super::Exchange;
 use super::audit_context::AuditContext;

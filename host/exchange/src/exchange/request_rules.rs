@@ -1,6 +1,4 @@
-//! Reflexes in the path: they see requests before these are routed, and again where these
-//! are led to an agent that they guard; hold some back, and have things done like any other
-//! caller.
+//! Runs request reflexes before and after routing, and applies the rate limits they set.
 
 use super::Exchange;
 use super::interaction::Interaction;
@@ -126,7 +124,7 @@ impl Exchange {
         it.judgement = Some(by_reflex(&held.reflex));
         let seconds = held.wait.as_millis().div_ceil(1_000).max(1);
         let message = format!(
-            "the rule `{}` holds requests to `{}` back",
+            "the rule `{}` is rate-limiting requests to `{}`",
             held.reflex, agent.name
         );
         Err(Failure::new(FailureKind::RateLimited, message)
@@ -147,7 +145,7 @@ pub fn rule(led: &RouteOverride) -> Rule<'_> {
 fn refusal(it: &mut Interaction, refused: &RuleDenial) -> Failure {
     it.judgement = Some(by_reflex(&refused.reflex));
     let message = format!(
-        "the rule `{}` refuses this: {}",
+        "the rule `{}` denied the request: {}",
         refused.reflex, refused.reason
     );
     Failure::new(FailureKind::Denied, message)

@@ -1,7 +1,7 @@
-//! A server of tools that asks something hands out a `requestState`, and goes on for whoever
-//! brings it back. It cannot tell the mesh's callers apart, so the mesh adds a keyed hash over
-//! caller, server and state, and takes back only what has the right one. Nothing is kept, so a
-//! state outlives a restart.
+//! Binds an MCP `requestState` to its caller. A server resumes a call for anyone who presents
+//! the state, and cannot tell the mesh's callers apart. So the mesh adds a keyed hash of
+//! caller, server and state, and checks it on the way back. Nothing is stored, so a state
+//! survives a restart.
 
 use kgents_types::{Failure, FailureKind, Payload};
 
@@ -46,9 +46,9 @@ impl<H: Fn(&[u8]) -> String> Seal<H> {
         let (tag, state) = sealed.split_once(BETWEEN).unwrap_or_default();
         // Hashed once more, so that the time of comparing tells nothing.
         if (self.hash)(tag.as_bytes()) != (self.hash)(self.tag(state).as_bytes()) {
-            let message = format!("`{STATE}` is not one that `{}` gave to you", self.server);
+            let message = format!("`{STATE}` was not issued to you by `{}`", self.server);
             return Err(Failure::new(FailureKind::InvalidParams, message)
-                .hint("send it as it came, or begin anew without it"));
+                .hint("send it unchanged, or start again without it"));
         }
         Ok(params.amended(&[(STATE, Some(Payload::of(&state)))]))
     }

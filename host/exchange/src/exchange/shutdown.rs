@@ -1,4 +1,4 @@
-//! The end of what is under way when the mesh stops.
+//! Aborts requests in flight when the mesh shuts down.
 
 use super::Exchange;
 use kgents_types::{Failure, FailureKind};
@@ -43,7 +43,7 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     tokio::task::spawn_blocking(work).await.map_err(|error| {
-        tracing::error!(%error, "blocking work was cut off");
+        tracing::error!(%error, "a blocking task was interrupted");
         stopping()
     })?
 }

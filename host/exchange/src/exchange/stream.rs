@@ -1,21 +1,16 @@
-//! A streamed answer: events pass one by one as they come. It ends with the
-//! event that ends the task's turn (a terminal state or a question to the
-//! caller), or with a failure. A stream that the agent ends before is such a
-//! failure: over HTTP its end may look the same when the agent died, and the caller
-//! must not take half an answer for a whole one. The outcome is durable before the
-//! last event leaves.
+//! Relays a streamed response event by event. The outcome is durable before the last event is
+//! sent.
 //!
-//! A message ends the stream when the agent closes it afterwards. Agents outside the
-//! specification send an answer as several messages, and all of them pass.
-//!
-//! A task that waits for credentials may get them by another way and go on: its stream
-//! stays open for as long as the agent wants. Source: A2A 1.0.1 §7.6.1.
-//!
-//! Who subscribes to a task that waits for somebody's words hears how it goes on: only a
-//! terminal state ends that stream, or the agent while it waits. Source: A2A 1.0.1 §3.1.6.
-//!
-//! A stream's task is the one that the request names, else the first that the stream does. How
-//! others are doing, of which the agent tells as well, neither ends it nor has it wait.
+//! - The stream ends with a terminal state, a request for input, or a failure. An earlier close
+//!   is a failure: over HTTP it looks like a crash, and half a response must not pass for a
+//!   whole one.
+//! - A message ends the stream only if the agent then closes it, since some agents send one
+//!   answer as several messages.
+//! - A task that waits for credentials keeps its stream open (A2A 1.0.1 §7.6.1).
+//! - A subscription ends only on a terminal state, or when the agent closes it while the task
+//!   waits (A2A 1.0.1 §3.1.6).
+//! - The stream's task is the one in the request, or else the first in the stream. Events about
+//!   other tasks are passed on and do not end it.
 
 use super::interaction::Interaction;
 use super::reauthorize::{LOOK_EVERY, StreamAuthorization};
@@ -272,15 +267,19 @@ impl EventStream {
     }
 
     fn unfinished(&self) -> Failure {
-        let message = format!("`{}` ended the stream before its task", self.agent());
+        let message = format!(
+            "`{}` closed the stream before its task finished",
+            self.agent()
+        );
         Failure::new(FailureKind::InvalidAgentResponse, message)
-            .hint("the task may go on: ask for it with GetTask")
+            .hint("the task may still be running: check it with GetTask")
     }
 
     fn silent(&self) -> Failure {
         let agent = self.agent();
         let seconds = self.course.idle.as_secs_f32();
-        let message = format!("no whole event came from `{agent}` within {seconds} s");
+        let message =
+            format!("timed out after {seconds} s waiting for the next event from `{agent}`");
         Failure::new(FailureKind::TimedOut, message)
             .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
     }

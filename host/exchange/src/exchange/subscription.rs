@@ -1,5 +1,5 @@
-//! Subscriptions to tasks: the first event is the task as it is, and of one that has ended
-//! there is nothing to hear. Source: A2A 1.0.1 §3.1.6.
+//! SubscribeToTask: the first event is the current task, and a finished task cannot be
+//! subscribed to (A2A 1.0.1 §3.1.6).
 
 use super::interaction::Interaction;
 use super::{Done, Exchange};
@@ -117,7 +117,7 @@ pub(super) fn began(call: &Call, first: &Payload) -> Result<(), Failure> {
     }
     Err(Failure::new(
         FailureKind::Unsupported,
-        "the task has ended: nothing more will come",
+        "the task has ended, so there is nothing to subscribe to",
     )
-    .hint("GetTask tells how it ended"))
+    .hint("GetTask returns its final state"))
 }

@@ -1,5 +1,5 @@
-//! Calls about a task go to the agent that runs it, and only for the caller
-//! that owns it: another caller's task does not exist.
+//! Forwards task operations to the agent that runs the task, for its owner only. Another
+//! caller's task is reported as not found.
 
 use super::interaction::Interaction;
 use super::message::no_streams;
@@ -23,7 +23,7 @@ impl Exchange {
     ) -> Result<Done, Failure> {
         let agent = self.runner(it, who, call, asked)?;
         if call.operation.streams() && !agent.card.streaming {
-            return Err(no_streams(&agent).hint("GetTask tells how the task is doing"));
+            return Err(no_streams(&agent).hint("poll the task with GetTask"));
         }
         self.intend(it).await?;
         if let Operation::SubscribeToTask(task) = &call.operation
@@ -64,9 +64,9 @@ impl Exchange {
             [] => Err(not_found(task)),
             _ => Err(Failure::new(
                 FailureKind::InvalidParams,
-                format!("`id`: two of your agents have a task `{task}`"),
+                format!("`id`: you have a task `{task}` on more than one agent"),
             )
-            .hint("ask at the agent's own address, /agents/NAME")),
+            .hint("send the request to the agent's own URL, /agents/NAME")),
         }
     }
 
@@ -83,9 +83,9 @@ impl Exchange {
         if owners.is_empty() || owners.contains(&caller(who)) {
             return Ok(());
         }
-        let message = format!("you have no conversation `{context}` here");
+        let message = format!("conversation `{context}` not found");
         Err(Failure::new(FailureKind::InvalidParams, message)
-            .hint("leave `contextId` out to begin one"))
+            .hint("omit `contextId` to start a new one"))
     }
 
     /// Fails as if the task did not exist when it is not the caller's.
@@ -107,7 +107,7 @@ impl Exchange {
 fn not_found(task: &str) -> Failure {
     Failure::new(
         FailureKind::TaskNotFound,
-        format!("you have no task `{task}` here"),
+        format!("task `{task}` not found"),
     )
-    .hint("a task is found by the caller that began it, at the agent that runs it")
+    .hint("a task is visible only to the caller that started it, at the agent that runs it")
 }

@@ -1,9 +1,7 @@
-//! How much room in the trail callers get whom nobody knows.
+//! Rate-limits the audit events of unauthenticated callers.
 //!
-//! Their refusals are recorded like any others, but they cost them nothing and
-//! us a record and a sync each: enough of them would fill the disk, after which
-//! nobody is served. So they are recorded one by one up to a rate; what is above
-//! it is counted, and the next one that is recorded tells how many were not.
+//! Each refusal costs a record and an fsync, so a flood could fill the disk and stop the mesh.
+//! Refusals above the rate are counted, and the next recorded one carries the count.
 
 use kgents_resilience::RateLimiter;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,7 @@
 //! The ports of the exchange: traits that adapters implement.
 //!
 //! A request meets them in this order: [`Identity`], [`Interceptor`], [`Router`] over
-//! [`Catalog`], [`Policy`], [`Budget`], [`Audit`] and [`Dial`]. The nucleus implements them
+//! [`Catalog`], [`Policy`], [`Budget`], [`Audit`] and [`Upstream`]. The nucleus implements them
 //! over its own state, and a sidecar over replicas.
 
 mod interceptor;

@@ -1,4 +1,4 @@
-//! May they? The port of the policies, with what is asked there and what is answered.
+//! The authorization port, with its request and decision types.
 
 use crate::principal::Principal;
 use kgents_directory::Agent;

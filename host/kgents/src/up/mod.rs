@@ -38,7 +38,7 @@ use beside::Beside;
 use kgents_exchange::exchange::Exchange;
 use kgents_nucleus::nucleus;
 use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings};
-use kgents_server::front::Front;
+use kgents_server::http_handler::HttpHandler;
 use kgents_server::serve;
 use kgents_upstream::dial::{Allow, Timeouts};
 use prometheus_client::registry::Registry as Metrics;
@@ -238,9 +238,9 @@ fn describe(config: &Config, listen: SocketAddr, admin: SocketAddr, gateway_only
     }
 }
 
-fn front(config: &Config, run: &Run, nucleus: &Nucleus) -> Front {
+fn front(config: &Config, run: &Run, nucleus: &Nucleus) -> HttpHandler {
     let public_url = config.mesh.public_url.as_ref();
-    Front {
+    HttpHandler {
         exchange: nucleus.exchange.clone(),
         policies: Arc::clone(&nucleus.policies),
         body_max: usize::try_from(config.mesh.limits.body).unwrap_or(usize::MAX),
@@ -249,7 +249,7 @@ fn front(config: &Config, run: &Run, nucleus: &Nucleus) -> Front {
             .mesh
             .oauth
             .as_ref()
-            .map(|oauth| kgents_server::front::OAuth {
+            .map(|oauth| kgents_server::http_handler::OAuth {
                 issuer: oauth.issuer.get().to_owned(),
                 scopes: oauth.scopes.clone(),
             }),

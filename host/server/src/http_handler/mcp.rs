@@ -1,9 +1,9 @@
-//! `/mcp`: the Model Context Protocol at the listener. What it asks for goes through the
-//! exchange like any call; the protocol itself is `kgents_mcp`'s.
+//! Serves `/mcp`. The protocol is implemented in `kgents_mcp`; each call goes through the
+//! exchange.
 
 use super::OAuth;
 use super::gateways;
-use super::{Body, Front, json, refused};
+use super::{Body, HttpHandler, json, refused};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -35,50 +35,50 @@ struct Caller {
 }
 
 /// Answers a request to a server, or about who gives tokens for it.
-pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body> {
-    let request = match gateways::unpacked(front, request) {
+pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Response<Body> {
+    let request = match gateways::unpacked(handler, request) {
         Ok(request) => request,
         Err(refusal) => return *refusal,
     };
-    let Some(page) = front.mcp.guard.page(request.headers()) else {
-        return serve(front, request).await;
+    let Some(page) = handler.mcp.guard.page(request.headers()) else {
+        return serve(handler, request).await;
     };
     let asked = header::ACCESS_CONTROL_REQUEST_HEADERS;
     let asked = request.headers().get(asked).cloned();
     let mut response = if request.method() == Method::OPTIONS {
         respond(Reply::empty(StatusCode::NO_CONTENT))
     } else {
-        serve(front, request).await
+        serve(handler, request).await
     };
     share(response.headers_mut(), page, asked);
     response
 }
 
-async fn serve(front: &Front, request: Request<Incoming>) -> Response<Body> {
-    let base_url = front.base_url(&request);
+async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Body> {
+    let base_url = handler.base_url(&request);
     let (parts, body) = request.into_parts();
     let path = parts.uri.path();
     if let Some(server) = passthrough::described(path) {
         let resource = format!("{base_url}{server}");
-        return metadata(&parts.method, &resource, front.oauth.as_ref());
+        return metadata(&parts.method, &resource, handler.oauth.as_ref());
     }
     let head = kgents_mcp::Request {
         method: &parts.method,
         headers: &parts.headers,
         authority: parts.uri.authority().map(http::uri::Authority::as_str),
     };
-    if let Err(reply) = front.mcp.admit(head) {
-        return refuse(front, body, *reply).await;
+    if let Err(reply) = handler.mcp.admit(head) {
+        return refuse(handler, body, *reply).await;
     }
     let token = bearer(&parts.headers);
-    let now = front.exchange.clock.now_ms();
+    let now = handler.exchange.clock.now_ms();
     let mut caller = Caller {
-        exchange: front.exchange.clone(),
+        exchange: handler.exchange.clone(),
         token: token.clone(),
         base_url: base_url.clone(),
         headers: Vec::new(),
     };
-    let who = match front.exchange.identity.identify(token.as_deref(), now) {
+    let who = match handler.exchange.identity.identify(token.as_deref(), now) {
         Ok(who) => who,
         Err(failure) => {
             // The trail hears of strangers as it does at the other doors.
@@ -88,20 +88,20 @@ async fn serve(front: &Front, request: Request<Incoming>) -> Response<Body> {
                 // The issuer's keys are not here yet: no other token would help.
                 let fault = Fault::new(fault::INTERNAL, failure.to_string())
                     .status(StatusCode::SERVICE_UNAVAILABLE);
-                return refuse(front, body, Reply::fault(None, fault)).await;
+                return refuse(handler, body, Reply::fault(None, fault)).await;
             }
             let metadata = format!("{base_url}{}{path}", passthrough::METADATA_PATH);
-            let oauth = front.oauth.as_ref();
+            let oauth = handler.oauth.as_ref();
             let reply = unauthorized(&failure, &metadata, token.is_some(), oauth);
-            return refuse(front, body, reply).await;
+            return refuse(handler, body, reply).await;
         }
     };
     caller.headers = match kept(&parts) {
         Ok(headers) => headers,
-        Err(failure) => return refuse(front, body, unreadable(&failure)).await,
+        Err(failure) => return refuse(handler, body, unreadable(&failure)).await,
     };
     let body = match parts.method {
-        Method::POST => match front.read(body, front.body_max).await {
+        Method::POST => match handler.read(body, handler.body_max).await {
             Ok(body) => body,
             Err(failure) => return respond(unreadable(&failure)),
         },
@@ -116,7 +116,7 @@ async fn serve(front: &Front, request: Request<Incoming>) -> Response<Body> {
             _ => Arc::new(Mesh::new(Arc::new(caller))),
         },
     };
-    respond(front.mcp.answer(head, &body, to).await)
+    respond(handler.mcp.answer(head, &body, to).await)
 }
 
 /// The headers that rules may go by, as at the other doors.
@@ -134,7 +134,7 @@ fn kept(parts: &Parts) -> Result<Vec<(String, String)>, Failure> {
 /// Source: RFC 9728 §2.
 fn metadata(method: &Method, resource: &str, oauth: Option<&OAuth>) -> Response<Body> {
     if method != Method::GET {
-        let message = "GET is the method of this document";
+        let message = "this document only accepts GET";
         return refused(&Failure::new(FailureKind::MethodNotAllowed, message));
     }
     let mut metadata = serde_json::json!({
@@ -156,9 +156,9 @@ fn metadata(method: &Method, resource: &str, oauth: Option<&OAuth>) -> Response<
 
 /// Answers a request that is not taken. Its body is read all the same: a connection that is
 /// closed on unread bytes is reset, and the answer with it.
-async fn refuse(front: &Front, body: Incoming, reply: Reply) -> Response<Body> {
-    let bytes = kgents_a2a::ingress::body_bytes(front.body_max, false);
-    let _ = front.read(body, bytes).await;
+async fn refuse(handler: &HttpHandler, body: Incoming, reply: Reply) -> Response<Body> {
+    let bytes = kgents_a2a::ingress::body_bytes(handler.body_max, false);
+    let _ = handler.read(body, bytes).await;
     respond(reply)
 }
 

@@ -1,6 +1,5 @@
-//! The listener's handler: an HTTP request through codec and exchange and back.
-//! It knows no protocol rule and makes no decision; what it does as every front
-//! door does stands in `kgents_a2a::ingress`.
+//! The HTTP handler: decodes a request, runs it through the exchange and encodes the response.
+//! The rules it shares with the Spin gateway are in `kgents_a2a::ingress`.
 
 mod gateways;
 mod grpc;
@@ -40,7 +39,7 @@ pub struct OAuth {
 }
 
 /// What the handler works with.
-pub struct Front {
+pub struct HttpHandler {
     /// The path of every interaction.
     pub exchange: Exchange,
     /// For `/readyz`.
@@ -59,7 +58,7 @@ pub struct Front {
     pub oauth: Option<OAuth>,
 }
 
-impl Front {
+impl HttpHandler {
     /// Answers one request.
     pub async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         match request.uri().path() {
@@ -150,8 +149,8 @@ impl Front {
 
     fn ready(&self) -> Response<Body> {
         if self.exchange.audit.is_failing() {
-            let words =
-                "the audit trail cannot be written, so nothing is done: kgents audit verify\n";
+            let words = "the audit log cannot be written, so all requests are refused; run kgents audit \
+                 verify\n";
             return text(StatusCode::SERVICE_UNAVAILABLE, words);
         }
         let (status, words) = readiness(&self.policies.status());
@@ -166,11 +165,11 @@ fn readiness(policies: &PolicyStatus) -> (StatusCode, String) {
         (true, _) => (StatusCode::OK, "ready\n".to_owned()),
         (false, 0) => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "no policy is in force, so everybody is denied:\n".to_owned(),
+            "no policy is loaded, so all requests are denied:\n".to_owned(),
         ),
         (false, _) => (
             StatusCode::OK,
-            "ready, but the newest policies are not in force:\n".to_owned(),
+            "ready, but the latest policies failed to load:\n".to_owned(),
         ),
     };
     for problem in &policies.problems {
@@ -182,10 +181,10 @@ fn readiness(policies: &PolicyStatus) -> (StatusCode, String) {
 
 /// What is said to callers of a mesh that serves gateways only.
 pub(super) fn elsewhere() -> Failure {
-    let message = "this mesh has no public listener: /v1/exchange and /mcp are here, for gateways";
-    Failure::new(FailureKind::UnknownMethod, message).hint(
-        "call the gateway that was set up for it; `kgents up --gateway-only` started this one",
-    )
+    let message =
+        "this mesh has no public listener; it serves only /v1/exchange and /mcp, for gateways";
+    Failure::new(FailureKind::UnknownMethod, message)
+        .hint("it was started with `kgents up --gateway-only`; call its gateway instead")
 }
 
 /// Why a body was not read.

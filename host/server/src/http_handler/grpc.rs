@@ -1,7 +1,6 @@
-//! The gRPC face of A2A, on the port of everything else: a call through codec and
-//! exchange and back, its status after the last message.
+//! Serves A2A over gRPC, on the same port as everything else.
 
-use super::{Body, Front};
+use super::{Body, HttpHandler};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -20,9 +19,9 @@ pub fn is_call(request: &Request<Incoming>) -> bool {
 }
 
 /// Answers a call of gRPC.
-pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body> {
+pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Response<Body> {
     let token = ingress::bearer(request.headers());
-    let base_url = front.base_url(&request);
+    let base_url = handler.base_url(&request);
     let (parts, body) = request.into_parts();
     let deadline = grpc::timeout(&parts.headers).and_then(|time| Instant::now().checked_add(time));
     let head = RequestHead {
@@ -33,8 +32,8 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
     };
     let (method, call) = match grpc::requested_method(&head) {
         Ok(method) => {
-            let max = front.body_bytes(token.as_deref(), "");
-            let call = read(front, body, max).await;
+            let max = handler.body_bytes(token.as_deref(), "");
+            let call = read(handler, body, max).await;
             (
                 Some(method),
                 call.and_then(|message| grpc::decode(&head, method, &message)),
@@ -43,7 +42,7 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
         Err(failure) => (None, Err(failure)),
     };
     let reply = run(
-        front,
+        handler,
         InboundCall {
             call,
             token,
@@ -55,14 +54,14 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
     respond(reply, method, deadline)
 }
 
-async fn read(front: &Front, body: Incoming, max: usize) -> Result<Bytes, Failure> {
-    let body = front.read(body, max.saturating_add(grpc::PREFIX)).await?;
+async fn read(handler: &HttpHandler, body: Incoming, max: usize) -> Result<Bytes, Failure> {
+    let body = handler.read(body, max.saturating_add(grpc::PREFIX)).await?;
     grpc::only_message(&body, max)
 }
 
 /// What the exchange answers, if the caller still waits for it by then.
-async fn run(front: &Front, arrival: InboundCall, deadline: Option<Instant>) -> Reply {
-    let running = front.exchange.run(arrival);
+async fn run(handler: &HttpHandler, arrival: InboundCall, deadline: Option<Instant>) -> Reply {
+    let running = handler.exchange.run(arrival);
     let Some(deadline) = deadline else {
         return running.await;
     };
@@ -75,10 +74,7 @@ async fn run(front: &Front, arrival: InboundCall, deadline: Option<Instant>) -> 
 }
 
 fn too_late() -> Failure {
-    Failure::new(
-        FailureKind::TimedOut,
-        "the time that the caller gave is over",
-    )
+    Failure::new(FailureKind::TimedOut, "the caller's deadline was exceeded")
 }
 
 fn respond(
@@ -90,7 +86,7 @@ fn respond(
     let Some(method) = method else {
         let failure = match reply.body {
             ReplyBody::Once(Err(failure)) => failure,
-            _ => Failure::new(FailureKind::Internal, "an answer that nobody asked for"),
+            _ => Failure::new(FailureKind::Internal, "unexpected response"),
         };
         return failed(&head, &failure);
     };

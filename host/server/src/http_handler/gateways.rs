@@ -1,10 +1,9 @@
-//! `POST /v1/exchange`: the door for gateways, front doors of this mesh that run
-//! elsewhere and decode requests there. Internal: only a principal
-//! `spiffe://<trust domain>/gateways/<name>` may call it. The token of the caller
-//! it speaks for travels inside and is verified here. The format is
-//! `kgents_a2a::exchange_wire`'s. And requests that gateways pass on unread.
+//! `POST /v1/exchange`: takes requests that a gateway has already decoded, in the format of
+//! `kgents_a2a::exchange_wire`, and MCP requests that it passes through. Only a principal
+//! `spiffe://<trust domain>/gateways/<name>` may call it. The original caller's token travels
+//! inside and is verified here.
 
-use super::{Body, Front, elsewhere, refused, streamed, text, whole};
+use super::{Body, HttpHandler, elsewhere, refused, streamed, text, whole};
 use crate::heartbeat::beating;
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -20,18 +19,18 @@ use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use std::time::Duration;
 
 /// Answers a gateway.
-pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body> {
+pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Response<Body> {
     if request.method() != Method::POST {
         return text(
             StatusCode::METHOD_NOT_ALLOWED,
-            "POST is the method of /v1/exchange\n",
+            "/v1/exchange only accepts POST\n",
         );
     }
-    if let Err(failure) = admit(front, bearer(request.headers()).as_deref()) {
+    if let Err(failure) = admit(handler, bearer(request.headers()).as_deref()) {
         return refused(&failure);
     }
-    let max = ExchangeRequest::bytes_max(front.body_max);
-    let body = match front.read(request.into_body(), max).await {
+    let max = ExchangeRequest::bytes_max(handler.body_max);
+    let body = match handler.read(request.into_body(), max).await {
         Ok(body) => body,
         Err(failure) => return refused(&failure),
     };
@@ -44,7 +43,7 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
         token: carried.token,
         base_url: carried.base_url.into(),
     };
-    let exchange = front.exchange.clone();
+    let exchange = handler.exchange.clone();
     respond(async move { exchange.run(arrival).await }, HEARTBEAT_AFTER).await
 }
 
@@ -54,17 +53,17 @@ pub async fn answer(front: &Front, request: Request<Incoming>) -> Response<Body>
 /// # Errors
 /// The refusal.
 pub fn unpacked(
-    front: &Front,
+    handler: &HttpHandler,
     mut request: Request<Incoming>,
 ) -> Result<Request<Incoming>, Box<Response<Body>>> {
     if !request.headers().contains_key(passthrough::GATEWAY) {
-        return match front.gateway_only {
+        return match handler.gateway_only {
             true => Err(Box::new(refused(&elsewhere()))),
             false => Ok(request),
         };
     }
     let token = bearer_in(request.headers(), passthrough::GATEWAY);
-    if let Err(failure) = admit(front, token.as_deref()) {
+    if let Err(failure) = admit(handler, token.as_deref()) {
         let mut response = refused(&failure);
         // Tells the gateway that this is about itself, and not for its caller.
         let no = HeaderValue::from_static("refused");
@@ -75,17 +74,17 @@ pub fn unpacked(
     Ok(request)
 }
 
-fn admit(front: &Front, token: Option<&str>) -> Result<(), Failure> {
-    let now = front.exchange.clock.now_ms();
-    let who = front.exchange.identity.identify(token, now)?;
+fn admit(handler: &HttpHandler, token: Option<&str>) -> Result<(), Failure> {
+    let now = handler.exchange.clock.now_ms();
+    let who = handler.exchange.identity.identify(token, now)?;
     if who.kind() == PrincipalKind::Gateway {
         return Ok(());
     }
     Err(Failure::new(
         FailureKind::Denied,
-        format!("`{}` is no gateway", who.name()),
+        format!("`{}` is not a gateway", who.name()),
     )
-    .hint("only gateways may do that: kgents token --gateway NAME"))
+    .hint("this needs a gateway token: kgents token --gateway NAME"))
 }
 
 /// Answers with what `running` comes to. What is there soon leaves in one piece;
