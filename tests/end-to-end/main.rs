@@ -33,5 +33,6 @@ mod secrets;
 mod servers;
 mod streams;
 mod tasks;
+mod tutorial;
 mod versions;
 mod walk;
