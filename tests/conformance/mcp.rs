@@ -101,7 +101,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         for (name, check) in &mut checks {
             if FIXTURES.iter().any(|about| name.starts_with(about)) {
                 check.outcome = Outcome::Skipped;
-                check.why = "about what a server has only to be tested".into();
+                check.why = "needs the suite's test fixtures".into();
             }
         }
         comparisons.push(Comparison {
@@ -137,7 +137,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
 fn servers(settings: &Settings) -> Result<Vec<(&'static str, String, Server)>> {
     let mut ours = Command::new(compiled(&settings.work)?);
     let ours = Server::start(&mut ours, &settings.work.join("mcp-rmcp.log"))?;
-    let what = "a server of rmcp with all that the suite wants to find \
+    let what = "an rmcp server with the suite's fixtures \
                 (`tests/conformance/mcp-server`)";
     let mut servers = vec![("rmcp", what.to_owned(), ours)];
     if let Some(checkout) = &settings.rmcp {

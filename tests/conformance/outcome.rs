@@ -40,9 +40,9 @@ impl Outcome {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Passed => "passed",
-            Self::Remarked => "remarked",
+            Self::Remarked => "inconclusive",
             Self::Skipped => "skipped",
-            Self::Short => "short",
+            Self::Short => "unmet",
             Self::Failed => "failed",
         }
     }

@@ -80,8 +80,8 @@ fn shares(text: &mut String, comparison: &Comparison, errors: &SuiteErrors) {
         return;
     }
     text.push_str(
-        "Of what must hold and was judged, so much holds through the mesh:\n\n\
-         | Binding | Of all | Without the suite's own errors |\n|---|---|---|\n",
+        "MUST checks that ran and passed through the mesh:\n\n\
+         | Binding | All | Without suite errors |\n|---|---|---|\n",
     );
     for (binding, (all, right)) in musts {
         let binding = if binding.is_empty() { "any" } else { binding };
@@ -94,16 +94,16 @@ fn differences(text: &mut String, comparison: &Comparison) {
     let differences = comparison.differences();
     if differences.is_empty() {
         if comparison.direct.is_some() {
-            text.push_str("Every check ends alike on both sides.\n\n");
+            text.push_str("Both sides have the same results.\n\n");
         }
         return;
     }
-    text.push_str(
-        "What does not end alike:\n\n| Check | Directly | Through the mesh |\n|---|---|---|\n",
-    );
+    text.push_str("Differences:\n\n| Check | Directly | Through the mesh |\n|---|---|---|\n");
     let ended = |check: Option<&Check>| match check {
         None => "absent".to_owned(),
-        Some(check) if check.outcome == Outcome::Remarked => format!("remarked: {}", check.words()),
+        Some(check) if check.outcome == Outcome::Remarked => {
+            format!("inconclusive: {}", check.words())
+        }
         Some(check) => check.outcome.name().to_owned(),
     };
     for (name, direct, mesh) in differences {
@@ -112,7 +112,7 @@ fn differences(text: &mut String, comparison: &Comparison) {
     text.push('\n');
 }
 
-/// What fails or falls short through the mesh: by the suite's own error, or not.
+/// Failed or unmet through the mesh: by the suite's own error, or not.
 fn wrong(text: &mut String, comparison: &Comparison, errors: &SuiteErrors) {
     let wrong = comparison.mesh.iter();
     let mut wrong = wrong
@@ -121,17 +121,14 @@ fn wrong(text: &mut String, comparison: &Comparison, errors: &SuiteErrors) {
     if wrong.peek().is_none() {
         return;
     }
-    text.push_str("What fails or falls short through the mesh:\n\n| Check | Why |\n|---|---|\n");
+    text.push_str("Failed or unmet through the mesh:\n\n| Check | Why |\n|---|---|\n");
     for (name, check) in wrong {
         let why = match (errors.of(&comparison.name, name), check.outcome) {
             (Some(error), _) => {
-                format!(
-                    "the suite's error: {} {}",
-                    error.reason, error.specification
-                )
+                format!("suite error: {} {}", error.reason, error.specification)
             }
-            (None, Outcome::Short) => format!("short: {}", check.words()),
-            (None, _) => format!("to be mended: {}", check.words()),
+            (None, Outcome::Short) => format!("unmet: {}", check.words()),
+            (None, _) => format!("failed: {}", check.words()),
         };
         let _ = writeln!(text, "| `{name}` | {why} |");
     }
@@ -148,7 +145,7 @@ fn skipped(text: &mut String, comparison: &Comparison) {
     if reasons.is_empty() {
         return;
     }
-    text.push_str("What is skipped through the mesh:\n\n| Checks | Why |\n|---|---|\n");
+    text.push_str("Skipped through the mesh:\n\n| Checks | Why |\n|---|---|\n");
     for (why, count) in reasons {
         let _ = writeln!(text, "| {count} | {why} |");
     }
@@ -200,7 +197,7 @@ mod tests {
         for line in [
             "About it.",
             "| 2 | no such tool |",
-            "| `z` | short: it should |",
+            "| `z` | unmet: it should |",
         ] {
             assert!(told.lines().any(|told| told == line), "{told}");
         }
