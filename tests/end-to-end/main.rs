@@ -35,5 +35,6 @@ mod secrets;
 mod servers;
 mod streams;
 mod tasks;
+mod tutorial;
 mod versions;
 mod walk;
