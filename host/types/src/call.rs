@@ -1,5 +1,5 @@
 //! `Call`, a decoded request as the exchange receives it, and `ReplyHead`, the metadata of its
-//! response. Source: ARCHITECTURE.md, "The exchange".
+//! response.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
