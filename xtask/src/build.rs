@@ -14,17 +14,17 @@ use anyhow::{Context, Result, bail};
 use wit_component::ComponentEncoder;
 
 use crate::faces;
-use crate::prerequisites::{self, DECIDERS, SPIN};
+use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
 use crate::workspace::{Workspace, headline, step};
 
 /// The five deciders: names of their folders, worlds and components.
-pub const NAMES: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
+pub const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
 /// The Spin components of `spin.toml`: names of their folders and components.
-pub const DOORS: [&str; 2] = ["gateway", "decide"];
+pub const SPIN_COMPONENTS: [&str; 2] = ["gateway", "decide"];
 /// Folder of the rules that are shipped, and of what is made of them.
 const REFLEXES: &str = "reflexes";
 /// Small Spin components that only tests and measurements run.
-pub const GUESTS: [&str; 2] = ["hello", "hostile"];
+pub const TEST_GUESTS: [&str; 2] = ["hello", "hostile"];
 
 /// Build everything.
 ///
@@ -49,7 +49,9 @@ pub fn components(workspace: &Workspace) -> Result<()> {
 /// # Errors
 /// What the machine lacks, or the first step that failed.
 pub fn with_guests(workspace: &Workspace) -> Result<()> {
-    beside(workspace, Native::Libraries, || guests(workspace, &GUESTS))
+    beside(workspace, Native::Libraries, || {
+        guests(workspace, &TEST_GUESTS)
+    })
 }
 
 /// What is compiled natively beside the WebAssembly.
@@ -67,7 +69,7 @@ fn beside(
     native: Native,
     guests: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    prerequisites::build(&[DECIDERS, SPIN])?;
+    prerequisites::build(&[DECIDER_TARGET, SPIN_TARGET])?;
     // The whole workspace is named, so that dependencies have the same features
     // in every step and are compiled once.
     let mut compile = workspace.cargo("build");
@@ -97,7 +99,13 @@ fn beside(
 fn guests(workspace: &Workspace, of_tests: &[&str]) -> Result<()> {
     deciders(workspace)?;
     let folder = &workspace.components;
-    spin(workspace, "spin components", &DOORS, "kgents", folder)?;
+    spin(
+        workspace,
+        "spin components",
+        &SPIN_COMPONENTS,
+        "kgents",
+        folder,
+    )?;
     if of_tests.is_empty() {
         return Ok(());
     }
@@ -121,13 +129,13 @@ fn spin(
     folder: &Path,
 ) -> Result<()> {
     let mut command = workspace.cargo("build");
-    command.args(["--profile", "guest", "--target", SPIN, "--lib"]);
+    command.args(["--profile", "guest", "--target", SPIN_TARGET, "--lib"]);
     for name in names {
         command.args(["-p", &format!("{prefix}-{name}")]);
     }
     step(title, &mut command)?;
     make(folder)?;
-    let built = workspace.target.join(SPIN).join("guest");
+    let built = workspace.target.join(SPIN_TARGET).join("guest");
     for name in names {
         let file = format!("{prefix}_{name}.wasm").replace('-', "_");
         let from = built.join(file);
@@ -141,14 +149,14 @@ fn spin(
 /// `reflexes.faces`, whose module is built the same way.
 fn deciders(workspace: &Workspace) -> Result<()> {
     let mut modules = workspace.cargo("build");
-    modules.args(["--profile", "guest", "--target", DECIDERS, "--lib"]);
+    modules.args(["--profile", "guest", "--target", DECIDER_TARGET, "--lib"]);
     modules.args(packages());
     step("deciders", &mut modules)?;
 
     headline("components");
     make(&workspace.components)?;
-    let modules = workspace.target.join(DECIDERS).join("guest");
-    for name in NAMES {
+    let modules = workspace.target.join(DECIDER_TARGET).join("guest");
+    for name in DECIDERS {
         wrap(
             &modules.join(format!("kgents_{name}.wasm")),
             &workspace.components.join(format!("{name}.wasm")),
@@ -197,7 +205,7 @@ fn make(folder: &Path) -> Result<()> {
 /// `-p` for each crate that is built as a core module: the deciders', and the face of
 /// reflexes.
 pub fn packages() -> impl Iterator<Item = String> {
-    NAMES
+    DECIDERS
         .into_iter()
         .chain(["reflexes"])
         .flat_map(|name| ["-p".to_owned(), format!("kgents-{name}")])

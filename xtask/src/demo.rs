@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::workspace::Workspace;
-use crate::{build, model, up};
+use crate::{build, launch, model};
 
 /// Build and show the mesh at work.
 ///
@@ -14,5 +14,5 @@ use crate::{build, model, up};
 pub fn run(workspace: &Workspace, arguments: &[String]) -> Result<ExitCode> {
     build::run(workspace)?;
     model::fetch(workspace);
-    up::hand_over(workspace, "demo", arguments)
+    launch::exec_kgents(workspace, "demo", arguments)
 }

@@ -29,7 +29,7 @@ pub fn run(workspace: &Workspace, root: Option<&Path>) -> Result<()> {
             folder.display()
         );
     }
-    if !model::is_there(workspace) {
+    if !model::is_installed(workspace) {
         println!(
             "the language model is not there yet; with it questions find their agent by meaning:\n  \
              kgents model install"

@@ -3,7 +3,7 @@
 //!
 //! In reading order: [`workspace`] (where things are, running commands),
 //! [`prerequisites`] (what the machine must have), [`build`] (with [`faces`]), then one file
-//! per command; [`harness`] compiles tests, [`tally`] counts their results.
+//! per command; [`rustc_wrapper`] compiles tests, [`test_report`] counts their results.
 
 mod bench;
 mod build;
@@ -11,13 +11,13 @@ mod conformance;
 mod demo;
 mod faces;
 mod fuzz;
-mod harness;
 mod install;
+mod launch;
 mod model;
 mod prerequisites;
-mod tally;
+mod rustc_wrapper;
 mod test;
-mod up;
+mod test_report;
 mod workspace;
 
 use std::path::PathBuf;
@@ -100,7 +100,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match harness::compile().unwrap_or_else(|| run(Arguments::parse().command)) {
+    match rustc_wrapper::compile().unwrap_or_else(|| run(Arguments::parse().command)) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -116,7 +116,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             build::components(&workspace).map(|()| ExitCode::SUCCESS)
         }
         Command::Build { components: false } => build::run(&workspace).map(|()| ExitCode::SUCCESS),
-        Command::Up { arguments } => up::run(&workspace, &arguments),
+        Command::Up { arguments } => launch::run(&workspace, &arguments),
         Command::Demo { arguments } => demo::run(&workspace, &arguments),
         Command::Test { filter, spin } => test::run(&workspace, filter.as_deref(), spin.as_deref()),
         Command::Bench(arguments) => bench::run(&workspace, &arguments),

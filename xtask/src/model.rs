@@ -3,10 +3,10 @@
 
 use std::process::{Command, Stdio};
 
-use crate::workspace::{Workspace, headline, shown};
+use crate::workspace::{Workspace, headline, shell_line};
 
 /// Whether the model is installed and intact.
-pub fn is_there(workspace: &Workspace) -> bool {
+pub fn is_installed(workspace: &Workspace) -> bool {
     Command::new(workspace.binary("kgents"))
         .args(["model", "status"])
         .stdin(Stdio::null())
@@ -19,7 +19,7 @@ pub fn is_there(workspace: &Workspace) -> bool {
 /// Fetch the model if it is not there. What is missing for that, or goes wrong,
 /// is said and no failure: without the model words alone decide.
 pub fn fetch(workspace: &Workspace) {
-    if is_there(workspace) {
+    if is_installed(workspace) {
         return;
     }
     headline("language model (once, into your cache folder)");
@@ -29,7 +29,7 @@ pub fn fetch(workspace: &Workspace) {
         eprintln!(
             "note: it goes on without the model, so requests are routed by words alone; fetch it \
              later with\n  {}",
-            shown(&install)
+            shell_line(&install)
         );
     }
 }

@@ -10,9 +10,9 @@ use anyhow::{Result, bail};
 use crate::workspace::headline;
 
 /// Target of the deciders.
-pub const DECIDERS: &str = "wasm32-unknown-unknown";
+pub const DECIDER_TARGET: &str = "wasm32-unknown-unknown";
 /// Target of the Spin components.
-pub const SPIN: &str = "wasm32-wasip2";
+pub const SPIN_TARGET: &str = "wasm32-wasip2";
 
 /// How long to wait after each try to fetch something; nothing after the last.
 const RETRY_AFTER: [Option<Duration>; 3] = [
@@ -24,7 +24,7 @@ const RETRY_AFTER: [Option<Duration>; 3] = [
 /// Something that is not there.
 struct Missing {
     what: String,
-    mend: String,
+    fix: String,
 }
 
 /// What every build needs: a C compiler and these targets' standard library.
@@ -46,13 +46,13 @@ fn missing(targets: &[&str]) -> Vec<Missing> {
     if !runs("cc", &["--version"]) {
         missing.push(Missing {
             what: "a C compiler (`cc`), for the cryptography".to_owned(),
-            mend: "apt-get install gcc   (or: dnf install gcc, xcode-select --install)".to_owned(),
+            fix: "apt-get install gcc   (or: dnf install gcc, xcode-select --install)".to_owned(),
         });
     }
     for target in absent(targets) {
         missing.push(Missing {
             what: format!("Rust's standard library for {target}"),
-            mend: format!("rustup target add {target}"),
+            fix: format!("rustup target add {target}"),
         });
     }
     missing
@@ -61,11 +61,11 @@ fn missing(targets: &[&str]) -> Vec<Missing> {
 /// The targets whose standard library the toolchain does not have.
 fn absent<'a>(targets: &[&'a str]) -> Vec<&'a str> {
     let libraries = libraries();
-    let is_there = |target: &str| {
+    let is_installed = |target: &str| {
         let folder = libraries.as_ref();
         folder.is_some_and(|folder| folder.join(target).join("lib").is_dir())
     };
-    let absent = targets.iter().filter(|target| !is_there(target));
+    let absent = targets.iter().filter(|target| !is_installed(target));
     absent.copied().collect()
 }
 
@@ -96,8 +96,8 @@ fn report(missing: &[Missing]) -> Result<()> {
         return Ok(());
     }
     let mut text = String::from("this machine lacks");
-    for Missing { what, mend } in missing {
-        text.push_str(&format!("\n  {what}; mend it with\n    {mend}"));
+    for Missing { what, fix } in missing {
+        text.push_str(&format!("\n  {what}; mend it with\n    {fix}"));
     }
     bail!(text)
 }

@@ -9,12 +9,12 @@ use std::thread;
 
 use anyhow::{Context, Result};
 
-use crate::build::{self, DOORS, GUESTS, packages};
-use crate::harness;
+use crate::build::{self, SPIN_COMPONENTS, TEST_GUESTS, packages};
 use crate::model;
 use crate::prerequisites;
-use crate::tally::{Tally, failed_binary};
-use crate::workspace::{Failed, Workspace, headline, shown, step};
+use crate::rustc_wrapper;
+use crate::test_report::{TestReport, failed_binary};
+use crate::workspace::{Failed, Workspace, headline, shell_line, step};
 
 /// Beginnings of skips that CI allows: what needs rights that not every machine
 /// gives, and what no package manager has.
@@ -31,37 +31,37 @@ const SPIN: &str = "KGENTS_SPIN";
 /// # Errors
 /// When a program cannot be started or the machine lacks something.
 pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> Result<ExitCode> {
-    let mut tally = Tally::default();
+    let mut report = TestReport::default();
     let mut repeat = match checks(workspace) {
         Ok(()) => {
-            let mut command = tested(workspace, filter);
+            let mut command = test_command(workspace, filter);
             if let Some(spin) = spin {
                 command.env(SPIN, std::path::absolute(spin)?);
             }
-            tests(workspace, command, &mut tally, |line| println!("{line}"))?
+            run_tests(workspace, command, &mut report, |line| println!("{line}"))?
         }
         Err(error) => {
             let failed: Failed = error.downcast()?;
-            tally.fail_otherwise();
+            report.record_failure();
             Some(failed.repeat)
         }
     };
-    for skip in tally.skipped() {
+    for skip in report.skipped() {
         println!("skipped: {skip}");
     }
-    let missed = unwelcome(tally.skipped());
+    let missed = forbidden_skips(report.skipped());
     if std::env::var_os("CI").is_some() && repeat.is_none() && !missed.is_empty() {
         println!(
             "CI skips nothing that a package manager has: {}",
             missed.join(", ")
         );
-        tally.fail_otherwise();
+        report.record_failure();
         repeat = Some("cargo xtask test".to_owned());
     }
     if let Some(repeat) = &repeat {
         println!("failed; repeat it with\n  {repeat}");
     }
-    println!("{tally}");
+    println!("{report}");
     Ok(match repeat {
         None => ExitCode::SUCCESS,
         Some(_) => ExitCode::FAILURE,
@@ -69,7 +69,7 @@ pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> 
 }
 
 /// Skips that CI does not allow.
-fn unwelcome<'a>(skipped: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+fn forbidden_skips<'a>(skipped: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     skipped
         .filter(|skip| !MAY_SKIP.iter().any(|name| skip.starts_with(name)))
         .collect()
@@ -82,10 +82,10 @@ fn checks(workspace: &Workspace) -> Result<()> {
     // One target for all, though the deciders are built for another: what lints see is
     // the same, and dependencies are read once.
     let mut guests = workspace.cargo("clippy");
-    let target = prerequisites::SPIN;
+    let target = prerequisites::SPIN_TARGET;
     guests.args(["--profile", "guest", "--target", target, "--lib"]);
     guests.args(packages());
-    for (prefix, names) in [("kgents", &DOORS), ("kgents-guest", &GUESTS)] {
+    for (prefix, names) in [("kgents", &SPIN_COMPONENTS), ("kgents-guest", &TEST_GUESTS)] {
         guests.args(
             names
                 .iter()
@@ -100,7 +100,7 @@ fn checks(workspace: &Workspace) -> Result<()> {
     model::fetch(workspace);
     let mut programs = workspace.cargo("test");
     programs.args(TESTS).arg("--no-run");
-    step("test programs", harness::wrap(&mut programs)?)
+    step("test programs", rustc_wrapper::wrap(&mut programs)?)
 }
 
 fn strict(command: &mut Command) -> &mut Command {
@@ -108,7 +108,7 @@ fn strict(command: &mut Command) -> &mut Command {
 }
 
 /// The command that runs all tests, or those whose name contains `filter`.
-fn tested(workspace: &Workspace, filter: Option<&str>) -> Command {
+fn test_command(workspace: &Workspace, filter: Option<&str>) -> Command {
     let mut command = workspace.cargo("test");
     command.args(TESTS).args(["--no-fail-fast", "--"]);
     command.arg("--show-output");
@@ -118,10 +118,10 @@ fn tested(workspace: &Workspace, filter: Option<&str>) -> Command {
 
 /// Run all tests and show what a person should see; the command that repeats the
 /// first failure, if there is one.
-fn tests(
+fn run_tests(
     workspace: &Workspace,
     mut command: Command,
-    tally: &mut Tally,
+    report: &mut TestReport,
     show: impl Fn(&str),
 ) -> Result<Option<String>> {
     headline("tests");
@@ -129,44 +129,44 @@ fn tests(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .with_context(|| format!("cannot start `{}`", shown(&command)))?;
-    let narrated = child
+        .with_context(|| format!("cannot start `{}`", shell_line(&command)))?;
+    let forwarder = child
         .stderr
         .take()
-        .map(|pipe| thread::spawn(|| narrate(pipe)));
+        .map(|pipe| thread::spawn(|| forward_stderr(pipe)));
     if let Some(pipe) = child.stdout.take() {
         for line in lines(pipe) {
-            if tally.read(&line) {
+            if report.read(&line) {
                 show(&line);
             }
         }
     }
-    let binaries = narrated
+    let binaries = forwarder
         .and_then(|thread| thread.join().ok())
         .unwrap_or_default();
-    if child.wait()?.success() && !tally.has_failed() {
+    if child.wait()?.success() && !report.has_failed() {
         return Ok(None);
     }
-    let repeat = match tally.first_failure(&binaries) {
-        Some((binary, test)) => again(workspace, binary, test),
-        None => shown(&command),
+    let repeat = match report.first_failure(&binaries) {
+        Some((binary, test)) => repeat_command(workspace, binary, test),
+        None => shell_line(&command),
     };
-    tally.fail_otherwise();
+    report.record_failure();
     Ok(Some(repeat))
 }
 
 /// The command for one binary, or one test of it.
-fn again(workspace: &Workspace, binary: &str, test: Option<&str>) -> String {
+fn repeat_command(workspace: &Workspace, binary: &str, test: Option<&str>) -> String {
     let mut command = workspace.cargo("test");
     command.arg("--release").args(binary.split_whitespace());
     if let Some(test) = test {
         command.args(["--", test]);
     }
-    shown(&command)
+    shell_line(&command)
 }
 
 /// Pass on what cargo says; collect the binaries that failed.
-fn narrate(pipe: impl Read) -> Vec<String> {
+fn forward_stderr(pipe: impl Read) -> Vec<String> {
     let mut binaries = Vec::new();
     for line in lines(pipe) {
         binaries.extend(failed_binary(&line).map(str::to_owned));
@@ -184,7 +184,7 @@ fn lines(pipe: impl Read) -> impl Iterator<Item = String> {
 }
 
 #[cfg(test)]
-mod unit {
+mod tests {
     use std::fs;
 
     use super::*;
@@ -208,7 +208,10 @@ mod unit {
     #[test]
     fn ci_allows_only_the_skips_that_it_knows() {
         let skipped = ["full-disk: no right to mount", "model: not installed"];
-        assert_eq!(unwelcome(skipped.into_iter()), ["model: not installed"]);
+        assert_eq!(
+            forbidden_skips(skipped.into_iter()),
+            ["model: not installed"]
+        );
     }
 
     #[test]
@@ -218,54 +221,69 @@ mod unit {
              #[test] fn broken() { assert!(false) }
              #[test] fn absent() { println!(\"skipped: kind: not installed\") }",
         );
-        let mut tally = Tally::default();
-        let repeat = tests(&workspace, tested(&workspace, None), &mut tally, |_| {})
-            .unwrap()
-            .unwrap();
+        let mut report = TestReport::default();
+        let repeat = run_tests(
+            &workspace,
+            test_command(&workspace, None),
+            &mut report,
+            |_| {},
+        )
+        .unwrap()
+        .unwrap();
         assert!(
             repeat.ends_with("cargo test --locked --release --lib -- broken"),
             "{repeat}"
         );
-        assert_eq!(tally.to_string(), "1 passed, 1 failed, 1 skipped");
-        let skipped: Vec<_> = tally.skipped().collect();
+        assert_eq!(report.to_string(), "1 passed, 1 failed, 1 skipped");
+        let skipped: Vec<_> = report.skipped().collect();
         assert_eq!(skipped, ["kind: not installed"]);
     }
 
     #[test]
     fn a_test_binary_that_dies_is_a_failure_to_repeat() {
         let (_folder, workspace) = project("#[test] fn dies() { std::process::abort() }");
-        let mut tally = Tally::default();
-        let repeat = tests(&workspace, tested(&workspace, None), &mut tally, |_| {})
-            .unwrap()
-            .unwrap();
+        let mut report = TestReport::default();
+        let repeat = run_tests(
+            &workspace,
+            test_command(&workspace, None),
+            &mut report,
+            |_| {},
+        )
+        .unwrap()
+        .unwrap();
         assert!(repeat.ends_with("--release --lib"), "{repeat}");
-        assert_eq!(tally.to_string(), "0 passed, 1 failed, 0 skipped");
+        assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
     }
 
     #[test]
     fn tests_that_do_not_compile_are_a_failure_to_repeat() {
         let (_folder, workspace) = project("#[test] fn wrong() { missing() }");
-        let mut tally = Tally::default();
-        let repeat = tests(&workspace, tested(&workspace, None), &mut tally, |_| {})
-            .unwrap()
-            .unwrap();
+        let mut report = TestReport::default();
+        let repeat = run_tests(
+            &workspace,
+            test_command(&workspace, None),
+            &mut report,
+            |_| {},
+        )
+        .unwrap()
+        .unwrap();
         assert!(repeat.contains("cargo test"), "{repeat}");
-        assert_eq!(tally.to_string(), "0 passed, 1 failed, 0 skipped");
+        assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
     }
 
     #[test]
     fn a_filter_chooses_tests_by_name() {
         let (_folder, workspace) =
             project("#[test] fn fine() {} #[test] fn broken() { assert!(false) }");
-        let mut tally = Tally::default();
-        let repeat = tests(
+        let mut report = TestReport::default();
+        let repeat = run_tests(
             &workspace,
-            tested(&workspace, Some("fine")),
-            &mut tally,
+            test_command(&workspace, Some("fine")),
+            &mut report,
             |_| {},
         )
         .unwrap();
         assert_eq!(repeat, None);
-        assert_eq!(tally.to_string(), "1 passed, 0 failed, 0 skipped");
+        assert_eq!(report.to_string(), "1 passed, 0 failed, 0 skipped");
     }
 }

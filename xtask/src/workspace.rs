@@ -98,12 +98,12 @@ pub fn step(title: &str, command: &mut Command) -> Result<()> {
     headline(title);
     let status = command
         .status()
-        .with_context(|| format!("cannot start `{}`", shown(command)))?;
+        .with_context(|| format!("cannot start `{}`", shell_line(command)))?;
     if status.success() {
         return Ok(());
     }
     Err(Failed {
-        repeat: shown(command),
+        repeat: shell_line(command),
     }
     .into())
 }
@@ -114,7 +114,7 @@ pub fn headline(title: &str) {
 }
 
 /// The command as one would type it, with the environment it was given.
-pub fn shown(command: &Command) -> String {
+pub fn shell_line(command: &Command) -> String {
     let mut words = Vec::new();
     for (name, value) in command.get_envs() {
         if let Some(value) = value {
@@ -151,7 +151,7 @@ mod tests {
         command.args(["test", "-p", "a", "it's here", ""]);
         command.env("COMPONENTS", "/a b");
         assert_eq!(
-            shown(&command),
+            shell_line(&command),
             r"COMPONENTS='/a b' cargo test -p a 'it'\''s here' ''"
         );
     }

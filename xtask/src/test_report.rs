@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// What has been read so far.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct TestReport {
     passed: usize,
     failed: usize,
     ignored: usize,
@@ -29,7 +29,7 @@ pub struct Tally {
     current: String,
 }
 
-impl Tally {
+impl TestReport {
     /// Read one line of the test runner. True when a person should see it: the
     /// output of successful tests is not for them.
     pub fn read(&mut self, line: &str) -> bool {
@@ -84,7 +84,7 @@ impl Tally {
 
     /// Count a failure that no test stands for: a step before the tests, or a
     /// binary that died.
-    pub fn fail_otherwise(&mut self) {
+    pub fn record_failure(&mut self) {
         self.failed = self.failed.max(1);
     }
 
@@ -111,7 +111,7 @@ impl Tally {
     }
 }
 
-impl std::fmt::Display for Tally {
+impl std::fmt::Display for TestReport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let passed = self.passed.saturating_sub(self.skipped_tests);
         let skipped = self.skipped_tests + self.ignored;
@@ -180,19 +180,19 @@ successes:
 test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s
 ";
 
-    fn read(text: &str) -> (Tally, Vec<&str>) {
-        let mut tally = Tally::default();
-        let seen = text.lines().filter(|line| tally.read(line)).collect();
-        (tally, seen)
+    fn read(text: &str) -> (TestReport, Vec<&str>) {
+        let mut report = TestReport::default();
+        let seen = text.lines().filter(|line| report.read(line)).collect();
+        (report, seen)
     }
 
     #[test]
     fn results_of_all_binaries_are_summed_and_a_skip_is_not_a_pass() {
-        let (tally, _) = read(MIXED);
-        assert_eq!(tally.to_string(), "2 passed, 1 failed, 2 skipped");
-        let skipped: Vec<_> = tally.skipped().collect();
+        let (report, _) = read(MIXED);
+        assert_eq!(report.to_string(), "2 passed, 1 failed, 2 skipped");
+        let skipped: Vec<_> = report.skipped().collect();
         assert_eq!(skipped, ["kind: not installed", "kubectl: not installed"]);
-        assert!(tally.has_failed());
+        assert!(report.has_failed());
     }
 
     #[test]
@@ -211,24 +211,24 @@ test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
 
     #[test]
     fn the_first_failure_names_binary_and_test_when_they_surely_belong_together() {
-        let (tally, _) = read(MIXED);
+        let (report, _) = read(MIXED);
         let one = ["-p a --lib".to_owned()];
         assert_eq!(
-            tally.first_failure(&one),
+            report.first_failure(&one),
             Some(("-p a --lib", Some("a_dog_sleeps")))
         );
         // A second binary died without a result: which was first is unknown.
         let two = ["-p b --lib".to_owned(), "-p a --lib".to_owned()];
-        assert_eq!(tally.first_failure(&two), Some(("-p b --lib", None)));
-        assert_eq!(tally.first_failure(&[]), None);
+        assert_eq!(report.first_failure(&two), Some(("-p b --lib", None)));
+        assert_eq!(report.first_failure(&[]), None);
     }
 
     #[test]
     fn a_binary_that_died_is_a_failure() {
-        let (mut tally, _) = read("running 1 test\n");
-        assert!(!tally.has_failed());
-        tally.fail_otherwise();
-        assert_eq!(tally.to_string(), "0 passed, 1 failed, 0 skipped");
+        let (mut report, _) = read("running 1 test\n");
+        assert!(!report.has_failed());
+        report.record_failure();
+        assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
     }
 
     #[test]

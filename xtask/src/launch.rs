@@ -5,7 +5,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
 
-use crate::workspace::{Workspace, shown};
+use crate::workspace::{Workspace, shell_line};
 use crate::{build, model};
 
 /// Build and start the mesh.
@@ -15,7 +15,7 @@ use crate::{build, model};
 pub fn run(workspace: &Workspace, arguments: &[String]) -> Result<ExitCode> {
     build::run(workspace)?;
     model::fetch(workspace);
-    hand_over(workspace, "up", arguments)
+    exec_kgents(workspace, "up", arguments)
 }
 
 /// Replace this process by `kgents SUBCOMMAND`, so that signals and the exit
@@ -23,28 +23,28 @@ pub fn run(workspace: &Workspace, arguments: &[String]) -> Result<ExitCode> {
 ///
 /// # Errors
 /// When it cannot be started.
-pub fn hand_over<S: AsRef<OsStr>>(
+pub fn exec_kgents<S: AsRef<OsStr>>(
     workspace: &Workspace,
     subcommand: &str,
     arguments: &[S],
 ) -> Result<ExitCode> {
     let mut command = Command::new(workspace.binary("kgents"));
     command.arg(subcommand).args(arguments);
-    become_it(command)
+    exec(command)
 }
 
 #[cfg(unix)]
-fn become_it(mut command: Command) -> Result<ExitCode> {
+fn exec(mut command: Command) -> Result<ExitCode> {
     use std::os::unix::process::CommandExt;
     let error = command.exec();
-    Err(error).with_context(|| format!("cannot start `{}`", shown(&command)))
+    Err(error).with_context(|| format!("cannot start `{}`", shell_line(&command)))
 }
 
 #[cfg(not(unix))]
-fn become_it(mut command: Command) -> Result<ExitCode> {
+fn exec(mut command: Command) -> Result<ExitCode> {
     let status = command
         .status()
-        .with_context(|| format!("cannot start `{}`", shown(&command)))?;
+        .with_context(|| format!("cannot start `{}`", shell_line(&command)))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
 }

@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result};
 
 /// Set where this program is called in place of the compiler.
-const MARK: &str = "KGENTS_WRAPS_RUSTC";
+const WRAPPER_MODE: &str = "KGENTS_WRAPS_RUSTC";
 const WRAPPER: &str = "RUSTC_WRAPPER";
 
 /// Packages whose tests compute for long, or are about what the optimiser makes of the code.
@@ -32,12 +32,12 @@ pub fn wrap(cargo: &mut Command) -> Result<&mut Command> {
         return Ok(cargo);
     }
     let this = env::current_exe().context("this program does not know where it lies")?;
-    Ok(cargo.env(WRAPPER, this).env(MARK, "1"))
+    Ok(cargo.env(WRAPPER, this).env(WRAPPER_MODE, "1"))
 }
 
 /// Runs the compiler, if that is what this program was called for.
 pub fn compile() -> Option<Result<ExitCode>> {
-    env::var_os(MARK)?;
+    env::var_os(WRAPPER_MODE)?;
     let mut words = env::args_os().skip(1);
     let mut rustc = Command::new(words.next()?);
     let package = env::var("CARGO_PKG_NAME").unwrap_or_default();
