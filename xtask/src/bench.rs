@@ -1,4 +1,4 @@
-//! `bench`: build, then run the measurements (`tests/bench`).
+//! `bench`: build, then run the benchmarks (`tests/bench`).
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -17,13 +17,13 @@ const CEL: &str = "tests/bench/cel/Cargo.toml";
 /// What is measured and how it is told.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Measure only this; without it, everything.
+    /// Run only this benchmark; default: all.
     #[arg(value_parser = ["hop", "start", "memory", "deciders", "codecs", "encoder", "search", "routing", "reflex", "audit", "spin"])]
     subject: Option<String>,
-    /// Rough figures, all together in about a minute.
+    /// Take rough measurements, about a minute in total.
     #[arg(long)]
     quick: bool,
-    /// Folder with the lines of CLINC150 (train.jsonl, validation.jsonl, test.jsonl),
+    /// Folder with the CLINC150 data set (train.jsonl, validation.jsonl, test.jsonl),
     /// for `routing`.
     #[arg(long, value_name = "DIR")]
     clinc150: Option<PathBuf>,
@@ -37,18 +37,16 @@ pub struct Arguments {
 /// # Errors
 /// When it does not build, or a measurement failed.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
-    build::with_guests(workspace)?;
-    let mut programs = workspace.cargo("build");
-    // Named like the other steps, so that dependencies are compiled once.
-    programs.args(["--release", "--workspace", "--bin", "kgents"]);
-    programs.args(["--example", EXAMPLE]);
-    step("binary and measurements", &mut programs)?;
+    build::components(workspace, build::Scope::Tests)?;
+    let mut programs = workspace.cargo_release("build");
+    programs.args(["--bin", "kgents", "--example", EXAMPLE]);
+    step("binary and benchmarks", &mut programs)?;
     let mut measurement = Command::new(workspace.example(EXAMPLE));
     if arguments.subject.as_deref() == Some("reflex") {
         let folder = workspace.target.join("bench-cel");
         let mut interpreter = workspace.cargo("build");
         interpreter.args(["--release", "--manifest-path", CEL, "--target-dir"]);
-        step("interpreter of CEL", interpreter.arg(&folder))?;
+        step("CEL interpreter", interpreter.arg(&folder))?;
         let program = folder.join("release").join("kgents-bench-cel");
         measurement.env("KGENTS_BENCH_CEL", program);
     }

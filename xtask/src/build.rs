@@ -1,9 +1,8 @@
-//! `build`: the deciders as core modules, wrapped as components and precompiled;
-//! the Spin components, which the compiler makes whole; the reflexes; then the binary,
-//! with deciders and reflexes inside. What is unchanged is not built again.
+//! `build`: compiles the WebAssembly components, precompiles them to machine code, then builds
+//! the binary that embeds them. Unchanged files are not rewritten.
 //!
-//! WebAssembly and native code are compiled side by side: linking the policy decider
-//! takes a minute of one core, and cargo locks a folder for each target.
+//! WebAssembly and native code are compiled concurrently: Cedar keeps one core busy for
+//! minutes, and cargo locks one folder per profile.
 
 use std::fs;
 use std::path::Path;
@@ -15,132 +14,161 @@ use wit_component::ComponentEncoder;
 
 use crate::faces;
 use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
-use crate::workspace::{Workspace, headline, step};
+use crate::workspace::{Workspace, headline, read, step, write};
 
 /// The five deciders: names of their folders, worlds and components.
-pub const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
-/// The Spin components of `spin.toml`: names of their folders and components.
-pub const SPIN_COMPONENTS: [&str; 2] = ["gateway", "decide"];
-/// Folder of the rules that are shipped, and of what is made of them.
+const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
+/// The Spin components of `spin.toml`: package, and file under `target/components`.
+const SPIN_COMPONENTS: [(&str, &str); 2] = [
+    ("kgents-gateway", "gateway.wasm"),
+    ("kgents-decide", "decide.wasm"),
+];
+/// Spin components that only tests and benchmarks run, in the same form.
+const TEST_GUESTS: [(&str, &str); 2] = [
+    ("kgents-guest-hello", "guests/hello.wasm"),
+    ("kgents-guest-hostile", "guests/hostile.wasm"),
+];
+/// Folder of the shipped rules, both in the checkout and under `target/components`.
 const REFLEXES: &str = "reflexes";
-/// Small Spin components that only tests and measurements run.
-pub const TEST_GUESTS: [&str; 2] = ["hello", "hostile"];
 
-/// Build everything.
+/// Which components to build. Each scope includes the one before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// What the binary embeds: deciders, faces and shipped reflexes.
+    Embedded,
+    /// The components of `spin.toml`.
+    Spin,
+    /// The guests of tests and benchmarks.
+    Tests,
+}
+
+impl Scope {
+    fn spin_components(self) -> Vec<(&'static str, &'static str)> {
+        match self {
+            Self::Embedded => Vec::new(),
+            Self::Spin => SPIN_COMPONENTS.to_vec(),
+            Self::Tests => [SPIN_COMPONENTS, TEST_GUESTS].concat(),
+        }
+    }
+}
+
+/// Builds the components of `scope`, then `target/release/kgents`.
 ///
 /// # Errors
-/// What the machine lacks, or the first step that failed.
-pub fn run(workspace: &Workspace) -> Result<()> {
-    beside(workspace, Native::Libraries, || guests(workspace, &[]))?;
+/// A missing prerequisite, or the first step that failed.
+pub fn run(workspace: &Workspace, scope: Scope) -> Result<()> {
+    components(workspace, scope)?;
     binary(workspace)
 }
 
-/// What `spin.toml` and the binary are made of, in `target/components`.
+/// Builds the components of `scope` into `target/components`.
 ///
 /// # Errors
-/// What the machine lacks, or the first step that failed.
-pub fn components(workspace: &Workspace) -> Result<()> {
-    beside(workspace, Native::Precompiler, || guests(workspace, &[]))
+/// A missing prerequisite, or the first step that failed.
+pub fn components(workspace: &Workspace, scope: Scope) -> Result<()> {
+    build_components(workspace, scope, "release")
 }
 
-/// The same with what only tests and measurements run, in
-/// `target/components/guests`, and the libraries of the host.
+/// Builds the embedded components for the build script of `kgents`. Its target folder shares
+/// nothing with the build that waits for it, so the native tools are left unoptimised.
 ///
 /// # Errors
-/// What the machine lacks, or the first step that failed.
-pub fn with_guests(workspace: &Workspace) -> Result<()> {
-    beside(workspace, Native::Libraries, || {
-        guests(workspace, &TEST_GUESTS)
-    })
+/// A missing prerequisite, or the first step that failed.
+pub fn bootstrap(workspace: &Workspace) -> Result<()> {
+    build_components(workspace, Scope::Embedded, "bootstrap")
 }
 
-/// What is compiled natively beside the WebAssembly.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Native {
-    /// What makes machine code of the deciders.
-    Precompiler,
-    /// That, and all libraries.
-    Libraries,
+/// Builds `target/release/kgents`. The embedded components must exist.
+///
+/// # Errors
+/// When it does not build.
+pub fn binary(workspace: &Workspace) -> Result<()> {
+    step(
+        "binary",
+        workspace.cargo_release("build").args(["--bin", "kgents"]),
+    )?;
+    println!("{}", workspace.binary("kgents").display());
+    Ok(())
 }
 
-/// Compile natively and for WebAssembly at the same time, then make machine code.
-fn beside(
-    workspace: &Workspace,
-    native: Native,
-    guests: impl FnOnce() -> Result<()>,
-) -> Result<()> {
-    prerequisites::build(&[DECIDER_TARGET, SPIN_TARGET])?;
-    // The whole workspace is named, so that dependencies have the same features
-    // in every step and are compiled once.
-    let mut compile = workspace.cargo("build");
-    compile.args(["--release", "--workspace"]);
-    compile.args(["--bin", "precompile", "--bin", "reflexes"]);
-    if native == Native::Libraries {
-        compile.arg("--lib");
+/// Builds `target/release/kgents-sidecar` for shipping. It is selected alone, because the
+/// features of the whole workspace would link Cranelift into it.
+///
+/// # Errors
+/// A missing prerequisite, or the first step that failed.
+pub fn sidecar(workspace: &Workspace) -> Result<()> {
+    components(workspace, Scope::Embedded)?;
+    let mut build = workspace.cargo("build");
+    step("sidecar", build.args(["--release", "-p", "kgents-sidecar"]))?;
+    println!("{}", workspace.binary("kgents-sidecar").display());
+    Ok(())
+}
+
+/// `cargo SUBCOMMAND` for the crates that are built as core modules: the deciders and the face
+/// of reflexes. Builds and lints select the same packages, so they share proc macros and the
+/// output of build scripts.
+pub fn cargo_deciders(workspace: &Workspace, subcommand: &str) -> Command {
+    let mut command = workspace.cargo(subcommand);
+    command.args(["--profile", "guest", "--target", DECIDER_TARGET, "--lib"]);
+    for name in DECIDERS.into_iter().chain(["reflexes"]) {
+        command.args(["-p", &format!("kgents-{name}")]);
     }
-    thread::scope(|scope| {
-        let compiling = scope.spawn(move || step("native code", &mut compile));
-        let guests = guests();
-        let compiled = compiling.join();
-        guests?;
-        compiled.unwrap_or_else(|_| bail!("a thread of the build panicked"))
+    command
+}
+
+/// `cargo SUBCOMMAND` for the Spin components of `scope`.
+pub fn cargo_spin(workspace: &Workspace, subcommand: &str, scope: Scope) -> Command {
+    let mut command = workspace.cargo(subcommand);
+    command.args(["--profile", "guest", "--target", SPIN_TARGET, "--lib"]);
+    for (package, _) in scope.spin_components() {
+        command.args(["-p", package]);
+    }
+    command
+}
+
+fn build_components(workspace: &Workspace, scope: Scope, tools_profile: &str) -> Result<()> {
+    prerequisites::ensure(match scope {
+        Scope::Embedded => &[DECIDER_TARGET],
+        Scope::Spin | Scope::Tests => &[DECIDER_TARGET, SPIN_TARGET],
     })?;
-    let mut precompile = Command::new(workspace.binary("precompile"));
-    step("machine code", precompile.arg(&workspace.components))?;
-    let mut reflexes = Command::new(workspace.binary("reflexes"));
-    let (from, to) = (REFLEXES, workspace.components.join(REFLEXES));
+    // INVARIANT: `--workspace` gives wasmtime the features that it has in the binary, which
+    // would otherwise refuse the machine code.
+    let mut tools = workspace.cargo("build");
+    tools.args(["--profile", tools_profile, "--workspace"]);
+    tools.args(["--bin", "precompile", "--bin", "reflexes"]);
+    thread::scope(|threads| {
+        let native = threads.spawn(move || step("native tools", &mut tools));
+        let wasm = deciders(workspace).and_then(|()| spin_components(workspace, scope));
+        let native = native.join();
+        wasm?;
+        native.unwrap_or_else(|_| bail!("a build thread panicked"))
+    })?;
+    let tool = |name| Command::new(workspace.program(tools_profile, name));
+    step(
+        "machine code",
+        tool("precompile").arg(&workspace.components),
+    )?;
+    let mut reflexes = tool("reflexes");
+    reflexes.current_dir(&workspace.root).arg(REFLEXES);
     step(
         "reflexes",
-        reflexes.current_dir(&workspace.root).arg(from).arg(to),
+        reflexes.arg(workspace.components.join(REFLEXES)),
     )
 }
 
-/// All WebAssembly: deciders, Spin components, and those `of_tests`.
-fn guests(workspace: &Workspace, of_tests: &[&str]) -> Result<()> {
-    deciders(workspace)?;
-    let folder = &workspace.components;
-    spin(
-        workspace,
-        "spin components",
-        &SPIN_COMPONENTS,
-        "kgents",
-        folder,
-    )?;
-    if of_tests.is_empty() {
+/// The compiler emits whole components for this target, so they are only copied.
+fn spin_components(workspace: &Workspace, scope: Scope) -> Result<()> {
+    if scope == Scope::Embedded {
         return Ok(());
     }
-    let folder = folder.join("guests");
-    spin(
-        workspace,
-        "guests of tests",
-        of_tests,
-        "kgents-guest",
-        &folder,
-    )
-}
-
-/// Components that the compiler makes whole: `FOLDER/NAME.wasm` from the package
-/// `PREFIX-NAME`.
-fn spin(
-    workspace: &Workspace,
-    title: &str,
-    names: &[&str],
-    prefix: &str,
-    folder: &Path,
-) -> Result<()> {
-    let mut command = workspace.cargo("build");
-    command.args(["--profile", "guest", "--target", SPIN_TARGET, "--lib"]);
-    for name in names {
-        command.args(["-p", &format!("{prefix}-{name}")]);
-    }
-    step(title, &mut command)?;
-    make(folder)?;
+    step(
+        "spin components",
+        &mut cargo_spin(workspace, "build", scope),
+    )?;
     let built = workspace.target.join(SPIN_TARGET).join("guest");
-    for name in names {
-        let file = format!("{prefix}_{name}.wasm").replace('-', "_");
-        let from = built.join(file);
-        let bytes = fs::read(&from).with_context(|| format!("cannot read `{}`", from.display()))?;
-        write(&folder.join(format!("{name}.wasm")), &bytes)?;
+    for (package, file) in scope.spin_components() {
+        let bytes = read(&built.join(format!("{}.wasm", package.replace('-', "_"))))?;
+        write_if_changed(&workspace.components.join(file), &bytes)?;
     }
     Ok(())
 }
@@ -148,13 +176,8 @@ fn spin(
 /// The deciders: `target/components/NAME.wasm`; and the HTTP faces of reflexes,
 /// `reflexes.faces`, whose module is built the same way.
 fn deciders(workspace: &Workspace) -> Result<()> {
-    let mut modules = workspace.cargo("build");
-    modules.args(["--profile", "guest", "--target", DECIDER_TARGET, "--lib"]);
-    modules.args(packages());
-    step("deciders", &mut modules)?;
-
+    step("deciders", &mut cargo_deciders(workspace, "build"))?;
     headline("components");
-    make(&workspace.components)?;
     let modules = workspace.target.join(DECIDER_TARGET).join("guest");
     for name in DECIDERS {
         wrap(
@@ -165,66 +188,36 @@ fn deciders(workspace: &Workspace) -> Result<()> {
     reflex_faces(workspace, &modules.join("kgents_reflexes.wasm"))
 }
 
-/// The HTTP faces of reflexes, from their module, unless they are newer than all that they
-/// are made of.
+/// Packs the HTTP faces of reflexes, unless the packed file is newer than all of its inputs.
 fn reflex_faces(workspace: &Workspace, module: &Path) -> Result<()> {
     let wit = workspace.root.join("wit/reflex/reflex.wit");
     let faces = workspace.components.join("reflexes.faces");
-    let written = |path: &Path| fs::metadata(path).and_then(|about| about.modified());
-    let this = std::env::current_exe().context("this program does not know where it lies")?;
-    if let Ok(made) = written(&faces)
-        && [module, &wit, &this]
+    let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified());
+    let xtask = std::env::current_exe().context("cannot find the path of xtask")?;
+    if let Ok(packed) = modified(&faces)
+        && [module, &wit, &xtask]
             .into_iter()
-            .all(|from| written(from).is_ok_and(|at| at < made))
+            .all(|input| modified(input).is_ok_and(|at| at < packed))
     {
         return Ok(());
     }
-    let cannot = |path: &Path| format!("cannot read `{}`", path.display());
-    let text = fs::read_to_string(&wit).with_context(|| cannot(&wit))?;
-    let bytes = fs::read(module).with_context(|| cannot(module))?;
-    let packed = faces::pack(&bytes, &text)?;
-    fs::write(&faces, packed).with_context(|| format!("cannot write `{}`", faces.display()))
+    let wit = String::from_utf8(read(&wit)?).context("`reflex.wit` is not UTF-8")?;
+    write(&faces, &faces::pack(&read(module)?, &wit)?)
 }
 
-/// `target/release/kgents`, with the deciders inside.
-///
-/// # Errors
-/// When it does not build.
-pub fn binary(workspace: &Workspace) -> Result<()> {
-    let mut binary = workspace.cargo("build");
-    binary.args(["--release", "--workspace", "--bin", "kgents"]);
-    step("binary", &mut binary)?;
-    println!("{}", workspace.binary("kgents").display());
-    Ok(())
-}
-
-fn make(folder: &Path) -> Result<()> {
-    fs::create_dir_all(folder).with_context(|| format!("cannot make `{}`", folder.display()))
-}
-
-/// `-p` for each crate that is built as a core module: the deciders', and the face of
-/// reflexes.
-pub fn packages() -> impl Iterator<Item = String> {
-    DECIDERS
-        .into_iter()
-        .chain(["reflexes"])
-        .flat_map(|name| ["-p".to_owned(), format!("kgents-{name}")])
-}
-
-/// Wrap a core module as a component, validated.
+/// Wraps a core module as a component and validates it.
 fn wrap(module: &Path, component: &Path) -> Result<()> {
-    let bytes = fs::read(module).with_context(|| format!("cannot read `{}`", module.display()))?;
-    let encoded = encode(&bytes)
-        .with_context(|| format!("`{}` cannot be made a component", module.display()))?;
-    write(component, &encoded)
+    let encoded = encode(&read(module)?)
+        .with_context(|| format!("cannot wrap `{}` as a component", module.display()))?;
+    write_if_changed(component, &encoded)
 }
 
-/// Writes only what changed, so that what embeds it is not built again for nothing.
-fn write(component: &Path, bytes: &[u8]) -> Result<()> {
-    if fs::read(component).is_ok_and(|current| current == bytes) {
+/// A new modification time would rebuild the binary that embeds the file.
+fn write_if_changed(path: &Path, bytes: &[u8]) -> Result<()> {
+    if fs::read(path).is_ok_and(|current| current == bytes) {
         return Ok(());
     }
-    fs::write(component, bytes).with_context(|| format!("cannot write `{}`", component.display()))
+    write(path, bytes)
 }
 
 fn encode(module: &[u8]) -> Result<Vec<u8>> {
@@ -259,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_module_is_named() {
+    fn the_error_names_an_invalid_module() {
         let folder = tempfile::tempdir().unwrap();
         let module = folder.path().join("broken.wasm");
         fs::write(&module, b"not wasm").unwrap();

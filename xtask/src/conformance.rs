@@ -1,4 +1,4 @@
-//! `conformance`: build, then run test suites that others wrote, directly and
+//! `conformance`: build, then run third-party test suites, directly and
 //! through a mesh (`tests/conformance`).
 
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ const EXAMPLE: &str = "conformance";
 /// Which suites, and where those are that no package registry has.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Only these; without any, all that can run here.
+    /// Run only these suites; default: all that can run on this machine.
     #[arg(value_parser = ["a2a", "clients", "mcp"])]
     suites: Vec<String>,
     /// A checkout of the A2A TCK (a2aproject/a2a-tck, branch 1.0-dev).
@@ -32,11 +32,9 @@ pub struct Arguments {
 /// # Errors
 /// When it does not build, or the mesh lost what holds without it.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
-    build::with_guests(workspace)?;
-    let mut programs = workspace.cargo("build");
-    // Named like the other steps, so that dependencies are compiled once.
-    programs.args(["--release", "--workspace", "--bin", "kgents"]);
-    programs.args(["--example", EXAMPLE]);
+    build::components(workspace, build::Scope::Tests)?;
+    let mut programs = workspace.cargo_release("build");
+    programs.args(["--bin", "kgents", "--example", EXAMPLE]);
     step("binary and suites", &mut programs)?;
     let mut suites = Command::new(workspace.example(EXAMPLE));
     suites.args(&arguments.suites);

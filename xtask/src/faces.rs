@@ -1,7 +1,7 @@
-//! The HTTP face of reflexes (`components/reflexes`) as components: one that imports one
-//! reflex, one that imports two, and so on, in one file. An application of reflexes gets the
-//! one that fits (`host/reflex/src/spin`), so nobody needs a compiler or a library to make
-//! one, and each has been checked here.
+//! Builds the HTTP front end ("face") of reflexes, `components/reflexes`, as 31 components
+//! packed in one file: the first imports one reflex, the second two, and so on. A reflex
+//! application takes the one that fits, so creating one needs no compiler or library, and
+//! every variant is validated here.
 //!
 //! Spin's composer takes one dependency of a package, so each import has a package of its
 //! own: `reflex:n01/react`, `reflex:n02/react`. The module knows one import,
@@ -52,14 +52,14 @@ pub fn pack(module: &[u8], wit: &str) -> Result<Vec<u8>> {
     let mut first = None;
     for count in 1..=REFLEXES_MAX {
         let face = face(module, &packages, count)
-            .with_context(|| format!("the face of {count} reflexes cannot be made"))?;
+            .with_context(|| format!("cannot build the face for {count} reflexes"))?;
         let (before, inner, after) = split(&face)?;
         match &first {
             None => {
                 add(&mut packed, inner)?;
                 first = Some(inner.to_vec());
             }
-            Some(first) => ensure!(first == inner, "the faces differ in their module"),
+            Some(first) => ensure!(first == inner, "the faces contain different core modules"),
         }
         add(&mut packed, before)?;
         add(&mut packed, after)?;
@@ -83,14 +83,14 @@ fn split(component: &[u8]) -> Result<(&[u8], &[u8], &[u8])> {
         let end = end(component, begin + 1)?;
         let (head, after) = component
             .split_at_checked(end)
-            .context("a section is cut off")?;
+            .context("truncated section")?;
         if *id == MODULE {
             let (before, module) = head.split_at(begin);
             return Ok((before, module, after));
         }
         begin = end;
     }
-    bail!("there is no module in it")
+    bail!("the component contains no core module")
 }
 
 /// Where the section ends whose length, in LEB128, begins here.
@@ -102,7 +102,7 @@ fn end(bytes: &[u8], begin: usize) -> Result<usize> {
             return Ok(place + 1 + length);
         }
     }
-    bail!("a length does not end")
+    bail!("invalid LEB128 section length")
 }
 
 /// The face for so many reflexes.
@@ -163,14 +163,14 @@ fn switch(packages: &Resolve, count: usize) -> Result<Vec<u8>> {
     }
     code.end().unreachable().end();
     // What a reflex answers is put where the module itself would have put it.
-    let mut room = Function::new([]);
-    let mut code = room.instructions();
+    let mut allocate = Function::new([]);
+    let mut code = allocate.instructions();
     for argument in 0..4 {
         code.local_get(argument);
     }
     code.call(realloc).end();
     let mut bodies = CodeSection::new();
-    bodies.function(&react).function(&room);
+    bodies.function(&react).function(&allocate);
 
     let mut module = Module::new();
     module

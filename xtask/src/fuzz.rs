@@ -1,12 +1,12 @@
-//! `fuzz`: a parser under libFuzzer, or the property tests with many more cases.
+//! `fuzz`: runs a parser under libFuzzer, or the property tests with many more cases.
 
 use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode};
 
 use anyhow::{Result, bail};
 
 use crate::build;
-use crate::workspace::{Workspace, step};
+use crate::workspace::{Workspace, step, succeeds};
 
 /// Cases per property, unless told otherwise: some minutes in all.
 pub const CASES: u32 = 20_000;
@@ -18,14 +18,14 @@ const INPUT_BYTES_MAX: usize = 8192;
 /// What is fuzzed, and how much.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// A parser, by the name of its folder in fuzz/seeds: libFuzzer makes up
+    /// A parser, by the name of its folder in fuzz/seeds: libFuzzer generates
     /// inputs for it. Needs a nightly toolchain and `cargo install cargo-fuzz`.
     #[arg(conflicts_with_all = ["package", "cases"])]
     parser: Option<String>,
-    /// Inputs for the parser.
+    /// Number of inputs for the parser.
     #[arg(long, default_value_t = INPUTS)]
     inputs: u64,
-    /// Without a parser: the property tests of this crate, of all without it.
+    /// Without a parser: run only the property tests of this crate; default: all crates.
     #[arg(long)]
     package: Option<String>,
     /// Cases per property; `test` runs 256.
@@ -52,15 +52,13 @@ fn libfuzzer(workspace: &Workspace, parser: &str, inputs: u64) -> Result<()> {
     let fuzz = workspace.root.join("fuzz");
     let seeds = fuzz.join("seeds").join(parser);
     if !seeds.is_dir() {
-        bail!("`{parser}` is no parser; there are: {}", parsers(&fuzz));
+        bail!(
+            "unknown parser `{parser}`; expected one of: {}",
+            parsers(&fuzz)
+        );
     }
-    let there = Command::new("cargo")
-        .args(["fuzz", "--version"])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    if !there.is_ok_and(|status| status.success()) {
-        bail!("cargo-fuzz is missing; mend it with\n  cargo install --locked cargo-fuzz");
+    if !succeeds(Command::new("cargo").args(["fuzz", "--version"])) {
+        bail!("cargo-fuzz is not installed; install it with\n  cargo install --locked cargo-fuzz");
     }
     let corpus = fuzz.join("libfuzzer").join("corpus").join(parser);
     std::fs::create_dir_all(&corpus)?;
@@ -93,7 +91,7 @@ fn parsers(fuzz: &Path) -> String {
 }
 
 fn properties(workspace: &Workspace, package: Option<&str>, cases: u32) -> Result<()> {
-    build::components(workspace)?;
+    build::components(workspace, build::Scope::Spin)?;
     let mut command = workspace.cargo("test");
     command.env("PROPTEST_CASES", cases.to_string());
     command.args(["--release", "--lib", "--tests"]);

@@ -15,23 +15,23 @@ use crate::{build, model};
 /// # Errors
 /// When it does not build or the folder cannot be written.
 pub fn run(workspace: &Workspace, root: Option<&Path>) -> Result<()> {
-    build::run(workspace)?;
+    build::run(workspace, build::Scope::Embedded)?;
     let folder = match root {
         Some(root) => root.to_owned(),
-        None => cargo_home().context("neither CARGO_HOME nor HOME is set; give --root DIR")?,
+        None => cargo_home().context("neither CARGO_HOME nor HOME is set; pass `--root DIR`")?,
     }
     .join("bin");
     let installed = copy(&workspace.binary("kgents"), &folder)?;
     println!("installed {}", installed.display());
     if !on_path(&folder, env::var_os("PATH").as_deref()) {
         println!(
-            "it is not on your PATH yet:\n  export PATH=\"{}:$PATH\"",
+            "add it to your PATH:\n  export PATH=\"{}:$PATH\"",
             folder.display()
         );
     }
     if !model::is_installed(workspace) {
         println!(
-            "the language model is not there yet; with it questions find their agent by meaning:\n  \
+            "the language model for semantic routing is not installed; install it with\n  \
              kgents model install"
         );
     }
@@ -47,10 +47,10 @@ pub fn run(workspace: &Workspace, root: Option<&Path>) -> Result<()> {
 fn copy(binary: &Path, folder: &Path) -> Result<PathBuf> {
     let name = binary.file_name().unwrap_or(OsStr::new("kgents"));
     let installed = folder.join(name);
-    let beside = folder.join(format!(".{}.new", name.display()));
-    fs::create_dir_all(folder).with_context(|| format!("cannot make `{}`", folder.display()))?;
-    fs::copy(binary, &beside)
-        .and_then(|_| fs::rename(&beside, &installed))
+    let staged = folder.join(format!(".{}.new", name.display()));
+    fs::create_dir_all(folder).with_context(|| format!("cannot create `{}`", folder.display()))?;
+    fs::copy(binary, &staged)
+        .and_then(|_| fs::rename(&staged, &installed))
         .with_context(|| format!("cannot write `{}`", installed.display()))?;
     Ok(installed)
 }

@@ -1,33 +1,21 @@
-//! `up`: build, fetch the model, then become `kgents up`.
+//! `up` and `demo`: build the binary, download the model, then exec `kgents`.
 
-use std::ffi::OsStr;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result};
 
+use crate::build::{self, Scope};
+use crate::model;
 use crate::workspace::{Workspace, shell_line};
-use crate::{build, model};
 
-/// Build and start the mesh.
+/// Builds, then replaces this process with `kgents SUBCOMMAND`, which then receives the signals
+/// and sets the exit code.
 ///
 /// # Errors
 /// When it does not build or start.
-pub fn run(workspace: &Workspace, arguments: &[String]) -> Result<ExitCode> {
-    build::run(workspace)?;
+pub fn run(workspace: &Workspace, subcommand: &str, arguments: &[String]) -> Result<ExitCode> {
+    build::run(workspace, Scope::Embedded)?;
     model::fetch(workspace);
-    exec_kgents(workspace, "up", arguments)
-}
-
-/// Replace this process by `kgents SUBCOMMAND`, so that signals and the exit
-/// code are its own.
-///
-/// # Errors
-/// When it cannot be started.
-pub fn exec_kgents<S: AsRef<OsStr>>(
-    workspace: &Workspace,
-    subcommand: &str,
-    arguments: &[S],
-) -> Result<ExitCode> {
     let mut command = Command::new(workspace.binary("kgents"));
     command.arg(subcommand).args(arguments);
     exec(command)

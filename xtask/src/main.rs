@@ -1,14 +1,15 @@
-//! `cargo xtask COMMAND`: builds, tests and runs the project. What fails prints
+//! `cargo xtask COMMAND`: builds, tests, runs and packages the project. A step that fails prints
 //! the command that repeats it.
 //!
-//! In reading order: [`workspace`] (where things are, running commands),
-//! [`prerequisites`] (what the machine must have), [`build`] (with [`faces`]), then one file
-//! per command; [`rustc_wrapper`] compiles tests, [`test_report`] counts their results.
+//! In reading order: [`workspace`] (paths, running commands), [`prerequisites`], [`build`] (with
+//! [`faces`]), then one module per command. [`rustc_wrapper`] compiles test binaries and
+//! [`test_report`] counts their results.
 
 mod bench;
 mod build;
+mod check;
 mod conformance;
-mod demo;
+mod dist;
 mod faces;
 mod fuzz;
 mod install;
@@ -25,6 +26,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use crate::build::Scope;
 use crate::workspace::Workspace;
 
 /// Build, test and run kgents.
@@ -42,10 +44,16 @@ enum Command {
         after_help = "Examples:\n  cargo xtask build && target/release/kgents --version\n  cargo xtask build --components   (only what spin.toml needs)"
     )]
     Build {
-        /// Only the WebAssembly components, as `spin build` needs them.
+        /// Build only the WebAssembly components, as `spin build` needs them.
         #[arg(long)]
         components: bool,
+        /// Build `kgents-sidecar` instead, on its own so that it links no compiler.
+        #[arg(long, conflicts_with = "components")]
+        sidecar: bool,
     },
+    /// Build the components that the binary embeds; called by its build script.
+    #[command(hide = true)]
+    Bootstrap,
     /// Build, fetch the language model, then start the mesh: `kgents up`.
     #[command(after_help = "Example:\n  cargo xtask up -- --listen 127.0.0.1:8080 my-mesh/")]
     Up {
@@ -53,7 +61,7 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Build, fetch the language model, then show the mesh at work: `kgents demo`.
+    /// Build, fetch the language model, then run `kgents demo`.
     #[command(after_help = "Examples:\n  cargo xtask demo\n  cargo xtask demo --keep")]
     Demo {
         /// Passed to `kgents demo`.
@@ -69,16 +77,29 @@ enum Command {
         /// Run only tests whose name contains this; the other steps run too.
         filter: Option<String>,
         /// Spin's binary, for the tests that compare with it; default: the one on
-        /// the path, if there is one.
+        /// the PATH, if any.
         #[arg(long, value_name = "PATH")]
         spin: Option<PathBuf>,
     },
-    /// Build, then measure: what the mesh costs, beside its peers and limits.
+    /// Format check, lints, and the tests of the crates that differ from `main`.
+    #[command(
+        after_help = "Examples:\n  cargo xtask check\n  cargo xtask check --base HEAD   (only uncommitted changes)"
+    )]
+    Check {
+        /// Compare with the merge base of this revision; default: `main`, else `origin/main`,
+        /// else `HEAD`.
+        #[arg(long, value_name = "REV")]
+        base: Option<String>,
+    },
+    /// Build, then write a tarball, a Debian package and checksums to `target/dist`.
+    #[command(after_help = "Example:\n  cargo xtask dist && cargo xtask dist --verify")]
+    Dist(dist::Arguments),
+    /// Build, then run the benchmarks.
     #[command(
         after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench hop --quick\n  cargo xtask bench --output json > figures.json"
     )]
     Bench(bench::Arguments),
-    /// Build, then run test suites that others wrote, directly and through a mesh;
+    /// Build, then run third-party test suites, directly and through a mesh;
     /// writes `docs/conformance.md`.
     #[command(
         after_help = "Examples:\n  cargo xtask conformance\n  cargo xtask conformance --tck ../a2a-tck a2a"
@@ -91,7 +112,7 @@ enum Command {
         #[arg(long)]
         root: Option<PathBuf>,
     },
-    /// Feed a parser inputs that libFuzzer makes up, or run the property tests with
+    /// Fuzz a parser with libFuzzer, or run the property tests with
     /// many more cases than `test` does.
     #[command(
         after_help = "Examples:\n  cargo xtask fuzz manifest --inputs 10000000\n  cargo xtask fuzz --package kgents-gateway --cases 1000000"
@@ -111,19 +132,22 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     let workspace = Workspace::find()?;
+    let success = |()| ExitCode::SUCCESS;
     match command {
-        Command::Build { components: true } => {
-            build::components(&workspace).map(|()| ExitCode::SUCCESS)
-        }
-        Command::Build { components: false } => build::run(&workspace).map(|()| ExitCode::SUCCESS),
-        Command::Up { arguments } => launch::run(&workspace, &arguments),
-        Command::Demo { arguments } => demo::run(&workspace, &arguments),
+        Command::Build { sidecar: true, .. } => build::sidecar(&workspace).map(success),
+        Command::Build {
+            components: true, ..
+        } => build::components(&workspace, Scope::Spin).map(success),
+        Command::Build { .. } => build::run(&workspace, Scope::Spin).map(success),
+        Command::Bootstrap => build::bootstrap(&workspace).map(success),
+        Command::Up { arguments } => launch::run(&workspace, "up", &arguments),
+        Command::Demo { arguments } => launch::run(&workspace, "demo", &arguments),
+        Command::Check { base } => check::run(&workspace, base.as_deref()),
+        Command::Dist(arguments) => dist::run(&workspace, &arguments).map(success),
         Command::Test { filter, spin } => test::run(&workspace, filter.as_deref(), spin.as_deref()),
         Command::Bench(arguments) => bench::run(&workspace, &arguments),
         Command::Conformance(arguments) => conformance::run(&workspace, &arguments),
-        Command::Install { root } => {
-            install::run(&workspace, root.as_deref()).map(|()| ExitCode::SUCCESS)
-        }
+        Command::Install { root } => install::run(&workspace, root.as_deref()).map(success),
         Command::Fuzz(arguments) => fuzz::run(&workspace, &arguments),
     }
 }

@@ -1,19 +1,12 @@
-//! The encoder's model: fetched once, into the user's cache folder, by the
-//! binary itself.
+//! Downloads the encoder's model into the user's cache folder, through `kgents model install`.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use crate::workspace::{Workspace, headline, shell_line};
+use crate::workspace::{Workspace, headline, shell_line, succeeds};
 
 /// Whether the model is installed and intact.
 pub fn is_installed(workspace: &Workspace) -> bool {
-    Command::new(workspace.binary("kgents"))
-        .args(["model", "status"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
+    succeeds(Command::new(workspace.binary("kgents")).args(["model", "status"]))
 }
 
 /// Fetch the model if it is not there. What is missing for that, or goes wrong,
@@ -27,7 +20,7 @@ pub fn fetch(workspace: &Workspace) {
     install.args(["model", "install"]);
     if !install.status().is_ok_and(|status| status.success()) {
         eprintln!(
-            "note: it goes on without the model, so requests are routed by words alone; fetch it \
+            "note: continuing without the model, so routing uses keywords only; install it \
              later with\n  {}",
             shell_line(&install)
         );

@@ -1,13 +1,13 @@
-//! What the machine must have, checked before anything is built, with the
-//! command that mends what is missing.
+//! Checks for the C compiler and the Rust targets before anything is built, and prints the
+//! command that installs a missing one.
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 
-use crate::workspace::headline;
+use crate::workspace::{headline, succeeds};
 
 /// Target of the deciders.
 pub const DECIDER_TARGET: &str = "wasm32-unknown-unknown";
@@ -31,8 +31,8 @@ struct Missing {
 /// A target that is not there is added by rustup, where there is one.
 ///
 /// # Errors
-/// Everything that is missing, each with the command that mends it.
-pub fn build(targets: &[&str]) -> Result<()> {
+/// Everything that is missing, each with the command that installs it.
+pub fn ensure(targets: &[&str]) -> Result<()> {
     let absent = absent(targets);
     if !absent.is_empty() {
         add(&absent);
@@ -43,9 +43,9 @@ pub fn build(targets: &[&str]) -> Result<()> {
 /// What of it is not there.
 fn missing(targets: &[&str]) -> Vec<Missing> {
     let mut missing = Vec::new();
-    if !runs("cc", &["--version"]) {
+    if !succeeds(Command::new("cc").arg("--version")) {
         missing.push(Missing {
-            what: "a C compiler (`cc`), for the cryptography".to_owned(),
+            what: "a C compiler (`cc`), for `ring` and `mimalloc`".to_owned(),
             fix: "apt-get install gcc   (or: dnf install gcc, xcode-select --install)".to_owned(),
         });
     }
@@ -72,7 +72,7 @@ fn absent<'a>(targets: &[&'a str]) -> Vec<&'a str> {
 /// Let rustup add targets, with its own progress; servers have bad moments, so
 /// it is tried again. Whether it helped is looked at afterwards.
 fn add(targets: &[&str]) {
-    if !runs("rustup", &["--version"]) {
+    if !succeeds(Command::new("rustup").arg("--version")) {
         return;
     }
     headline(&format!("rustup target add {}", targets.join(" ")));
@@ -85,7 +85,7 @@ fn add(targets: &[&str]) {
             return;
         }
         if let Some(wait) = wait {
-            eprintln!("trying again in {} s", wait.as_secs());
+            eprintln!("retrying in {} s", wait.as_secs());
             std::thread::sleep(wait);
         }
     }
@@ -95,20 +95,11 @@ fn report(missing: &[Missing]) -> Result<()> {
     if missing.is_empty() {
         return Ok(());
     }
-    let mut text = String::from("this machine lacks");
+    let mut text = String::from("missing build prerequisites:");
     for Missing { what, fix } in missing {
-        text.push_str(&format!("\n  {what}; mend it with\n    {fix}"));
+        text.push_str(&format!("\n  {what}; install it with\n    {fix}"));
     }
     bail!(text)
-}
-
-fn runs(program: &str, arguments: &[&str]) -> bool {
-    Command::new(program)
-        .args(arguments)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
 }
 
 /// Where the toolchain keeps the targets' libraries.

@@ -1,4 +1,4 @@
-//! Test programs are compiled without optimisation, against the optimised libraries.
+//! A `RUSTC_WRAPPER` that compiles test binaries unoptimised, against the optimised libraries.
 //!
 //! There are some ninety of them, and optimising one takes longer than running it. Cargo has no
 //! profile for a single target, and a profile for tests would compile every dependency a second
@@ -26,12 +26,12 @@ const OPTIMISED: [&str; 4] = [
 /// Has this cargo call the compiler through this program, unless the user has a wrapper.
 ///
 /// # Errors
-/// When this program does not know where it lies.
+/// When the path of this program is unknown.
 pub fn wrap(cargo: &mut Command) -> Result<&mut Command> {
     if env::var_os(WRAPPER).is_some_and(|theirs| !theirs.is_empty()) {
         return Ok(cargo);
     }
-    let this = env::current_exe().context("this program does not know where it lies")?;
+    let this = env::current_exe().context("cannot find the path of xtask")?;
     Ok(cargo.env(WRAPPER, this).env(WRAPPER_MODE, "1"))
 }
 

@@ -1,6 +1,5 @@
-//! `test`: format, build, lints (WebAssembly and native), all tests. Stops at the
-//! first step that fails and prints the command that repeats it; the last line
-//! is the tally.
+//! `test`: format check, build, lints (WebAssembly and native), all tests. Stops at the first
+//! step that fails and prints the command that repeats it. The last line counts the results.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
@@ -9,9 +8,8 @@ use std::thread;
 
 use anyhow::{Context, Result};
 
-use crate::build::{self, SPIN_COMPONENTS, TEST_GUESTS, packages};
+use crate::build::{self, Scope};
 use crate::model;
-use crate::prerequisites;
 use crate::rustc_wrapper;
 use crate::test_report::{TestReport, failed_binary};
 use crate::workspace::{Failed, Workspace, headline, shell_line, step};
@@ -20,8 +18,10 @@ use crate::workspace::{Failed, Workspace, headline, shell_line, step};
 /// gives, and what no package manager has.
 const MAY_SKIP: [&str; 2] = ["full-disk:", "spin:"];
 
-/// Every target that has tests; examples without any are not built for it.
-const TESTS: [&str; 3] = ["--release", "--workspace", "--tests"];
+/// Packages without a library that, selected beside any other, give dependencies the features
+/// of the whole workspace; see the dev-dependencies of xtask. Cargo can select unit tests only
+/// by package, and with fewer features it would compile most dependencies again.
+pub const FEATURE_ANCHORS: [&str; 4] = ["-p", "kgents", "-p", "xtask"];
 
 /// Environment variable that names Spin's binary to the tests.
 const SPIN: &str = "KGENTS_SPIN";
@@ -31,14 +31,32 @@ const SPIN: &str = "KGENTS_SPIN";
 /// # Errors
 /// When a program cannot be started or the machine lacks something.
 pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> Result<ExitCode> {
+    let commands = prepare(workspace).and_then(|()| {
+        let mut command = test_command(workspace, filter);
+        if let Some(spin) = spin {
+            command.env(SPIN, std::path::absolute(spin)?);
+        }
+        Ok(vec![command])
+    });
+    run_and_report(workspace, commands)
+}
+
+/// Runs these test commands, or reports the step that failed before them, and prints the counts.
+///
+/// # Errors
+/// When a program cannot be started or a prerequisite is missing.
+pub fn run_and_report(workspace: &Workspace, commands: Result<Vec<Command>>) -> Result<ExitCode> {
     let mut report = TestReport::default();
-    let mut repeat = match checks(workspace) {
-        Ok(()) => {
-            let mut command = test_command(workspace, filter);
-            if let Some(spin) = spin {
-                command.env(SPIN, std::path::absolute(spin)?);
+    let mut repeat = match commands {
+        Ok(commands) => {
+            let mut repeat = None;
+            for command in commands {
+                repeat = run_tests(workspace, command, &mut report, |line| println!("{line}"))?;
+                if repeat.is_some() {
+                    break;
+                }
             }
-            run_tests(workspace, command, &mut report, |line| println!("{line}"))?
+            repeat
         }
         Err(error) => {
             let failed: Failed = error.downcast()?;
@@ -52,14 +70,14 @@ pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> 
     let missed = forbidden_skips(report.skipped());
     if std::env::var_os("CI").is_some() && repeat.is_none() && !missed.is_empty() {
         println!(
-            "CI skips nothing that a package manager has: {}",
+            "CI does not allow skips that a package manager can avoid: {}",
             missed.join(", ")
         );
         report.record_failure();
         repeat = Some("cargo xtask test".to_owned());
     }
     if let Some(repeat) = &repeat {
-        println!("failed; repeat it with\n  {repeat}");
+        println!("failed; rerun it with\n  {repeat}");
     }
     println!("{report}");
     Ok(match repeat {
@@ -76,42 +94,57 @@ fn forbidden_skips<'a>(skipped: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 }
 
 /// What comes before the tests.
-fn checks(workspace: &Workspace) -> Result<()> {
-    step("format", workspace.cargo("fmt").args(["--all", "--check"]))?;
-    build::with_guests(workspace)?;
-    // One target for all, though the deciders are built for another: what lints see is
-    // the same, and dependencies are read once.
-    let mut guests = workspace.cargo("clippy");
-    let target = prerequisites::SPIN_TARGET;
-    guests.args(["--profile", "guest", "--target", target, "--lib"]);
-    guests.args(packages());
-    for (prefix, names) in [("kgents", &SPIN_COMPONENTS), ("kgents-guest", &TEST_GUESTS)] {
-        guests.args(
-            names
-                .iter()
-                .flat_map(|name| ["-p".to_owned(), format!("{prefix}-{name}")]),
-        );
-    }
-    step("lints of the components", strict(&mut guests))?;
-    let mut native = workspace.cargo("clippy");
-    native.args(["--release", "--workspace", "--all-targets"]);
-    step("lints", strict(&mut native))?;
+fn prepare(workspace: &Workspace) -> Result<()> {
+    lint(workspace)?;
     build::binary(workspace)?;
     model::fetch(workspace);
-    let mut programs = workspace.cargo("test");
-    programs.args(TESTS).arg("--no-run");
-    step("test programs", rustc_wrapper::wrap(&mut programs)?)
+    compile_tests(workspace.cargo_release("test").arg("--tests"))
 }
 
-fn strict(command: &mut Command) -> &mut Command {
-    command.args(["--", "-D", "warnings"])
+/// Checks the format, builds all components, and lints the whole workspace.
+///
+/// # Errors
+/// The first step that failed.
+pub fn lint(workspace: &Workspace) -> Result<()> {
+    step("format", workspace.cargo("fmt").args(["--all", "--check"]))?;
+    build::components(workspace, Scope::Tests)?;
+    let deciders = build::cargo_deciders(workspace, "clippy");
+    let spin = build::cargo_spin(workspace, "clippy", Scope::Tests);
+    let mut native = workspace.cargo_release("clippy");
+    native.arg("--all-targets");
+    for (title, mut clippy) in [
+        ("lints: deciders", deciders),
+        ("lints: spin components", spin),
+        ("lints: native code", native),
+    ] {
+        step(title, clippy.args(["--", "-D", "warnings"]))?;
+    }
+    Ok(())
+}
+
+/// Compiles the test binaries that this `cargo test` selects, unoptimised. It is a step of its
+/// own so that the tests do not inherit the wrapper's environment.
+///
+/// # Errors
+/// When they do not compile.
+pub fn compile_tests(cargo_test: &mut Command) -> Result<()> {
+    step(
+        "test binaries",
+        rustc_wrapper::wrap(cargo_test.arg("--no-run"))?,
+    )
+}
+
+/// Makes this `cargo test` print what [`TestReport`] reads.
+pub fn reporting(mut cargo_test: Command) -> Command {
+    cargo_test.args(["--no-fail-fast", "--", "--show-output"]);
+    cargo_test
 }
 
 /// The command that runs all tests, or those whose name contains `filter`.
 fn test_command(workspace: &Workspace, filter: Option<&str>) -> Command {
-    let mut command = workspace.cargo("test");
-    command.args(TESTS).args(["--no-fail-fast", "--"]);
-    command.arg("--show-output");
+    let mut command = workspace.cargo_release("test");
+    command.arg("--tests");
+    let mut command = reporting(command);
     command.args(filter);
     command
 }
@@ -155,10 +188,15 @@ fn run_tests(
     Ok(Some(repeat))
 }
 
-/// The command for one binary, or one test of it.
+/// The command for one binary, or one test of it, with the features that it was built with.
 fn repeat_command(workspace: &Workspace, binary: &str, test: Option<&str>) -> String {
     let mut command = workspace.cargo("test");
-    command.arg("--release").args(binary.split_whitespace());
+    command.arg("--release");
+    match binary.split_whitespace().collect::<Vec<_>>()[..] {
+        ["-p", package, "--lib"] => command.args(["-p", package, "--lib"]).args(FEATURE_ANCHORS),
+        ["-p", _, kind, name] => command.args(["--workspace", kind, name]),
+        ref words => command.args(words),
+    };
     if let Some(test) = test {
         command.args(["--", test]);
     }
@@ -212,6 +250,18 @@ mod tests {
             forbidden_skips(skipped.into_iter()),
             ["model: not installed"]
         );
+    }
+
+    #[test]
+    fn the_command_to_repeat_keeps_the_features_of_the_workspace() {
+        let (_folder, workspace) = project("");
+        for (binary, expected) in [
+            ("-p a --lib", "--release -p a --lib -p kgents -p xtask -- t"),
+            ("-p a --test b", "--release --workspace --test b -- t"),
+        ] {
+            let repeat = repeat_command(&workspace, binary, Some("t"));
+            assert!(repeat.ends_with(expected), "{repeat}");
+        }
     }
 
     #[test]

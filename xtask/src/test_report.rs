@@ -1,9 +1,9 @@
-//! Counts what `cargo test -- --show-output` prints: results of all binaries,
-//! tests that skipped themselves, and what failed. Pure.
+//! Parses the output of `cargo test -- --show-output` into counts of passed, failed and
+//! skipped tests. No I/O.
 //!
 //! A test that cannot run here (an outside program is absent) prints
 //! `skipped: NAME: reason` and returns; the test runner calls that passed, the
-//! tally does not.
+//! report does not.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,10 @@
-//! Where things are, and how commands are run and shown.
+//! Paths of the checkout, and helpers that run commands and access files.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
 
@@ -26,7 +27,7 @@ pub struct Failed {
 
 impl std::fmt::Display for Failed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "this command failed; repeat it with\n  {}", self.repeat)
+        write!(f, "command failed; rerun it with\n  {}", self.repeat)
     }
 }
 
@@ -42,7 +43,9 @@ impl Workspace {
         let root = package.parent().unwrap_or(package).to_owned();
         // A relative CARGO_TARGET_DIR is relative to where cargo was called.
         let target = match env::var_os("CARGO_TARGET_DIR") {
-            Some(directory) => std::path::absolute(directory).context("no working directory")?,
+            Some(directory) => {
+                std::path::absolute(directory).context("cannot read the working directory")?
+            }
             None => root.join("target"),
         };
         let components = target.join("components");
@@ -77,40 +80,89 @@ impl Workspace {
         command
     }
 
+    /// `cargo SUBCOMMAND --release --workspace`. Every native step selects the whole workspace
+    /// and narrows it by target, so that dependencies keep their features and compile once.
+    pub fn cargo_release(&self, subcommand: &str) -> Command {
+        let mut command = self.cargo(subcommand);
+        command.args(["--release", "--workspace"]);
+        command
+    }
+
     /// A binary of the release build.
     pub fn binary(&self, name: &str) -> PathBuf {
+        self.program("release", name)
+    }
+
+    /// A program in a folder under `target`.
+    pub fn program(&self, folder: &str, name: &str) -> PathBuf {
         let file = format!("{name}{}", env::consts::EXE_SUFFIX);
-        self.target.join("release").join(file)
+        self.target.join(folder).join(file)
     }
 
     /// An example of the release build.
     pub fn example(&self, name: &str) -> PathBuf {
-        let file = format!("{name}{}", env::consts::EXE_SUFFIX);
-        self.target.join("release").join("examples").join(file)
+        self.program("release/examples", name)
     }
 }
 
-/// Say what comes, run it, and fail with the command that repeats it.
+/// Prints a headline and runs the command.
 ///
 /// # Errors
 /// [`Failed`], or when the program cannot be started.
 pub fn step(title: &str, command: &mut Command) -> Result<()> {
     headline(title);
-    let status = command
-        .status()
-        .with_context(|| format!("cannot start `{}`", shell_line(command)))?;
-    if status.success() {
-        return Ok(());
-    }
-    Err(Failed {
-        repeat: shell_line(command),
-    }
-    .into())
+    output(command.stdout(Stdio::inherit())).map(drop)
 }
 
-/// Say what comes.
+/// Runs the command and returns its standard output.
+///
+/// # Errors
+/// [`Failed`], or when the program cannot be started.
+pub fn output(command: &mut Command) -> Result<String> {
+    let output = command
+        .stdin(Stdio::inherit())
+        .stderr(Stdio::inherit())
+        .output()
+        .with_context(|| format!("cannot start `{}`", shell_line(command)))?;
+    if !output.status.success() {
+        let repeat = shell_line(command);
+        return Err(Failed { repeat }.into());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Whether the command starts and exits with 0. Its output is discarded.
+pub fn succeeds(command: &mut Command) -> bool {
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status()
+        .is_ok_and(|status| status.success())
+}
+
+/// Announces the next step.
 pub fn headline(title: &str) {
     eprintln!("== {title}");
+}
+
+/// Reads a file.
+///
+/// # Errors
+/// The I/O error, with the path.
+pub fn read(path: &Path) -> Result<Vec<u8>> {
+    fs::read(path).with_context(|| format!("cannot read `{}`", path.display()))
+}
+
+/// Writes a file, and creates its folder.
+///
+/// # Errors
+/// The I/O error, with the path.
+pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
+    path.parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| fs::write(path, bytes))
+        .with_context(|| format!("cannot write `{}`", path.display()))
 }
 
 /// The command as one would type it, with the environment it was given.
