@@ -150,7 +150,7 @@ fn debian_package(staging: &Path, tree: &Path, dist: &Path) -> Result<String> {
          Architecture: {architecture}\n\
          Maintainer: kgents maintainers <{homepage}>\n\
          Depends: {depends}\n\
-         Recommends: ca-certificates\n\
+         Recommends: ca-certificates, procps\n\
          Section: net\n\
          Priority: optional\n\
          Homepage: {homepage}\n\
