@@ -1,25 +1,18 @@
-//! The encoder's model: fetched once, into the user's cache folder, by the
-//! binary itself.
+//! Downloads the encoder's model into the user's cache folder, through `kgents model install`.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use crate::workspace::{Workspace, headline, shown};
+use crate::workspace::{Workspace, headline, shell_line, succeeds};
 
 /// Whether the model is installed and intact.
-pub fn is_there(workspace: &Workspace) -> bool {
-    Command::new(workspace.binary("kgents"))
-        .args(["model", "status"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
+pub fn is_installed(workspace: &Workspace) -> bool {
+    succeeds(Command::new(workspace.binary("kgents")).args(["model", "status"]))
 }
 
 /// Fetch the model if it is not there. What is missing for that, or goes wrong,
 /// is said and no failure: without the model words alone decide.
 pub fn fetch(workspace: &Workspace) {
-    if is_there(workspace) {
+    if is_installed(workspace) {
         return;
     }
     headline("language model (once, into your cache folder)");
@@ -27,9 +20,9 @@ pub fn fetch(workspace: &Workspace) {
     install.args(["model", "install"]);
     if !install.status().is_ok_and(|status| status.success()) {
         eprintln!(
-            "note: it goes on without the model, so requests are routed by words alone; fetch it \
+            "note: continuing without the model, so routing uses keywords only; install it \
              later with\n  {}",
-            shown(&install)
+            shell_line(&install)
         );
     }
 }

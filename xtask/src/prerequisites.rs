@@ -1,18 +1,18 @@
-//! What the machine must have, checked before anything is built, with the
-//! command that mends what is missing.
+//! Checks for the C compiler and the Rust targets before anything is built, and prints the
+//! command that installs a missing one.
 
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 
-use crate::workspace::headline;
+use crate::workspace::{headline, succeeds};
 
 /// Target of the deciders.
-pub const DECIDERS: &str = "wasm32-unknown-unknown";
+pub const DECIDER_TARGET: &str = "wasm32-unknown-unknown";
 /// Target of the Spin components.
-pub const SPIN: &str = "wasm32-wasip2";
+pub const SPIN_TARGET: &str = "wasm32-wasip2";
 
 /// How long to wait after each try to fetch something; nothing after the last.
 const RETRY_AFTER: [Option<Duration>; 3] = [
@@ -24,15 +24,15 @@ const RETRY_AFTER: [Option<Duration>; 3] = [
 /// Something that is not there.
 struct Missing {
     what: String,
-    mend: String,
+    fix: String,
 }
 
 /// What every build needs: a C compiler and these targets' standard library.
 /// A target that is not there is added by rustup, where there is one.
 ///
 /// # Errors
-/// Everything that is missing, each with the command that mends it.
-pub fn build(targets: &[&str]) -> Result<()> {
+/// Everything that is missing, each with the command that installs it.
+pub fn ensure(targets: &[&str]) -> Result<()> {
     let absent = absent(targets);
     if !absent.is_empty() {
         add(&absent);
@@ -43,16 +43,16 @@ pub fn build(targets: &[&str]) -> Result<()> {
 /// What of it is not there.
 fn missing(targets: &[&str]) -> Vec<Missing> {
     let mut missing = Vec::new();
-    if !runs("cc", &["--version"]) {
+    if !succeeds(Command::new("cc").arg("--version")) {
         missing.push(Missing {
-            what: "a C compiler (`cc`), for the cryptography".to_owned(),
-            mend: "apt-get install gcc   (or: dnf install gcc, xcode-select --install)".to_owned(),
+            what: "a C compiler (`cc`), for `ring` and `mimalloc`".to_owned(),
+            fix: "apt-get install gcc   (or: dnf install gcc, xcode-select --install)".to_owned(),
         });
     }
     for target in absent(targets) {
         missing.push(Missing {
             what: format!("Rust's standard library for {target}"),
-            mend: format!("rustup target add {target}"),
+            fix: format!("rustup target add {target}"),
         });
     }
     missing
@@ -61,18 +61,18 @@ fn missing(targets: &[&str]) -> Vec<Missing> {
 /// The targets whose standard library the toolchain does not have.
 fn absent<'a>(targets: &[&'a str]) -> Vec<&'a str> {
     let libraries = libraries();
-    let is_there = |target: &str| {
+    let is_installed = |target: &str| {
         let folder = libraries.as_ref();
         folder.is_some_and(|folder| folder.join(target).join("lib").is_dir())
     };
-    let absent = targets.iter().filter(|target| !is_there(target));
+    let absent = targets.iter().filter(|target| !is_installed(target));
     absent.copied().collect()
 }
 
 /// Let rustup add targets, with its own progress; servers have bad moments, so
 /// it is tried again. Whether it helped is looked at afterwards.
 fn add(targets: &[&str]) {
-    if !runs("rustup", &["--version"]) {
+    if !succeeds(Command::new("rustup").arg("--version")) {
         return;
     }
     headline(&format!("rustup target add {}", targets.join(" ")));
@@ -85,7 +85,7 @@ fn add(targets: &[&str]) {
             return;
         }
         if let Some(wait) = wait {
-            eprintln!("trying again in {} s", wait.as_secs());
+            eprintln!("retrying in {} s", wait.as_secs());
             std::thread::sleep(wait);
         }
     }
@@ -95,20 +95,11 @@ fn report(missing: &[Missing]) -> Result<()> {
     if missing.is_empty() {
         return Ok(());
     }
-    let mut text = String::from("this machine lacks");
-    for Missing { what, mend } in missing {
-        text.push_str(&format!("\n  {what}; mend it with\n    {mend}"));
+    let mut text = String::from("missing build prerequisites:");
+    for Missing { what, fix } in missing {
+        text.push_str(&format!("\n  {what}; install it with\n    {fix}"));
     }
     bail!(text)
-}
-
-fn runs(program: &str, arguments: &[&str]) -> bool {
-    Command::new(program)
-        .args(arguments)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
 }
 
 /// Where the toolchain keeps the targets' libraries.

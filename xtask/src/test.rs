@@ -1,6 +1,5 @@
-//! `test`: format, build, lints (WebAssembly and native), all tests. Stops at the
-//! first step that fails and prints the command that repeats it; the last line
-//! is the tally.
+//! `test`: format check, build, lints (WebAssembly and native), all tests. Stops at the first
+//! step that fails and prints the command that repeats it. The last line counts the results.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
@@ -9,19 +8,20 @@ use std::thread;
 
 use anyhow::{Context, Result};
 
-use crate::build::{self, DOORS, GUESTS, packages};
-use crate::harness;
+use crate::build::{self, Scope};
 use crate::model;
-use crate::prerequisites;
-use crate::tally::{Tally, failed_binary};
-use crate::workspace::{Failed, Workspace, headline, shown, step};
+use crate::rustc_wrapper;
+use crate::test_report::{TestReport, failed_binary};
+use crate::workspace::{Failed, Workspace, headline, shell_line, step};
 
 /// Beginnings of skips that CI allows: what needs rights that not every machine
 /// gives, and what no package manager has.
 const MAY_SKIP: [&str; 2] = ["full-disk:", "spin:"];
 
-/// Every target that has tests; examples without any are not built for it.
-const TESTS: [&str; 3] = ["--release", "--workspace", "--tests"];
+/// Packages without a library that, selected beside any other, give dependencies the features
+/// of the whole workspace; see the dev-dependencies of xtask. Cargo can select unit tests only
+/// by package, and with fewer features it would compile most dependencies again.
+pub const FEATURE_ANCHORS: [&str; 4] = ["-p", "kgents", "-p", "xtask"];
 
 /// Environment variable that names Spin's binary to the tests.
 const SPIN: &str = "KGENTS_SPIN";
@@ -31,37 +31,55 @@ const SPIN: &str = "KGENTS_SPIN";
 /// # Errors
 /// When a program cannot be started or the machine lacks something.
 pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> Result<ExitCode> {
-    let mut tally = Tally::default();
-    let mut repeat = match checks(workspace) {
-        Ok(()) => {
-            let mut command = tested(workspace, filter);
-            if let Some(spin) = spin {
-                command.env(SPIN, std::path::absolute(spin)?);
+    let commands = prepare(workspace).and_then(|()| {
+        let mut command = test_command(workspace, filter);
+        if let Some(spin) = spin {
+            command.env(SPIN, std::path::absolute(spin)?);
+        }
+        Ok(vec![command])
+    });
+    run_and_report(workspace, commands)
+}
+
+/// Runs these test commands, or reports the step that failed before them, and prints the counts.
+///
+/// # Errors
+/// When a program cannot be started or a prerequisite is missing.
+pub fn run_and_report(workspace: &Workspace, commands: Result<Vec<Command>>) -> Result<ExitCode> {
+    let mut report = TestReport::default();
+    let mut repeat = match commands {
+        Ok(commands) => {
+            let mut repeat = None;
+            for command in commands {
+                repeat = run_tests(workspace, command, &mut report, |line| println!("{line}"))?;
+                if repeat.is_some() {
+                    break;
+                }
             }
-            tests(workspace, command, &mut tally, |line| println!("{line}"))?
+            repeat
         }
         Err(error) => {
             let failed: Failed = error.downcast()?;
-            tally.fail_otherwise();
+            report.record_failure();
             Some(failed.repeat)
         }
     };
-    for skip in tally.skipped() {
+    for skip in report.skipped() {
         println!("skipped: {skip}");
     }
-    let missed = unwelcome(tally.skipped());
+    let missed = forbidden_skips(report.skipped());
     if std::env::var_os("CI").is_some() && repeat.is_none() && !missed.is_empty() {
         println!(
-            "CI skips nothing that a package manager has: {}",
+            "CI does not allow skips that a package manager can avoid: {}",
             missed.join(", ")
         );
-        tally.fail_otherwise();
+        report.record_failure();
         repeat = Some("cargo xtask test".to_owned());
     }
     if let Some(repeat) = &repeat {
-        println!("failed; repeat it with\n  {repeat}");
+        println!("failed; rerun it with\n  {repeat}");
     }
-    println!("{tally}");
+    println!("{report}");
     Ok(match repeat {
         None => ExitCode::SUCCESS,
         Some(_) => ExitCode::FAILURE,
@@ -69,59 +87,74 @@ pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> 
 }
 
 /// Skips that CI does not allow.
-fn unwelcome<'a>(skipped: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+fn forbidden_skips<'a>(skipped: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     skipped
         .filter(|skip| !MAY_SKIP.iter().any(|name| skip.starts_with(name)))
         .collect()
 }
 
 /// What comes before the tests.
-fn checks(workspace: &Workspace) -> Result<()> {
-    step("format", workspace.cargo("fmt").args(["--all", "--check"]))?;
-    build::with_guests(workspace)?;
-    // One target for all, though the deciders are built for another: what lints see is
-    // the same, and dependencies are read once.
-    let mut guests = workspace.cargo("clippy");
-    let target = prerequisites::SPIN;
-    guests.args(["--profile", "guest", "--target", target, "--lib"]);
-    guests.args(packages());
-    for (prefix, names) in [("kgents", &DOORS), ("kgents-guest", &GUESTS)] {
-        guests.args(
-            names
-                .iter()
-                .flat_map(|name| ["-p".to_owned(), format!("{prefix}-{name}")]),
-        );
-    }
-    step("lints of the components", strict(&mut guests))?;
-    let mut native = workspace.cargo("clippy");
-    native.args(["--release", "--workspace", "--all-targets"]);
-    step("lints", strict(&mut native))?;
+fn prepare(workspace: &Workspace) -> Result<()> {
+    lint(workspace)?;
     build::binary(workspace)?;
     model::fetch(workspace);
-    let mut programs = workspace.cargo("test");
-    programs.args(TESTS).arg("--no-run");
-    step("test programs", harness::wrap(&mut programs)?)
+    compile_tests(workspace.cargo_release("test").arg("--tests"))
 }
 
-fn strict(command: &mut Command) -> &mut Command {
-    command.args(["--", "-D", "warnings"])
+/// Checks the format, builds all components, and lints the whole workspace.
+///
+/// # Errors
+/// The first step that failed.
+pub fn lint(workspace: &Workspace) -> Result<()> {
+    step("format", workspace.cargo("fmt").args(["--all", "--check"]))?;
+    build::components(workspace, Scope::Tests)?;
+    let deciders = build::cargo_deciders(workspace, "clippy");
+    let spin = build::cargo_spin(workspace, "clippy", Scope::Tests);
+    let mut native = workspace.cargo_release("clippy");
+    native.arg("--all-targets");
+    for (title, mut clippy) in [
+        ("lints: deciders", deciders),
+        ("lints: spin components", spin),
+        ("lints: native code", native),
+    ] {
+        step(title, clippy.args(["--", "-D", "warnings"]))?;
+    }
+    Ok(())
+}
+
+/// Compiles the test binaries that this `cargo test` selects, unoptimised. It is a step of its
+/// own so that the tests do not inherit the wrapper's environment.
+///
+/// # Errors
+/// When they do not compile.
+pub fn compile_tests(cargo_test: &mut Command) -> Result<()> {
+    step(
+        "test binaries",
+        rustc_wrapper::wrap(cargo_test.arg("--no-run"))?,
+    )
+}
+
+/// Makes this `cargo test` print what [`TestReport`] reads.
+pub fn reporting(mut cargo_test: Command) -> Command {
+    cargo_test.args(["--no-fail-fast", "--", "--show-output"]);
+    cargo_test
 }
 
 /// The command that runs all tests, or those whose name contains `filter`.
-fn tested(workspace: &Workspace, filter: Option<&str>) -> Command {
-    let mut command = workspace.cargo("test");
-    command.args(TESTS).args(["--no-fail-fast", "--"]);
-    command.arg("--show-output");
+fn test_command(workspace: &Workspace, filter: Option<&str>) -> Command {
+    let mut command = workspace.cargo_release("test");
+    command.arg("--tests");
+    let mut command = reporting(command);
     command.args(filter);
     command
 }
 
 /// Run all tests and show what a person should see; the command that repeats the
 /// first failure, if there is one.
-fn tests(
+fn run_tests(
     workspace: &Workspace,
     mut command: Command,
-    tally: &mut Tally,
+    report: &mut TestReport,
     show: impl Fn(&str),
 ) -> Result<Option<String>> {
     headline("tests");
@@ -129,44 +162,49 @@ fn tests(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .with_context(|| format!("cannot start `{}`", shown(&command)))?;
-    let narrated = child
+        .with_context(|| format!("cannot start `{}`", shell_line(&command)))?;
+    let forwarder = child
         .stderr
         .take()
-        .map(|pipe| thread::spawn(|| narrate(pipe)));
+        .map(|pipe| thread::spawn(|| forward_stderr(pipe)));
     if let Some(pipe) = child.stdout.take() {
         for line in lines(pipe) {
-            if tally.read(&line) {
+            if report.read(&line) {
                 show(&line);
             }
         }
     }
-    let binaries = narrated
+    let binaries = forwarder
         .and_then(|thread| thread.join().ok())
         .unwrap_or_default();
-    if child.wait()?.success() && !tally.has_failed() {
+    if child.wait()?.success() && !report.has_failed() {
         return Ok(None);
     }
-    let repeat = match tally.first_failure(&binaries) {
-        Some((binary, test)) => again(workspace, binary, test),
-        None => shown(&command),
+    let repeat = match report.first_failure(&binaries) {
+        Some((binary, test)) => repeat_command(workspace, binary, test),
+        None => shell_line(&command),
     };
-    tally.fail_otherwise();
+    report.record_failure();
     Ok(Some(repeat))
 }
 
-/// The command for one binary, or one test of it.
-fn again(workspace: &Workspace, binary: &str, test: Option<&str>) -> String {
+/// The command for one binary, or one test of it, with the features that it was built with.
+fn repeat_command(workspace: &Workspace, binary: &str, test: Option<&str>) -> String {
     let mut command = workspace.cargo("test");
-    command.arg("--release").args(binary.split_whitespace());
+    command.arg("--release");
+    match binary.split_whitespace().collect::<Vec<_>>()[..] {
+        ["-p", package, "--lib"] => command.args(["-p", package, "--lib"]).args(FEATURE_ANCHORS),
+        ["-p", _, kind, name] => command.args(["--workspace", kind, name]),
+        ref words => command.args(words),
+    };
     if let Some(test) = test {
         command.args(["--", test]);
     }
-    shown(&command)
+    shell_line(&command)
 }
 
 /// Pass on what cargo says; collect the binaries that failed.
-fn narrate(pipe: impl Read) -> Vec<String> {
+fn forward_stderr(pipe: impl Read) -> Vec<String> {
     let mut binaries = Vec::new();
     for line in lines(pipe) {
         binaries.extend(failed_binary(&line).map(str::to_owned));
@@ -184,7 +222,7 @@ fn lines(pipe: impl Read) -> impl Iterator<Item = String> {
 }
 
 #[cfg(test)]
-mod unit {
+mod tests {
     use std::fs;
 
     use super::*;
@@ -208,7 +246,22 @@ mod unit {
     #[test]
     fn ci_allows_only_the_skips_that_it_knows() {
         let skipped = ["full-disk: no right to mount", "model: not installed"];
-        assert_eq!(unwelcome(skipped.into_iter()), ["model: not installed"]);
+        assert_eq!(
+            forbidden_skips(skipped.into_iter()),
+            ["model: not installed"]
+        );
+    }
+
+    #[test]
+    fn the_command_to_repeat_keeps_the_features_of_the_workspace() {
+        let (_folder, workspace) = project("");
+        for (binary, expected) in [
+            ("-p a --lib", "--release -p a --lib -p kgents -p xtask -- t"),
+            ("-p a --test b", "--release --workspace --test b -- t"),
+        ] {
+            let repeat = repeat_command(&workspace, binary, Some("t"));
+            assert!(repeat.ends_with(expected), "{repeat}");
+        }
     }
 
     #[test]
@@ -218,54 +271,69 @@ mod unit {
              #[test] fn broken() { assert!(false) }
              #[test] fn absent() { println!(\"skipped: kind: not installed\") }",
         );
-        let mut tally = Tally::default();
-        let repeat = tests(&workspace, tested(&workspace, None), &mut tally, |_| {})
-            .unwrap()
-            .unwrap();
+        let mut report = TestReport::default();
+        let repeat = run_tests(
+            &workspace,
+            test_command(&workspace, None),
+            &mut report,
+            |_| {},
+        )
+        .unwrap()
+        .unwrap();
         assert!(
             repeat.ends_with("cargo test --locked --release --lib -- broken"),
             "{repeat}"
         );
-        assert_eq!(tally.to_string(), "1 passed, 1 failed, 1 skipped");
-        let skipped: Vec<_> = tally.skipped().collect();
+        assert_eq!(report.to_string(), "1 passed, 1 failed, 1 skipped");
+        let skipped: Vec<_> = report.skipped().collect();
         assert_eq!(skipped, ["kind: not installed"]);
     }
 
     #[test]
     fn a_test_binary_that_dies_is_a_failure_to_repeat() {
         let (_folder, workspace) = project("#[test] fn dies() { std::process::abort() }");
-        let mut tally = Tally::default();
-        let repeat = tests(&workspace, tested(&workspace, None), &mut tally, |_| {})
-            .unwrap()
-            .unwrap();
+        let mut report = TestReport::default();
+        let repeat = run_tests(
+            &workspace,
+            test_command(&workspace, None),
+            &mut report,
+            |_| {},
+        )
+        .unwrap()
+        .unwrap();
         assert!(repeat.ends_with("--release --lib"), "{repeat}");
-        assert_eq!(tally.to_string(), "0 passed, 1 failed, 0 skipped");
+        assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
     }
 
     #[test]
     fn tests_that_do_not_compile_are_a_failure_to_repeat() {
         let (_folder, workspace) = project("#[test] fn wrong() { missing() }");
-        let mut tally = Tally::default();
-        let repeat = tests(&workspace, tested(&workspace, None), &mut tally, |_| {})
-            .unwrap()
-            .unwrap();
+        let mut report = TestReport::default();
+        let repeat = run_tests(
+            &workspace,
+            test_command(&workspace, None),
+            &mut report,
+            |_| {},
+        )
+        .unwrap()
+        .unwrap();
         assert!(repeat.contains("cargo test"), "{repeat}");
-        assert_eq!(tally.to_string(), "0 passed, 1 failed, 0 skipped");
+        assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
     }
 
     #[test]
     fn a_filter_chooses_tests_by_name() {
         let (_folder, workspace) =
             project("#[test] fn fine() {} #[test] fn broken() { assert!(false) }");
-        let mut tally = Tally::default();
-        let repeat = tests(
+        let mut report = TestReport::default();
+        let repeat = run_tests(
             &workspace,
-            tested(&workspace, Some("fine")),
-            &mut tally,
+            test_command(&workspace, Some("fine")),
+            &mut report,
             |_| {},
         )
         .unwrap();
         assert_eq!(repeat, None);
-        assert_eq!(tally.to_string(), "1 passed, 0 failed, 0 skipped");
+        assert_eq!(report.to_string(), "1 passed, 0 failed, 0 skipped");
     }
 }

@@ -1,4 +1,4 @@
-//! Test programs are compiled without optimisation, against the optimised libraries.
+//! A `RUSTC_WRAPPER` that compiles test binaries unoptimised, against the optimised libraries.
 //!
 //! There are some ninety of them, and optimising one takes longer than running it. Cargo has no
 //! profile for a single target, and a profile for tests would compile every dependency a second
@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result};
 
 /// Set where this program is called in place of the compiler.
-const MARK: &str = "KGENTS_WRAPS_RUSTC";
+const WRAPPER_MODE: &str = "KGENTS_WRAPS_RUSTC";
 const WRAPPER: &str = "RUSTC_WRAPPER";
 
 /// Packages whose tests compute for long, or are about what the optimiser makes of the code.
@@ -26,18 +26,18 @@ const OPTIMISED: [&str; 4] = [
 /// Has this cargo call the compiler through this program, unless the user has a wrapper.
 ///
 /// # Errors
-/// When this program does not know where it lies.
+/// When the path of this program is unknown.
 pub fn wrap(cargo: &mut Command) -> Result<&mut Command> {
     if env::var_os(WRAPPER).is_some_and(|theirs| !theirs.is_empty()) {
         return Ok(cargo);
     }
-    let this = env::current_exe().context("this program does not know where it lies")?;
-    Ok(cargo.env(WRAPPER, this).env(MARK, "1"))
+    let this = env::current_exe().context("cannot find the path of xtask")?;
+    Ok(cargo.env(WRAPPER, this).env(WRAPPER_MODE, "1"))
 }
 
 /// Runs the compiler, if that is what this program was called for.
 pub fn compile() -> Option<Result<ExitCode>> {
-    env::var_os(MARK)?;
+    env::var_os(WRAPPER_MODE)?;
     let mut words = env::args_os().skip(1);
     let mut rustc = Command::new(words.next()?);
     let package = env::var("CARGO_PKG_NAME").unwrap_or_default();
