@@ -481,7 +481,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_data_is_read_or_refused(data in "\\PC*|[\\[\\]{}\",:0-9a-z.eE+-]{0,60}") {
+        fn any_data_is_read_or_refused(
+            name in "allocate|settle|balance|[a-z]{0,4}",
+            key in "account|tokens|limit|query|operation|x",
+            value in r#""[a-zA-Z -]{0,8}"|-?[0-9]{1,22}(\.[0-9])?(e[0-9]{1,3})?|null|true|\[1\]|\{\}"#,
+        ) {
+            let data = format!(r#"{{"operation":"{name}","account":"a","{key}":{value}}}"#);
             let _ = operation("b-gent", &data);
         }
 

@@ -119,13 +119,13 @@ pub(crate) fn status_failure(body: &Bytes, text: &str, status: StatusCode) -> Fa
 /// @a2a-js/sdk 0.3.13, `server/express`.
 pub(crate) fn old_failure(body: &Bytes, text: &str, status: StatusCode) -> Failure {
     #[derive(Deserialize)]
-    struct Old<'a> {
+    struct LegacyError<'a> {
         code: Option<i64>,
         message: String,
         #[serde(borrow, default)]
         data: Option<&'a RawValue>,
     }
-    let Ok(error) = serde_json::from_str::<Old<'_>>(text) else {
+    let Ok(error) = serde_json::from_str::<LegacyError<'_>>(text) else {
         return status_failure(body, text, status);
     };
     let kind = match status.as_u16() {

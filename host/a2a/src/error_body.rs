@@ -24,23 +24,23 @@ pub(crate) fn rpc_error_alone(failure: &Failure) -> Vec<u8> {
 }
 
 fn rpc_error_of(failure: &Failure) -> RpcError<'_> {
-    let words = failure.codes();
+    let codes = failure.codes();
     RpcError {
-        code: words.rpc_code,
+        code: codes.rpc_code,
         message: &failure.message,
-        data: Details { words, failure },
+        data: Details { codes, failure },
     }
 }
 
 /// The answer of HTTP+JSON and REST.
 pub(crate) fn status_error(failure: &Failure) -> Vec<u8> {
-    let words = failure.codes();
+    let codes = failure.codes();
     to_vec(&ErrorBody {
         error: Status {
-            code: words.status,
-            status: words.rpc_name,
+            code: codes.status,
+            status: codes.rpc_name,
             message: &failure.message,
-            details: Details { words, failure },
+            details: Details { codes, failure },
         },
     })
 }
@@ -48,8 +48,8 @@ pub(crate) fn status_error(failure: &Failure) -> Vec<u8> {
 /// The details alone, for bindings that tell them elsewhere than in a body.
 #[cfg(not(target_family = "wasm"))]
 pub(crate) fn details(failure: &Failure) -> Payload {
-    let words = failure.codes();
-    Payload::of(&Details { words, failure })
+    let codes = failure.codes();
+    Payload::of(&Details { codes, failure })
 }
 
 fn to_vec<T: Serialize>(value: &T) -> Vec<u8> {
@@ -96,7 +96,7 @@ struct Status<'a> {
 /// agent gave one. Of A2A's errors the reason is A2A's, whatever else the agent says; of
 /// its own errors it is neither A2A's nor the mesh's.
 struct Details<'a> {
-    words: ErrorCodes,
+    codes: ErrorCodes,
     failure: &'a Failure,
 }
 
@@ -111,16 +111,16 @@ impl Serialize for Details<'_> {
             .and_then(|data| serde_json::from_slice(data.as_bytes()).ok())
             .unwrap_or_default();
         let has_info = theirs.iter().any(|detail| {
-            serde_json::from_str::<TheirInfo>(detail.get()).is_ok_and(|info| {
-                let fits = (info.domain == DOMAIN_A2A) == (self.words.domain == DOMAIN_A2A);
+            serde_json::from_str::<AgentErrorInfo>(detail.get()).is_ok_and(|info| {
+                let fits = (info.domain == DOMAIN_A2A) == (self.codes.domain == DOMAIN_A2A);
                 info.kind == ERROR_INFO && fits && info.domain != DOMAIN_MESH
             })
         });
         let info = (!has_info).then_some(ErrorInfo {
             kind: ERROR_INFO,
-            reason: self.words.reason,
-            domain: self.words.domain,
-            metadata: Facts(self.failure),
+            reason: self.codes.reason,
+            domain: self.codes.domain,
+            metadata: MetadataMap(self.failure),
         });
         serializer.collect_seq(
             info.iter()
@@ -131,7 +131,7 @@ impl Serialize for Details<'_> {
 }
 
 #[derive(Deserialize)]
-struct TheirInfo {
+struct AgentErrorInfo {
     #[serde(rename = "@type")]
     kind: String,
     #[serde(default)]
@@ -157,13 +157,13 @@ struct ErrorInfo<'a> {
     domain: &'static str,
     /// Additional details by name; `hint` suggests a fix.
     #[schemars(with = "std::collections::BTreeMap<String, String>")]
-    metadata: Facts<'a>,
+    metadata: MetadataMap<'a>,
 }
 
 /// Facts and hint as the ErrorInfo's map of strings; the last of one name wins.
-struct Facts<'a>(&'a Failure);
+struct MetadataMap<'a>(&'a Failure);
 
-impl Serialize for Facts<'_> {
+impl Serialize for MetadataMap<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let facts = &self.0.metadata;
         let hint = self.0.hint.as_deref().or_else(|| self.0.kind.hint());

@@ -27,14 +27,14 @@ pub enum Step {
 #[derive(Debug)]
 pub struct ExchangeReader {
     lines: Lines,
-    order: Order,
+    order: State,
     steps: VecDeque<Step>,
     broken: Option<WireError>,
 }
 
 /// What came so far.
 #[derive(Debug)]
-enum Order {
+enum State {
     Nothing,
     Head(ReplyHead),
     Answer(ReplyHead, Result<Payload, Failure>),
@@ -49,7 +49,7 @@ impl ExchangeReader {
     pub fn new(line_bytes_max: usize) -> Self {
         Self {
             lines: Lines::new(line_bytes_max),
-            order: Order::Nothing,
+            order: State::Nothing,
             steps: VecDeque::new(),
             broken: None,
         }
@@ -70,7 +70,7 @@ impl ExchangeReader {
     /// Whether nothing more is to be read.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.broken.is_some() || matches!(self.order, Order::End)
+        self.broken.is_some() || matches!(self.order, State::End)
     }
 
     /// Takes a chunk of the answer's body.
@@ -104,9 +104,9 @@ impl ExchangeReader {
 
     fn fail(&mut self, broken: WireError) {
         match self.order {
-            Order::End => {}
-            Order::LastEvent => {
-                self.order = Order::End;
+            State::End => {}
+            State::LastEvent => {
+                self.order = State::End;
                 self.steps.push_back(Step::End);
             }
             _ => self.broken = Some(broken),
@@ -114,7 +114,7 @@ impl ExchangeReader {
     }
 }
 
-impl Order {
+impl State {
     fn take(&mut self, line: Line, steps: &mut VecDeque<Step>) -> Result<(), WireError> {
         let before = std::mem::replace(self, Self::End);
         *self = match (before, line) {

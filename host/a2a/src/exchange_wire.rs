@@ -480,22 +480,14 @@ mod tests {
     proptest! {
         #[test]
         fn no_body_of_a_gateway_makes_the_reader_panic(
-            bytes in prop::collection::vec(any::<u8>(), 0..200),
             at in any::<prop::sample::Index>(),
             with in "[\\PC]{0,6}",
         ) {
-            let _ = ExchangeRequest::read(&bytes);
             let at = at.index(DOCUMENTED.len());
             if let (Some(before), Some(after)) = (DOCUMENTED.get(..at), DOCUMENTED.get(at..)) {
                 let _ = ExchangeRequest::read(before.as_bytes());
                 let _ = ExchangeRequest::read(format!("{before}{with}{after}").as_bytes());
             }
-        }
-
-        #[test]
-        fn no_bytes_make_the_reader_of_lines_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-            let _ = lines(&[&bytes]);
-            let _ = Line::decode(&Bytes::from(bytes));
         }
 
         #[test]

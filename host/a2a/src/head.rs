@@ -136,7 +136,10 @@ impl RequestHead<'_> {
             "`{what}` belongs to A2A 1.0, but the request uses 0.3 (the default without a \
                  version)"
         );
-        Err(not_spoken(message, "send the header A2A-Version: 1.0"))
+        Err(unsupported_version(
+            message,
+            "send the header A2A-Version: 1.0",
+        ))
     }
 
     /// Checks that the body is said to be JSON. A browser sends other types to
@@ -278,12 +281,12 @@ fn also(named: &mut Option<Version>, text: &str) -> Result<(), Failure> {
     let hint = "send the header A2A-Version: 1.0";
     let Some(version) = Version::of_name(text) else {
         let message = format!("unsupported A2A version `{}`", clip(text, 16));
-        return Err(not_spoken(message, hint));
+        return Err(unsupported_version(message, hint));
     };
     match named.replace(version) {
         Some(other) if other != version => {
             let message = "the request specifies two different A2A versions".to_owned();
-            Err(not_spoken(
+            Err(unsupported_version(
                 message,
                 "specify one version, in the A2A-Version header",
             ))
@@ -292,7 +295,7 @@ fn also(named: &mut Option<Version>, text: &str) -> Result<(), Failure> {
     }
 }
 
-fn not_spoken(message: String, hint: &str) -> Failure {
+fn unsupported_version(message: String, hint: &str) -> Failure {
     let spoken = format!("{A2A_VERSION}, {A2A_VERSION_OLD}");
     Failure::new(FailureKind::VersionNotSupported, message)
         .hint(hint)

@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+use hex::FromHex;
+
 /// Decodes `%XX`, and `+` as a space when `plus`. `None` when an escape is cut
 /// off or not hexadecimal, or the outcome is not UTF-8.
 pub(crate) fn decode(text: &str, plus: bool) -> Option<Cow<'_, str>> {
@@ -16,7 +18,10 @@ pub(crate) fn decode(text: &str, plus: bool) -> Option<Cow<'_, str>> {
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
         out.push(match byte {
-            b'%' => hex(bytes.next()?)? << 4 | hex(bytes.next()?)?,
+            b'%' => {
+                let [byte]: [u8; 1] = FromHex::from_hex([bytes.next()?, bytes.next()?]).ok()?;
+                byte
+            }
             b'+' if plus => b' ',
             other => other,
         });
@@ -32,8 +37,7 @@ pub(crate) fn encode_into(out: &mut String, text: &str) {
             out.push(char::from(byte));
         } else {
             out.push('%');
-            out.push(hex_digit(byte >> 4));
-            out.push(hex_digit(byte & 15));
+            out.push_str(&hex::encode_upper([byte]));
         }
     }
 }
@@ -61,18 +65,6 @@ pub(crate) fn pairs(query: &str) -> impl Iterator<Item = Option<(Cow<'_, str>, C
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             Some((decode(name, true)?, decode(value, true)?))
         })
-}
-
-fn hex(byte: u8) -> Option<u8> {
-    char::from(byte)
-        .to_digit(16)
-        .and_then(|digit| u8::try_from(digit).ok())
-}
-
-fn hex_digit(nibble: u8) -> char {
-    char::from_digit(u32::from(nibble), 16)
-        .unwrap_or('0')
-        .to_ascii_uppercase()
 }
 
 #[cfg(test)]

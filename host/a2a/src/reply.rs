@@ -200,10 +200,10 @@ impl ReplyShape {
     }
 
     fn failed(&self, failure: &Failure) -> Encoded {
-        let words = failure.codes();
+        let codes = failure.codes();
         let (status, body) = match self.id() {
-            Some(id) => (words.rpc_status, rpc_error(id, failure)),
-            None => (words.status, self.status_error(failure)),
+            Some(id) => (codes.rpc_status, rpc_error(id, failure)),
+            None => (codes.status, self.status_error(failure)),
         };
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let (content_type, body) = match self.reads_events_only() && status == StatusCode::OK {

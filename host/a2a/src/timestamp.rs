@@ -1,8 +1,11 @@
 //! Parses and formats google.protobuf.Timestamp: RFC 3339 in UTC, with 0, 3, 6 or 9 fractional
 //! digits. Source: ProtoJSON.
 
-/// Seconds of a day.
-const DAY: i64 = 86_400;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+
+/// Seconds are counted from this civil time: `jiff::Timestamp` ends a day before protobuf's range.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// 0001-01-01T00:00:00Z and 9999-12-31T23:59:59Z.
 const SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 
@@ -22,18 +25,16 @@ impl Timestamp {
         if !SECONDS.contains(&self.seconds) || !(0..1_000_000_000).contains(&self.nanos) {
             return None;
         }
-        let (year, month, day) = date(self.seconds.div_euclid(DAY));
-        let second = self.seconds.rem_euclid(DAY);
-        let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+        let time = EPOCH
+            .checked_add(SignedDuration::from_secs(self.seconds))
+            .ok()?;
         let fraction = match self.nanos {
             0 => String::new(),
             nanos if nanos % 1_000_000 == 0 => format!(".{:03}", nanos / 1_000_000),
             nanos if nanos % 1000 == 0 => format!(".{:06}", nanos / 1000),
             nanos => format!(".{nanos:09}"),
         };
-        Some(format!(
-            "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z"
-        ))
+        Some(format!("{time}{fraction}Z"))
     }
 
     /// `None` for what is no moment of RFC 3339, or has more than nine digits of a
@@ -52,16 +53,25 @@ impl Timestamp {
             ("-", offset) => (-1, numbers(offset, ':', [2, 2])?),
             _ => return None,
         };
-        let fits = (1..=12).contains(&month) && hour < 24 && minute < 60 && second < 60;
-        let days = days(year, month, day);
-        // A day that its month does not have is another day of the next.
-        if !fits || self::date(days) != (year, month, day) || !(1..=9).contains(&fraction.len()) {
+        // jiff's own parser is more lenient: it takes leap seconds, commas and basic formats.
+        let small = |number: i64| i8::try_from(number).ok();
+        let time = DateTime::new(
+            i16::try_from(year).ok()?,
+            small(month)?,
+            small(day)?,
+            small(hour)?,
+            small(minute)?,
+            small(second)?,
+            0,
+        )
+        .ok()?;
+        if !(1..=9).contains(&fraction.len()) {
             return None;
         }
         let [fraction] = numbers(&format!("{fraction:0<9}"), '.', [9])?;
         let [ahead_hours, ahead_minutes] = offset;
         let ahead = sign * (ahead_hours * 3600 + ahead_minutes * 60);
-        let seconds = days * DAY + hour * 3600 + minute * 60 + second - ahead;
+        let seconds = time.duration_since(EPOCH).as_secs() - ahead;
         SECONDS.contains(&seconds).then_some(Self {
             seconds,
             nanos: i32::try_from(fraction).ok()?,
@@ -88,28 +98,6 @@ fn numbers<const N: usize>(text: &str, between: char, digits: [usize; N]) -> Opt
         *number = part.parse().ok()?;
     }
     parts.next().is_none().then_some(numbers)
-}
-
-/// Days since 1970-01-01 of a date in the Gregorian calendar. Years are counted
-/// from March, so that the day that some lack is the last.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month > 2 { year } else { year - 1 };
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + of_year
-        - 719_468
-}
-
-/// The date of so many days since 1970-01-01.
-fn date(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let of_era_years = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * of_era_years + of_era_years / 4 - of_era_years / 100);
-    let from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * from_march + 2) / 5 + 1;
-    let month = (from_march + 2) % 12 + 1;
-    let year = era * 400 + of_era_years + i64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
@@ -150,6 +138,9 @@ mod tests {
             "2023-02-29T00:00:00Z",
             "2023-13-01T00:00:00Z",
             "2023-10-27T24:00:00Z",
+            "2016-12-31T23:59:60Z",
+            "2023-10-00T10:00:00Z",
+            "2023-10-27T10:00:00,5Z",
             "2023-10-27T10:00:00.1234567890Z",
             "2023-10-27T10:00:00.Z",
             "0000-01-01T00:00:00Z",
@@ -189,8 +180,12 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_the_reader_panic(text in "[0-9TZ:.+é-]{0,40}") {
-            let _ = Timestamp::read_leniently(&text);
+        fn no_text_makes_the_reader_panic(
+            text in "[0-9]{4}-[01][0-9]-[0-3][0-9]T[0-2][0-9]:[0-6][0-9]:[0-6][0-9](\\.[0-9é]{0,10})?(Z|[+-][0-9]{2}:[0-9]{2}|[Z:.+é-]{0,3})",
+        ) {
+            if let Some(moment) = Timestamp::read_leniently(&text) {
+                prop_assert!(moment.text().is_some());
+            }
         }
     }
 }

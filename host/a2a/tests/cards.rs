@@ -735,7 +735,9 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_reader_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn a_damaged_card_is_read_or_refused(is_resource: bool, at: prop::sample::Index, byte in 32_u8..127) {
+        let mut bytes = if is_resource { resource() } else { card() }.to_string().into_bytes();
+        *at.get_mut(&mut bytes) = byte;
         if let Err(failure) = Card::try_from(Bytes::from(bytes)) {
             prop_assert_eq!(failure.kind, FailureKind::Refused);
         }

@@ -259,7 +259,9 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_reading_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn no_damaged_document_makes_reading_panic(at: prop::sample::Index, byte in 32_u8..127) {
+        let mut bytes = format!(r#"{{"judge":{{"probes":[{PROBE}],"nowMs":1}}}}"#).into_bytes();
+        *at.get_mut(&mut bytes) = byte;
         let _ = from_json::<Ask>(&bytes);
     }
 

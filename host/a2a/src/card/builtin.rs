@@ -25,12 +25,12 @@ pub struct BuiltinAgentInfo<'a> {
 #[must_use]
 pub fn builtin_card(base_url: &str, agent: &BuiltinAgentInfo<'_>) -> Payload {
     let url = base_url.trim_end_matches('/');
-    let interface = |binding| WrittenInterface {
+    let interface = |binding| InterfaceTemplate {
         url,
         binding,
         version: A2A_VERSION,
     };
-    write(&Written {
+    write(&CardTemplate {
         name: agent.name,
         description: agent.description,
         version: agent.version,
@@ -84,24 +84,24 @@ pub fn mesh_card(
 }
 
 /// What a card is written from.
-pub(crate) struct Written<'a> {
+pub(crate) struct CardTemplate<'a> {
     pub name: &'a str,
     pub description: &'a str,
     pub version: &'a str,
-    pub interfaces: Vec<WrittenInterface<'a>>,
+    pub interfaces: Vec<InterfaceTemplate<'a>>,
     pub skills: &'a [Skill],
     pub streaming: bool,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) struct WrittenInterface<'a> {
+pub(crate) struct InterfaceTemplate<'a> {
     pub url: &'a str,
     pub binding: Binding,
     pub version: &'a str,
 }
 
 /// An A2A 1.0 card with every required member.
-pub(crate) fn write(card: &Written<'_>) -> Payload {
+pub(crate) fn write(card: &CardTemplate<'_>) -> Payload {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Body<'a> {

@@ -111,7 +111,7 @@ pub(crate) fn interfaces(fields: &Fields<'_>) -> Result<Vec<Interface>, Failure>
         let at = format!("{AT}[{index}]");
         let fields = Fields::read(&at, raw.get())?;
         fields.strict(&["url", "protocolBinding", "protocolVersion", "tenant"])?;
-        told.push(Told {
+        told.push(DeclaredInterface {
             binding: fields.required("protocolBinding", NAME_CHARS_MAX, ONE_LINE)?,
             version: fields.required("protocolVersion", NAME_CHARS_MAX, ONE_LINE)?,
             tenant: fields.text("tenant", NAME_CHARS_MAX, ONE_LINE)?,
@@ -132,12 +132,12 @@ pub(crate) fn interfaces(fields: &Fields<'_>) -> Result<Vec<Interface>, Failure>
 
 /// Those of the interfaces that the mesh speaks, in the agent's order but for those of
 /// A2A 0.3, which come last.
-fn usable(told: Vec<Told>) -> Result<Vec<Interface>, Failure> {
+fn usable(told: Vec<DeclaredInterface>) -> Result<Vec<Interface>, Failure> {
     let mut usable = Vec::new();
     let mut unusable = Vec::new();
     // A card of A2A 0.3 has its preferred interface at the top level.
     let mut top_level = None;
-    for Told {
+    for DeclaredInterface {
         at,
         binding,
         version,
@@ -220,7 +220,7 @@ fn none_usable(top_level: Option<(&str, String)>, unusable: &[String]) -> Failur
 }
 
 /// An interface as a card tells it, whatever of that the mesh speaks.
-pub(crate) struct Told {
+pub(crate) struct DeclaredInterface {
     /// Where in the card; empty for the top of it.
     pub at: String,
     pub binding: String,

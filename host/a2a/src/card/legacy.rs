@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::card::NAME_CHARS_MAX;
 use crate::card::fields::{Fields, ONE_LINE, refused};
-use crate::card::interface::Told;
+use crate::card::interface::DeclaredInterface;
 
 /// The version that 0.3's own clients look for.
 const FULL_VERSION: &str = "0.3.0";
@@ -30,7 +30,10 @@ pub(crate) const SKILL: [(&str, &str); 3] =
 const EXTENDED: &str = "supportsAuthenticatedExtendedCard";
 
 /// The interfaces of a card of 0.3, the preferred one first; none where it is no such card.
-pub(crate) fn interfaces(fields: &Fields<'_>, max: usize) -> Result<Vec<Told>, Failure> {
+pub(crate) fn interfaces(
+    fields: &Fields<'_>,
+    max: usize,
+) -> Result<Vec<DeclaredInterface>, Failure> {
     if fields.get("url").is_none() {
         return Ok(Vec::new());
     }
@@ -42,7 +45,7 @@ pub(crate) fn interfaces(fields: &Fields<'_>, max: usize) -> Result<Vec<Told>, F
     let version = fields.text("protocolVersion", NAME_CHARS_MAX, ONE_LINE)?;
     let version = or(version, A2A_VERSION_OLD);
     let transport = fields.text("preferredTransport", NAME_CHARS_MAX, ONE_LINE)?;
-    let told = |at: &str, binding, url| Told {
+    let told = |at: &str, binding, url| DeclaredInterface {
         at: at.to_owned(),
         binding,
         version: version.clone(),

@@ -4,7 +4,7 @@ use kgents_resources::{AgentCard, Capability, Spec, SpecSkill};
 use kgents_types::json::clip;
 use kgents_types::{Binding, Failure, Payload, is_label};
 
-use crate::card::builtin::{self, Written, WrittenInterface};
+use crate::card::builtin::{self, CardTemplate, InterfaceTemplate};
 use crate::card::credentials;
 use crate::card::fields::{LINES, ONE_LINE, check_text, refused};
 use crate::card::interface::{NO_ENDPOINT, STDIO_SCHEME};
@@ -35,18 +35,18 @@ pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
         .spec
         .interfaces
         .iter()
-        .map(|interface| WrittenInterface {
+        .map(|interface| InterfaceTemplate {
             url: &interface.url,
             binding: interface.binding,
             version: &interface.version,
         });
     let started = format!("{STDIO_SCHEME}{}", resource.metadata.name);
-    let program = resource.spec.program.as_ref().map(|_| WrittenInterface {
+    let program = resource.spec.program.as_ref().map(|_| InterfaceTemplate {
         url: &started,
         binding: Binding::Mcp,
         version: MCP_VERSION,
     });
-    let card = builtin::write(&Written {
+    let card = builtin::write(&CardTemplate {
         name: &resource.metadata.name,
         description: &resource.spec.description,
         version: &resource.spec.version,

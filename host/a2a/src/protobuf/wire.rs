@@ -116,7 +116,7 @@ pub(crate) struct Writer {
 
 /// A message that was begun.
 #[must_use]
-pub(crate) struct Begun {
+pub(crate) struct OpenField {
     length: usize,
     at: usize,
     owed: usize,
@@ -144,18 +144,18 @@ impl Writer {
         self.bytes.extend_from_slice(records);
     }
 
-    pub(crate) fn begin(&mut self, number: u32) -> Begun {
+    pub(crate) fn begin(&mut self, number: u32) -> OpenField {
         self.tag(number, LENGTH);
         let at = self.bytes.len();
         self.lengths.push((at, 0));
-        Begun {
+        OpenField {
             length: self.lengths.len() - 1,
             at,
             owed: self.owed,
         }
     }
 
-    pub(crate) fn end(&mut self, begun: Begun) {
+    pub(crate) fn end(&mut self, begun: OpenField) {
         let length = self.bytes.len() - begun.at + self.owed - begun.owed;
         if let Some(owed) = self.lengths.get_mut(begun.length) {
             owed.1 = length;

@@ -14,7 +14,7 @@ const LOST_MAX: usize = 16;
 
 /// Which way an object is translated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Direction {
     /// To A2A 1.0.
     Current,
     /// From A2A 1.0 to the older dialect.
@@ -99,7 +99,7 @@ pub(super) struct Record<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 /// One walk.
 pub(super) struct Translation {
-    pub way: Way,
+    pub way: Direction,
     /// The first thing that can be read in two ways.
     pub fault: Option<Fault>,
     /// What there is no place for.
@@ -107,7 +107,7 @@ pub(super) struct Translation {
 }
 
 impl Translation {
-    pub(super) const fn new(way: Way) -> Self {
+    pub(super) const fn new(way: Direction) -> Self {
         Self {
             way,
             fault: None,
@@ -131,11 +131,11 @@ impl Translation {
         let Some(mut entries) = Record::of(text) else {
             return text.into();
         };
-        if self.way == Way::Current {
+        if self.way == Direction::Current {
             self.by_json_names(form, &mut entries);
         }
         let mut record = Record(Vec::with_capacity(entries.0.len() + 1));
-        if let Some(kind) = form.kind.filter(|_| self.way == Way::Old) {
+        if let Some(kind) = form.kind.filter(|_| self.way == Direction::Old) {
             record.put("kind", quoted(kind));
         }
         let mut seen = 0_u32;
@@ -146,22 +146,24 @@ impl Translation {
             match self.member(form, &name, &mut seen) {
                 Some(member) => {
                     let name = match self.way {
-                        Way::Current => member.new,
-                        Way::Old => member.old,
+                        Direction::Current => member.new,
+                        Direction::Old => member.old,
                     };
                     if let Some(value) = self.value(&member.value, value) {
                         record.0.push((name.into(), value));
                     }
                 }
                 // The mesh did not judge it as what the older dialect takes this name for.
-                None if self.way == Way::Old && form.is_old(&name) => self.lose(form.at, &name),
+                None if self.way == Direction::Old && form.is_old(&name) => {
+                    self.lose(form.at, &name)
+                }
                 None => record.0.push((name, value)),
             }
         }
         if let Some(whole) = form.whole {
             whole(self, &mut record);
         }
-        if self.way == Way::Old {
+        if self.way == Direction::Old {
             self.complete(form, &mut record);
         }
         record.text().into()
@@ -187,7 +189,7 @@ impl Translation {
     /// What the table says of a member. Towards A2A 1.0 it may have one meaning only: the
     /// mesh judges what it becomes, and an agent may get what it was.
     fn member<'f>(&mut self, form: &'f Form, name: &str, seen: &mut u32) -> Option<&'f Member> {
-        if self.way == Way::Old {
+        if self.way == Direction::Old {
             return form.members.iter().find(|member| member.new == name);
         }
         let at = form.at;
@@ -239,7 +241,7 @@ impl Translation {
                 "false" => "true".into(),
                 _ => text,
             },
-            Value::Time if self.way == Way::Current => in_utc(&text)?.into(),
+            Value::Time if self.way == Direction::Current => in_utc(&text)?.into(),
             Value::Time => text,
             Value::One(form) => self.object(form, &text).into_owned().into(),
             Value::Each(form) => self.each(form, &text).into_owned().into(),
@@ -266,15 +268,15 @@ impl Translation {
 
 /// ProtoJSON takes an enum's word or its number. What 1.0 does not know stays; what the
 /// older dialect does not know is its first word, which says so.
-fn word<'a>(way: Way, words: &[(&str, &str)], text: Cow<'a, str>) -> Cow<'a, str> {
+fn word<'a>(way: Direction, words: &[(&str, &str)], text: Cow<'a, str>) -> Cow<'a, str> {
     let inner = text.trim_matches('"');
     let found = match way {
         _ if text == "null" => None,
-        Way::Current => {
+        Direction::Current => {
             let known = words.iter().rev().find(|(old, _)| *old == inner);
             known.map(|(_, new)| *new)
         }
-        Way::Old => {
+        Direction::Old => {
             let number = inner.parse::<usize>().ok();
             let known = words.iter().enumerate();
             let mut known =

@@ -23,7 +23,7 @@ use kgents_types::json::members::Fault;
 use kgents_types::{Dialect, Operation, Payload, PushVerb};
 use serde::{Deserialize, Serialize};
 
-use form::{Translation, Way};
+use form::{Direction, Translation};
 pub(crate) use history::{wants_no_history, without_history};
 pub use loss::{TRANSLATION_EXTENSION, tell};
 
@@ -143,7 +143,7 @@ pub(crate) fn read(
     text: &str,
 ) -> Result<Payload, Fault> {
     let came = || body.slice_ref(text.as_bytes());
-    let mut translation = Translation::new(Way::Current);
+    let mut translation = Translation::new(Direction::Current);
     let json = match dialect {
         Dialect::Json | Dialect::Protobuf => return Ok(Payload::trusted(came())),
         Dialect::Json03 => v03::translate(&mut translation, object, text),
@@ -160,7 +160,7 @@ pub(crate) fn read(
 /// those are of that dialect.
 #[must_use]
 pub fn write(dialect: Dialect, object: Object, payload: &Payload) -> Written {
-    let mut translation = Translation::new(Way::Old);
+    let mut translation = Translation::new(Direction::Old);
     let as_it_is = |bytes: &Bytes| Written {
         bytes: bytes.clone(),
         lost: Vec::new(),

@@ -1,6 +1,6 @@
 //! Translates parts. A2A 0.3 nests a file in its own object and requires data to be an object.
 
-use super::form::{Form, PLAIN, Record, Translation, Value, Way, inside};
+use super::form::{Direction, Form, PLAIN, Record, Translation, Value, inside};
 
 /// Where the official SDKs note that a part's data was no object: it stands under
 /// `value` then. Source: a2a-sdk 1.4 for Python, `compat/v0_3/conversions.py`.
@@ -39,7 +39,7 @@ const FILE: [(&str, &str, &str); 4] = [
 
 fn json(translation: &mut Translation, part: &mut Record<'_>) {
     part.take("kind");
-    if translation.way == Way::Current {
+    if translation.way == Direction::Current {
         flatten(part, |(json, _, new)| (json, new));
         unwrap(part);
         return;
@@ -56,7 +56,7 @@ fn json(translation: &mut Translation, part: &mut Record<'_>) {
 }
 
 fn rest(translation: &mut Translation, part: &mut Record<'_>) {
-    if translation.way == Way::Current {
+    if translation.way == Direction::Current {
         flatten(part, |(_, rest, new)| (rest, new));
         let inner = part.get("data").and_then(Record::of);
         if let Some(data) = inner.and_then(|mut data| data.take("data").map(String::from)) {

@@ -1,7 +1,7 @@
 //! Translates push configurations. A2A 0.3 nests them beside the task id, and its HTTP+JSON
 //! binding identifies them by a resource name.
 
-use super::form::{Form, PLAIN, Record, Translation, Value, Way, inside, quoted};
+use super::form::{Direction, Form, PLAIN, Record, Translation, Value, inside, quoted};
 
 /// The member that holds the configuration.
 const CONFIG: &str = "pushNotificationConfig";
@@ -48,7 +48,7 @@ pub(super) static CREATE_REST: Form = Form {
 };
 
 fn schemes(translation: &mut Translation, info: &mut Record<'_>) {
-    if translation.way == Way::Old {
+    if translation.way == Direction::Old {
         let scheme = info.take("scheme").map(|scheme| format!("[{scheme}]"));
         info.put_some("schemes", scheme);
         return;
@@ -64,7 +64,7 @@ fn schemes(translation: &mut Translation, info: &mut Record<'_>) {
 
 /// `{taskId, pushNotificationConfig: {…}}` and `{taskId, …}`.
 fn nested(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Way::Old {
+    if translation.way == Direction::Old {
         let mut beside = record.split_off(&BESIDE);
         let config = translation.object(&PUSH, &record.text()).into_owned();
         beside.put(CONFIG, config);
@@ -79,7 +79,7 @@ fn nested(translation: &mut Translation, record: &mut Record<'_>) {
 
 /// `{name: "tasks/T/pushNotificationConfigs/C", pushNotificationConfig: {…}}`.
 fn named(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Way::Old {
+    if translation.way == Direction::Old {
         let task = record.string("taskId").unwrap_or_default();
         let id = record.string("id").unwrap_or_default();
         nested(translation, record);
@@ -104,7 +104,7 @@ fn named(translation: &mut Translation, record: &mut Record<'_>) {
 
 /// `{parent: "tasks/T", configId: "C", config: {…}}`; some send only what is in `config`.
 fn create(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Way::Old {
+    if translation.way == Direction::Old {
         let task = record.string("taskId").unwrap_or_default();
         let id = record.string("id").unwrap_or_default();
         named(translation, record);

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use kgents_types::json::members::Fault;
 
 use super::Object;
-use super::form::{Form, Member, PLAIN, Record, Translation, Value, Way, inside, renamed};
+use super::form::{Direction, Form, Member, PLAIN, Record, Translation, Value, inside, renamed};
 use super::part::PART;
 use super::push::{PUSH, TASK_PUSH};
 
@@ -162,7 +162,7 @@ pub(super) fn translate<'a>(
         Object::Task => &TASK,
         Object::Outcome => return outcome(translation, text),
         Object::PushConfigs => return configs(translation, text),
-        Object::Nothing if translation.way == Way::Old => return "null".into(),
+        Object::Nothing if translation.way == Direction::Old => return "null".into(),
         Object::Nothing => return "{}".into(),
         Object::Same => return text.into(),
     };
@@ -174,7 +174,7 @@ fn outcome<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
     let Some(record) = Record::of(text) else {
         return text.into();
     };
-    if translation.way == Way::Current {
+    if translation.way == Direction::Current {
         let kind = record.string("kind").unwrap_or_default();
         let Some((_, member, form)) = OUTCOMES.iter().find(|(old, ..)| *old == kind) else {
             translation.fault.get_or_insert(Fault::Kind {
@@ -203,7 +203,7 @@ fn outcome<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
 
 /// `[{…}]` and `{"configs": [{…}]}`.
 fn configs<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
-    if translation.way == Way::Current {
+    if translation.way == Direction::Current {
         let configs = translation.each(&TASK_PUSH, text);
         return format!("{{\"configs\":{configs}}}").into();
     }
@@ -215,7 +215,7 @@ fn configs<'a>(translation: &mut Translation, text: &'a str) -> Cow<'a, str> {
 /// 0.3 says which event of a stream is the last; in 1.0 the state does.
 pub(super) fn is_final(translation: &mut Translation, update: &mut Record<'_>) {
     update.take("final");
-    if translation.way == Way::Old {
+    if translation.way == Direction::Old {
         let status = update.get("status").and_then(Record::of);
         let state = status.and_then(|status| status.string("state"));
         let last = state.is_some_and(|state| LAST.contains(&state.as_str()));
@@ -226,7 +226,7 @@ pub(super) fn is_final(translation: &mut Translation, update: &mut Record<'_>) {
 /// In 0.3 a task's only configuration need not be named: it has the task's own id.
 /// Source: a2a-sdk 0.3.26 for Python, `inmemory_push_notification_config_store.py`.
 fn only_config(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Way::Current && record.string("id").is_none() {
+    if translation.way == Direction::Current && record.string("id").is_none() {
         record.take_any("id");
         let task = record.get("taskId").map(str::to_owned);
         record.put_some("id", task);
@@ -235,7 +235,7 @@ fn only_config(translation: &mut Translation, record: &mut Record<'_>) {
 
 /// In 0.3 a history of no length is all of it, which in 1.0 is to name no length.
 pub(super) fn whole_history(translation: &mut Translation, record: &mut Record<'_>) {
-    if translation.way == Way::Current && record.get("historyLength") == Some("0") {
+    if translation.way == Direction::Current && record.get("historyLength") == Some("0") {
         record.take("historyLength");
     }
 }

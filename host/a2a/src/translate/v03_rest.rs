@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use super::Object;
-use super::form::{Form, PLAIN, Record, Translation, Value, Way, inside, renamed};
+use super::form::{Direction, Form, PLAIN, Record, Translation, Value, inside, renamed};
 use super::part::PART_REST;
 use super::push::{CREATE_REST, PUSH, TASK_PUSH_REST};
 use super::v03::{is_final, whole_history};
@@ -142,7 +142,7 @@ static CONFIGURATION: Form = Form {
 /// And of a caller the same: who sends a configuration without `blocking` does not wait.
 fn configuration(translation: &mut Translation, record: &mut Record<'_>) {
     whole_history(translation, record);
-    if translation.way == Way::Current && record.get("returnImmediately").is_none() {
+    if translation.way == Direction::Current && record.get("returnImmediately").is_none() {
         record.put("returnImmediately", "true");
     }
 }
