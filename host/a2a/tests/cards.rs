@@ -152,7 +152,7 @@ fn a_deprecation_that_is_wrong_is_refused_by_its_field() {
         ),
         (
             json!([one(json!({"successor": "a", "until": 1}))]),
-            "`capabilities.extensions[0].params.until` is not known",
+            "`capabilities.extensions[0].params.until` is not a known field",
         ),
         (
             json!([one(json!({"successor": "a", "reason": 1}))]),
@@ -311,7 +311,7 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             member("skills", json!([{"id": "a"}, {"id": "b"}, {"id": "a"}])),
-            "`skills[2].id` is `a`, which an earlier skill has",
+            "`skills[2].id` is `a`, the same as an earlier skill",
         ),
         (
             member("skills", json!([{"id": "a", "tags": "x"}])),
@@ -348,7 +348,7 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             interface("url", json!("http://u:p@a/")),
-            "`supportedInterfaces[0].url` names a user",
+            "`supportedInterfaces[0].url` contains a user name",
         ),
         (
             interface("url", json!("file:///etc/passwd")),
@@ -368,15 +368,15 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             interface("protocolBinding", json!("SOAP")),
-            "none that the mesh speaks: supportedInterfaces[0] is SOAP",
+            "no supported interface: supportedInterfaces[0] is SOAP",
         ),
         (
             interface("protocolVersion", json!("0.2")),
-            "supportedInterfaces[0] is of version 0.2",
+            "supportedInterfaces[0] has version 0.2",
         ),
         (
             interface("protocolVersion", json!("10.0")),
-            "is of version 10.0",
+            "has version 10.0",
         ),
         (
             interface("tenant", json!("../acme")),
@@ -384,7 +384,7 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             interface("Url", json!("http://b/")),
-            "`supportedInterfaces[0].Url` can be taken",
+            "`supportedInterfaces[0].Url` could be mistaken",
         ),
         (
             member("x", json!("x".repeat(300_000))),
@@ -525,10 +525,10 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
             with("", "more", json!(1)),
             "`more` is invalid: unknown field `more`",
         ),
-        (with("", "kind", json!("Agent")), "`kind` does not fit"),
+        (with("", "kind", json!("Agent")), "`kind` is invalid"),
         (
             with("", "apiVersion", json!("v2")),
-            "`apiVersion` does not fit",
+            "`apiVersion` is invalid",
         ),
         (
             with("/metadata", "name", json!("A b")),
@@ -556,11 +556,11 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/spec/interfaces/0", "url", json!(7)),
-            "`spec.interfaces[0].url` does not fit",
+            "`spec.interfaces[0].url` is invalid",
         ),
         (
             with("/spec/interfaces/1", "binding", json!("SOAP")),
-            "`spec.interfaces[1].binding` does not fit",
+            "`spec.interfaces[1].binding` is invalid",
         ),
         (
             with("/spec/skills/0", "id", json!("")),
@@ -568,7 +568,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/spec", "skills", json!([{"id": "a"}, {"id": "a"}])),
-            "`spec.skills[1].id` is `a`, which an earlier skill has",
+            "`spec.skills[1].id` is `a`, the same as an earlier skill",
         ),
         (
             with("/spec/skills/0", "tag", json!("")),
@@ -584,7 +584,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/spec", "labels", json!({"a": 7})),
-            "`spec.labels.a` does not fit",
+            "`spec.labels.a` is invalid",
         ),
         (
             with("/spec", "labels", json!({"a": "x\n"})),
@@ -604,7 +604,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         ),
         (
             with("/spec", "credentials", json!({"bearerEnv": "A-B"})),
-            "`spec.credentials.bearerEnv` is no name",
+            "`spec.credentials.bearerEnv` is not a valid environment variable name",
         ),
         (
             with(
@@ -644,7 +644,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
         parse(&future)
             .unwrap_err()
             .0
-            .contains("`spec.interfaces` has none that the mesh speaks")
+            .contains("`spec.interfaces` has no supported interface")
     );
 }
 

@@ -394,7 +394,7 @@ fn a_field_that_matters_has_one_meaning() {
         ),
         (
             with(&format!(r#"{good},"TASKID":"b""#)),
-            "`message.TASKID` can be taken",
+            "`message.TASKID` could be mistaken",
         ),
         (
             with(&format!(r#"{good},"ta\u017f\u212aId":"b""#)),
@@ -434,13 +434,13 @@ fn a_field_that_matters_has_one_meaning() {
         ),
         (
             with(r#""messageId":"m","role":"ROLE_USER","parts":[{"text":"a","Text":"b"}]"#),
-            "`message.parts[].Text` can be taken",
+            "`message.parts[].Text` could be mistaken",
         ),
         (
             with(
                 r#""messageId":"m","role":"ROLE_USER","parts":[{"text":"a"},{"text":"a","data":1}]"#,
             ),
-            "`message.parts[1]` holds more than one",
+            "`message.parts[1]` has more than one",
         ),
         (
             format!(r#"{{"message":{{{good}}},"message":{{{good}}}}}"#),
@@ -456,7 +456,7 @@ fn a_field_that_matters_has_one_meaning() {
         ),
         (
             format!(r#"{{"message":{{{good}}},"Tenant":"acme"}}"#),
-            "`Tenant` can be taken",
+            "`Tenant` could be mistaken",
         ),
         (
             format!(r#"{{"message":{{{good}}},"configuration":{{}},"configuration":{{}}}}"#),
@@ -1123,7 +1123,7 @@ fn rest_takes_what_it_documents_and_nothing_else() {
     for (method, path, body, expected) in [
         ("POST", "/v1/route", "{}", "missing field `text`"),
         ("POST", "/v1/route", r#"{"text":""}"#, "`text` is empty"),
-        ("POST", "/v1/route", r#"{"text":7}"#, "`text` does not fit"),
+        ("POST", "/v1/route", r#"{"text":7}"#, "invalid `text`"),
         ("POST", "/v1/route", r#"{"text":"a","more":1}"#, "`more`"),
         (
             "POST",
@@ -1131,18 +1131,18 @@ fn rest_takes_what_it_documents_and_nothing_else() {
             r#"{"text":"a","text":"b"}"#,
             "duplicate field `text`",
         ),
-        ("POST", "/v1/route", "[]", "does not fit"),
+        ("POST", "/v1/route", "[]", "invalid body"),
         (
             "POST",
             "/v1/route",
             r#" ["weather",null,false]"#,
-            "must be an object",
+            "expected an object",
         ),
         (
             "POST",
             "/v1/agents",
             r#"[null,"http://x",null,null]"#,
-            "must be an object",
+            "expected an object",
         ),
         ("POST", "/v1/agents", "{}", "one of `url`, `card` and `mcp`"),
         (

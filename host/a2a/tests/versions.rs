@@ -150,7 +150,7 @@ fn a_word_of_the_other_version_is_refused_with_the_way_out() {
     ] {
         let (kind, hint) = refused(send(("POST", "/"), headers, body));
         assert_eq!(kind, FailureKind::VersionNotSupported);
-        assert!(hint.starts_with("name one"), "{hint}");
+        assert!(hint.starts_with("specify one version"), "{hint}");
     }
     let both = send(
         ("GET", "/tasks/t?A2A-Version=0.3"),

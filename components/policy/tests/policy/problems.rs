@@ -198,7 +198,7 @@ fn ids_must_be_unique_short_visible_and_not_ours() {
     check(
         &twice,
         Some(3),
-        "taken by the policy at rules.cedar:1",
+        "already used by the policy at rules.cedar:1",
         Some("operator"),
     );
     let problems = refused(&[("a.cedar", OPERATOR), ("b.cedar", OPERATOR)]);

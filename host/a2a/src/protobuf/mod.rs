@@ -76,7 +76,7 @@ impl<'a> Place<'a> {
     pub(crate) fn deeper(mut self) -> Result<Self, CodecError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            let what = format!("exceeds protobuf's nesting limit of {DEPTH_MAX} messages");
+            let what = format!("is nested deeper than protobuf's limit of {DEPTH_MAX} messages");
             return Err(self.broken(what));
         }
         Ok(self)

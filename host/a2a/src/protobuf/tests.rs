@@ -163,7 +163,7 @@ fn nobody_says_by_the_unknown_what_was_judged_by_the_known() {
 fn what_does_not_fit_is_refused_by_name() {
     let cases = [
         ("Task", "[]", "the message must be an object"),
-        ("Task", "{", "the message is no JSON"),
+        ("Task", "{", "the message is not valid JSON"),
         ("Task", r#"{"id":5}"#, "`id` must be a string"),
         ("Task", r#"{"id":"a","id":"b"}"#, "`id` is given twice"),
         (

@@ -299,7 +299,7 @@ mod tests {
             (
                 r#"{"status_update":{"taskId":"t"}}"#,
                 Shape::Stream,
-                "`status_update` can be taken",
+                "`status_update` could be mistaken",
             ),
             (
                 r#"{"task":{"id":"t","id":"u"}}"#,
