@@ -144,7 +144,7 @@ fn a_deprecation_that_is_wrong_is_refused_by_its_field() {
         (json!([1]), "`capabilities.extensions[0]` must be an object"),
         (
             json!([good, good]),
-            "`capabilities.extensions[1]` says again",
+            "`capabilities.extensions[1]` repeats the deprecation extension",
         ),
         (
             json!([one(json!({"successor": "Not A Label"}))]),
@@ -388,7 +388,7 @@ fn a_card_that_does_not_fit_is_refused_by_field() {
         ),
         (
             member("x", json!("x".repeat(300_000))),
-            "the card is above 262144 bytes",
+            "the card exceeds 262144 bytes",
         ),
     ] {
         let (message, _) = parse(&card).unwrap_err();
@@ -612,7 +612,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
                 "credentials",
                 json!({"header": {"name": "host", "env": "A"}}),
             ),
-            "`spec.credentials.header.name` cannot carry",
+            "`spec.credentials.header.name` cannot be used for credentials",
         ),
         (
             with(
@@ -620,7 +620,7 @@ fn a_resource_that_does_not_fit_is_refused_by_field() {
                 "credentials",
                 json!({"header": {"name": "a b", "env": "A"}}),
             ),
-            "`spec.credentials.header.name` cannot carry",
+            "`spec.credentials.header.name` cannot be used for credentials",
         ),
         (
             with("/spec", "credentials", json!({"header": {"name": "x-k"}})),

@@ -171,7 +171,7 @@ fn every_mistake_names_its_member() {
         ),
         (
             r#"{"a":1,"a":2}"#.to_owned(),
-            "the body is not JSON: the member `a` is given twice at line 1 column 10",
+            "the body is not JSON: the field `a` is given twice at line 1 column 10",
         ),
         (
             "1 2".to_owned(),

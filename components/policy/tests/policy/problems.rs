@@ -272,7 +272,7 @@ fn too_many_policies_are_refused_once_and_the_rest_is_still_checked() {
     ]);
     let too_many: Vec<&str> = problems
         .iter()
-        .filter(|problem| problem.message.contains("more than 10000 policies"))
+        .filter(|problem| problem.message.contains("above 10000 policies"))
         .map(|problem| problem.source.as_str())
         .collect();
     assert_eq!(too_many, ["b.cedar"]);
