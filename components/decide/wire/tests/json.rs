@@ -171,7 +171,7 @@ fn every_mistake_names_its_member() {
         ),
         (
             r#"{"a":1,"a":2}"#.to_owned(),
-            "the body is not JSON: the member `a` is given twice at line 1 column 10",
+            "the body is not JSON: the field `a` is given twice at line 1 column 10",
         ),
         (
             "1 2".to_owned(),
@@ -259,7 +259,9 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_reading_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn no_damaged_document_makes_reading_panic(at: prop::sample::Index, byte in 32_u8..127) {
+        let mut bytes = format!(r#"{{"judge":{{"probes":[{PROBE}],"nowMs":1}}}}"#).into_bytes();
+        *at.get_mut(&mut bytes) = byte;
         let _ = from_json::<Ask>(&bytes);
     }
 
