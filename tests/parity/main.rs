@@ -1,4 +1,4 @@
-//! The same mesh wherever its front door runs: one table of requests through the
+//! The same mesh wherever its listener runs: one table of requests through the
 //! native listener, through the gateway component on our engine, and through the
 //! same component under Spin, where there is one. What comes back has to be the
 //! same to the byte.
@@ -15,29 +15,29 @@
     reason = "a test that cannot go on should stop where it stands"
 )]
 
-mod doors;
 mod events;
+mod listeners;
 mod mcp;
+mod normalized;
 mod reflexes;
-mod seen;
 mod table;
 
-use doors::Doors;
 use kgents_tests::Mesh;
-use seen::Seen;
+use listeners::Listeners;
+use normalized::Normalized;
 use table::{REQUESTS, Who};
 
 #[test]
-fn every_door_gives_the_same_answer_to_every_request() {
-    let doors = Doors::open();
+fn every_listener_gives_the_same_answer_to_every_request() {
+    let listeners = Listeners::open();
     let mut differences = Vec::new();
     for row in REQUESTS.lines().filter(|line| !line.trim().is_empty()) {
         let request = table::read(row);
         // A question is found by searching once, and remembered from then on.
-        let _ = Seen::of(&doors.native(request.who), &request);
-        let native = Seen::of(&doors.native(request.who), &request);
-        for (name, door) in doors.others() {
-            let other = Seen::of(&door.client(request.who), &request);
+        let _ = Normalized::of(&listeners.native(request.who), &request);
+        let native = Normalized::of(&listeners.native(request.who), &request);
+        for (name, listener) in listeners.others() {
+            let other = Normalized::of(&listener.client(request.who), &request);
             if other != native {
                 differences.push(format!(
                     "{} by {name}:\n  native {native}\n  {name} {other}",
@@ -49,27 +49,31 @@ fn every_door_gives_the_same_answer_to_every_request() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// What the table expects of the native door, so that all doors cannot be wrong
+/// What the table expects of the native listener, so that all listeners cannot be wrong
 /// together.
 #[test]
-fn the_table_says_what_the_native_door_answers() {
-    let doors = Doors::open();
+fn the_table_says_what_the_native_listener_answers() {
+    let listeners = Listeners::open();
     for row in REQUESTS.lines().filter(|line| !line.trim().is_empty()) {
         let request = table::read(row);
-        let seen = Seen::of(&doors.native(request.who), &request);
+        let seen = Normalized::of(&listeners.native(request.who), &request);
         assert_eq!(seen.status, request.status, "{}: {seen}", request.name);
     }
 }
 
 #[test]
-fn a_body_above_the_limit_is_refused_alike_at_every_door() {
-    let doors = Doors::open();
+fn a_body_above_the_limit_is_refused_alike_at_every_listener() {
+    let listeners = Listeners::open();
     for (who, bytes) in [(Who::Operator, 10 * 1024 * 1024), (Who::Nobody, 100 * 1024)] {
         let request = table::large(who, bytes);
-        let native = Seen::of(&doors.native(who), &request);
+        let native = Normalized::of(&listeners.native(who), &request);
         assert!(native.status == 413 || native.status == 401, "{native}");
-        for (name, door) in doors.others() {
-            assert_eq!(Seen::of(&door.client(who), &request), native, "{name}");
+        for (name, listener) in listeners.others() {
+            assert_eq!(
+                Normalized::of(&listener.client(who), &request),
+                native,
+                "{name}"
+            );
         }
     }
 }
@@ -77,17 +81,24 @@ fn a_body_above_the_limit_is_refused_alike_at_every_door() {
 /// The one difference there is: bytes that the codec refuses never leave the
 /// gateway, so a token that comes with them is not looked at.
 #[test]
-fn refused_bytes_with_a_bad_token_are_told_from_the_token_only_by_the_native_door() {
-    let doors = Doors::open();
+fn refused_bytes_with_a_bad_token_are_told_from_the_token_only_by_the_native_listener() {
+    let listeners = Listeners::open();
     let request = table::read("malformed | forged | POST / | 401 | {\"jsonrpc\":");
-    assert_eq!(Seen::of(&doors.native(Who::Forger), &request).status, 401);
-    let before = doors.mesh.trail().len();
-    for (name, door) in doors.others() {
-        let seen = Seen::of(&door.client(Who::Forger), &request);
+    assert_eq!(
+        Normalized::of(&listeners.native(Who::Forger), &request).status,
+        401
+    );
+    let before = listeners.mesh.trail().len();
+    for (name, listener) in listeners.others() {
+        let seen = Normalized::of(&listener.client(Who::Forger), &request);
         assert_eq!(seen.status, 200, "{name}: {seen}");
         assert!(seen.body().contains("JSON_PARSE"), "{name}: {seen}");
     }
-    assert_eq!(doors.mesh.trail().len(), before, "no call left the gateway");
+    assert_eq!(
+        listeners.mesh.trail().len(),
+        before,
+        "no call left the gateway"
+    );
 }
 
 #[test]
@@ -95,7 +106,7 @@ fn a_gateway_whose_own_token_does_not_verify_says_so_to_its_operator_only() {
     let mesh = Mesh::start();
     let token = mesh.token(&[]);
     // A user's token is no gateway's.
-    let app = doors::gateway(&kgents_tests::Runtime::Ours, mesh.url(), &token);
+    let app = listeners::gateway(&kgents_tests::Runtime::Ours, mesh.url(), &token);
     let answer = app.client(Some(&token)).say("/agents/echo", "hello");
     let refusal = answer.refusal();
     assert_eq!(refusal.reason, "UNAVAILABLE", "{}", answer.text());
@@ -108,7 +119,7 @@ fn a_gateway_without_a_nucleus_says_that_the_mesh_is_unavailable() {
     let (caller, gateway) = (mesh.token(&[]), mesh.token(&["--gateway", "edge"]));
     let url = mesh.url().to_owned();
     drop(mesh);
-    let app = doors::gateway(&kgents_tests::Runtime::Ours, &url, &gateway);
+    let app = listeners::gateway(&kgents_tests::Runtime::Ours, &url, &gateway);
     let answer = app.client(Some(&caller)).say("/agents/echo", "hello");
     assert_eq!(answer.refusal().reason, "UNAVAILABLE", "{}", answer.text());
     assert_eq!(answer.status, 503);

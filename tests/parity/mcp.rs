@@ -1,18 +1,18 @@
-//! The Model Context Protocol behind every door: a gateway reads nothing of it, so what
+//! The Model Context Protocol behind every listener: a gateway reads nothing of it, so what
 //! the mesh says of callers, hosts and origins is what they are told.
 
 use kgents_tests::http::{Client, Request};
 use kgents_tests::{Agent, Mesh, Runtime, Setup};
 use serde_json::{Value, json};
 
-use crate::doors::{self, Doors};
-use crate::seen::Seen;
+use crate::listeners::{self, Listeners};
+use crate::normalized::Normalized;
 use crate::table::Who;
 
 /// A name that is always one of the mesh's.
 const HERE: &str = "localhost:8420";
 const BOTH: &str = "application/json, text/event-stream";
-/// An agent for each door, added while somebody listens there.
+/// An agent for each listener, added while somebody listens there.
 const NEWCOMERS: [&str; 3] = ["early", "late", "last"];
 
 /// A request of 2026-07-28.
@@ -30,12 +30,12 @@ fn legacy(client: &Client, session: Option<&str>, message: &Value) -> Request {
     }
 }
 
-/// Compares what is answered at every door, and gives its status.
+/// Compares what is answered at every listener, and gives its status.
 #[track_caller]
 fn alike(callers: &[(&str, Client)], ask: impl Fn(&Client) -> Request) -> (u16, String) {
     let mut seen = callers
         .iter()
-        .map(|(name, client)| (name, Seen::answer(&ask(client).send())));
+        .map(|(name, client)| (name, Normalized::answer(&ask(client).send())));
     let (_, native) = seen.next().unwrap();
     for (name, other) in seen {
         assert_eq!(other, native, "by {name}");
@@ -44,9 +44,9 @@ fn alike(callers: &[(&str, Client)], ask: impl Fn(&Client) -> Request) -> (u16, 
 }
 
 #[test]
-fn every_door_speaks_it_as_the_mesh_does() {
-    let doors = Doors::open();
-    let known = doors.callers(Who::Operator, HERE);
+fn every_listener_speaks_it_as_the_mesh_does() {
+    let listeners = Listeners::open();
+    let known = listeners.callers(Who::Operator, HERE);
     let none = json!({});
     let (status, body) = alike(&known, |client| modern(client, "server/discover", &none));
     assert!(
@@ -61,7 +61,7 @@ fn every_door_speaks_it_as_the_mesh_does() {
     let (status, _) = alike(&known, |client| modern(client, "tools/lisst", &none));
     assert_eq!(status, 404);
 
-    let strangers = doors.callers(Who::Nobody, HERE);
+    let strangers = listeners.callers(Who::Nobody, HERE);
     let (status, _) = alike(&strangers, |client| modern(client, "tools/list", &none));
     assert_eq!(status, 401);
     let metadata = "/.well-known/oauth-protected-resource/mcp";
@@ -70,13 +70,13 @@ fn every_door_speaks_it_as_the_mesh_does() {
 }
 
 #[test]
-fn whose_page_calls_and_by_which_name_is_judged_by_the_mesh_behind_every_door() {
-    let doors = Doors::open();
+fn whose_page_calls_and_by_which_name_is_judged_by_the_mesh_behind_every_listener() {
+    let listeners = Listeners::open();
     let none = json!({});
-    let rebound = doors.callers(Who::Operator, "evil.example");
+    let rebound = listeners.callers(Who::Operator, "evil.example");
     let (status, _) = alike(&rebound, |client| modern(client, "tools/list", &none));
     assert_eq!(status, 403);
-    let known = doors.callers(Who::Operator, HERE);
+    let known = listeners.callers(Who::Operator, HERE);
     let (status, _) = alike(&known, |client| {
         modern(client, "tools/list", &none).header("origin", "http://evil.example")
     });
@@ -91,9 +91,9 @@ fn whose_page_calls_and_by_which_name_is_judged_by_the_mesh_behind_every_door() 
 }
 
 #[test]
-fn a_session_is_told_of_changes_through_every_door() {
-    let doors = Doors::open();
-    for ((name, client), newcomer) in doors.callers(Who::Operator, HERE).iter().zip(NEWCOMERS) {
+fn a_session_is_told_of_changes_through_every_listener() {
+    let listeners = Listeners::open();
+    for ((name, client), newcomer) in listeners.callers(Who::Operator, HERE).iter().zip(NEWCOMERS) {
         let opening = json!({ "jsonrpc": "2.0", "id": 1, "method": "initialize", "params": {
             "protocolVersion": "2025-11-25", "capabilities": {},
             "clientInfo": { "name": "test", "version": "1" },
@@ -115,8 +115,8 @@ fn a_session_is_told_of_changes_through_every_door() {
         let mut changes = listening.open();
         assert_eq!(changes.status, 200, "{name}");
         let newcomer = Agent::named(newcomer);
-        doors.mesh.add(&newcomer);
-        // A door that gathered events would wait here for ever.
+        listeners.mesh.add(&newcomer);
+        // A listener that gathered events would wait here for ever.
         let change = changes.event().unwrap();
         assert_eq!(
             change["method"], "notifications/tools/list_changed",
@@ -130,7 +130,7 @@ fn a_session_is_told_of_changes_through_every_door() {
 }
 
 #[test]
-fn where_callers_have_another_door_only_gateways_pass_it_on() {
+fn where_callers_have_another_listener_only_gateways_pass_it_on() {
     let mesh = Mesh::with(Setup {
         args: vec!["--gateway-only".into()],
         ..Setup::default()
@@ -139,12 +139,12 @@ fn where_callers_have_another_door_only_gateways_pass_it_on() {
     let direct = modern(&mesh.client(), "tools/list", &none).send();
     assert_eq!(direct.refusal().status, 404);
     let gateway = mesh.token(&["--gateway", "edge"]);
-    let app = doors::gateway(&Runtime::Ours, mesh.url(), &gateway);
+    let app = listeners::gateway(&Runtime::Ours, mesh.url(), &gateway);
     let caller = app.client(Some(&mesh.token(&[])));
     let listed = modern(&caller, "tools/list", &none).send();
     assert!(listed.text().contains("kgents_route"), "{}", listed.text());
     // A user's token is no gateway's: that is for its operator, not for the caller.
-    let app = doors::gateway(&Runtime::Ours, mesh.url(), &mesh.token(&[]));
+    let app = listeners::gateway(&Runtime::Ours, mesh.url(), &mesh.token(&[]));
     let caller = app.client(Some(&mesh.token(&[])));
     let refused = modern(&caller, "tools/list", &none).send();
     assert_eq!(

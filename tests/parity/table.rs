@@ -2,7 +2,7 @@
 
 use kgents_tests::http::message;
 
-/// Name, who asks, method and path, the native door's status, body. `$send TEXT`
+/// Name, who asks, method and path, the native listener's status, body. `$send TEXT`
 /// is a SendMessage call, `$message TEXT` its params, `$call METHOD PARAMS` any
 /// call; headers follow a path in braces.
 pub const REQUESTS: &str = r#"

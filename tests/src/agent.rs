@@ -20,7 +20,7 @@
 //! whoever wants push notifications; `/hook/away` redirects there, and `/hook/endless`
 //! answers without an end.
 
-mod speech;
+mod responses;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -288,22 +288,22 @@ async fn serve(listener: TcpListener, state: Arc<State>) {
 async fn answer(
     state: Arc<State>,
     request: Request<Incoming>,
-) -> Result<Response<speech::Body>, Infallible> {
+) -> Result<Response<responses::Body>, Infallible> {
     let (parts, body) = request.into_parts();
     // Over HTTP/2 the host is in the URI too.
     let path = parts.uri.path_and_query().map(ToString::to_string);
     let line = format!("{} {}", parts.method, path.unwrap_or_default());
     let Ok(body) = body.collect().await else {
-        return Ok(speech::plain(400, "the request broke off"));
+        return Ok(responses::plain(400, "the request broke off"));
     };
     if line == "GET /.well-known/agent-card.json" {
-        return Ok(speech::json(&state.card().to_string()));
+        return Ok(responses::json(&state.card().to_string()));
     }
     if matches!(line.as_str(), "GET /rpc" | "GET /rest") {
-        return Ok(speech::plain(405, "POST is the method here"));
+        return Ok(responses::plain(405, "POST is the method here"));
     }
     if line.starts_with("POST /grpc.health.v1.") {
-        return Ok(speech::plain(404, "no such service"));
+        return Ok(responses::plain(404, "no such service"));
     }
     let seen = Seen {
         line,
@@ -316,9 +316,9 @@ async fn answer(
         .strip_prefix("POST ")
         .filter(|path| path.starts_with("/hook"))
     {
-        return Ok(speech::hook(path));
+        return Ok(responses::hook(path));
     }
-    let mut response = speech::speak(&state, &seen).await;
+    let mut response = responses::speak(&state, &seen).await;
     // It has whatever extension is wanted.
     if let Some(wanted) = seen.headers.get("a2a-extensions") {
         let headers = response.headers_mut();

@@ -17,9 +17,9 @@ pub mod agent;
 pub mod app;
 pub mod http;
 pub mod mesh;
+pub mod output;
 pub mod poll;
 pub mod python;
-pub mod ran;
 pub mod scripted;
 
 use std::env;
@@ -29,8 +29,8 @@ pub use agent::{Agent, AgentOptions, Seen};
 pub use app::{App, Runtime};
 pub use http::{Answer, Client, Connection};
 pub use mesh::{Mesh, Setup};
+pub use output::Ran;
 pub use poll::until;
-pub use ran::Ran;
 
 /// The five deciders: names of their folders, worlds and components.
 pub const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];

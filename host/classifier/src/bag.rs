@@ -62,13 +62,13 @@ impl Bag {
 
 fn pair_row(a: u32, b: u32) -> u32 {
     let both = u64::from(a) | u64::from(b) << 32;
-    (digested(both.to_le_bytes()) % PAIR_ROWS as u64) as u32
+    (fnv1a(both.to_le_bytes()) % PAIR_ROWS as u64) as u32
 }
 
 /// FNV-1a, folded so that
 /// its lower bits are as good as the upper ones.
 #[inline]
-pub fn digested(bytes: impl IntoIterator<Item = u8>) -> u64 {
+pub fn fnv1a(bytes: impl IntoIterator<Item = u8>) -> u64 {
     let hash = bytes
         .into_iter()
         .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

@@ -8,7 +8,7 @@ use crate::tables::Examples;
 const WHOLE: f32 = 12_582_912.0;
 
 /// A vector's steps, −127 to 127, and its scale, above 0.0.
-pub fn in_steps(vector: &[f32], steps: &mut Vec<i8>) -> f32 {
+pub fn quantize(vector: &[f32], steps: &mut Vec<i8>) -> f32 {
     let largest = vector.iter().fold(0.0f32, |most, x| most.max(x.abs()));
     let scale = largest / 127.0 + 1e-12;
     let whole = |x: &f32| ((x / scale).clamp(-127.0, 127.0) + WHOLE) - WHOLE;
@@ -19,7 +19,7 @@ pub fn in_steps(vector: &[f32], steps: &mut Vec<i8>) -> f32 {
 impl Examples {
     /// Quantizes and appends a vector.
     pub fn push(&mut self, vector: &[f32]) {
-        let scale = in_steps(vector, &mut self.steps);
+        let scale = quantize(vector, &mut self.steps);
         self.scales.push(scale);
     }
 

@@ -8,9 +8,9 @@ use std::fmt;
 use sha2::{Digest, Sha256};
 use wasmtime::component::{Component, InstancePre, Linker};
 
-use crate::bound::Bound;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::memory_limiter::MemoryLimiter;
 
 /// A decider as the build leaves it.
 #[derive(Clone, Copy, Debug)]
@@ -119,7 +119,7 @@ pub enum Origin {
 pub(crate) struct Prepared {
     pub(crate) name: String,
     pub(crate) origin: Origin,
-    pub(crate) component: InstancePre<Bound>,
+    pub(crate) component: InstancePre<MemoryLimiter>,
 }
 
 /// Load machine code, precompiled if it can be trusted, and check that the

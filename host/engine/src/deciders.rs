@@ -6,34 +6,34 @@
 //! that are deployed elsewhere ([`Remote`]): the same records and answers, at the
 //! price of an HTTP request each.
 
-mod agents_door;
+mod agents_handle;
 mod bindings;
-mod health_door;
-mod pheromone_door;
-mod policy_door;
+mod health_handle;
+mod pheromone_handle;
+mod policy_handle;
 mod policy_remote;
 mod remote;
-mod router_door;
+mod router_handle;
 mod router_model;
 
-pub use agents_door::Agents;
-pub use health_door::Health;
-pub use pheromone_door::Pheromones;
-pub use policy_door::{LoadError, Policy, PolicySet};
+pub use agents_handle::Agents;
+pub use health_handle::Health;
+pub use pheromone_handle::Pheromones;
+pub use policy_handle::{LoadError, Policy, PolicySet};
 pub use remote::Remote;
-pub use router_door::Router;
+pub use router_handle::Router;
 pub use router_model::{LoadModelError, RouterModel};
 
 use std::sync::Arc;
 
-use remote::Asked;
+use remote::RemoteClient;
 use wasmtime::Store;
 use wasmtime::component::InstancePre;
 
 use crate::artifact::{Artifact, Origin, Prepared, prepare};
-use crate::bound::Bound;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::memory_limiter::MemoryLimiter;
 use crate::pool::{Pool, Warm};
 
 /// Records of the router decider (`wit/router`).
@@ -158,15 +158,15 @@ impl Deciders {
 
 /// What is behind the door of a stateless decider that may be elsewhere.
 enum Backing<T: Send + 'static> {
-    Warm(Door<T>),
-    Remote(Asked),
+    Warm(Handle<T>),
+    Remote(RemoteClient),
 }
 
 impl<T: Send + 'static> Clone for Backing<T> {
     fn clone(&self) -> Self {
         match self {
-            Self::Warm(door) => Self::Warm(door.clone()),
-            Self::Remote(asked) => Self::Remote(asked.clone()),
+            Self::Warm(handle) => Self::Warm(handle.clone()),
+            Self::Remote(client) => Self::Remote(client.clone()),
         }
     }
 }
@@ -174,7 +174,7 @@ impl<T: Send + 'static> Clone for Backing<T> {
 impl<T: Send + 'static> Backing<T> {
     fn origin(&self) -> Origin {
         match self {
-            Self::Warm(door) => door.origin,
+            Self::Warm(handle) => handle.origin,
             Self::Remote(_) => Origin::Remote,
         }
     }
@@ -182,19 +182,19 @@ impl<T: Send + 'static> Backing<T> {
     /// Make an instance and drop it; of a decider elsewhere there is none to make.
     fn instantiate(&self) -> Result<(), Error> {
         match self {
-            Self::Warm(door) => door.pool.make_one(),
+            Self::Warm(handle) => handle.pool.make_one(),
             Self::Remote(_) => Ok(()),
         }
     }
 }
 
 /// A stateless decider: its warm instances and where its code came from.
-struct Door<T: Send + 'static> {
+struct Handle<T: Send + 'static> {
     pool: Pool<T>,
     origin: Origin,
 }
 
-impl<T: Send + 'static> Clone for Door<T> {
+impl<T: Send + 'static> Clone for Handle<T> {
     fn clone(&self) -> Self {
         Self {
             pool: self.pool.clone(),
@@ -203,13 +203,16 @@ impl<T: Send + 'static> Clone for Door<T> {
     }
 }
 
-impl<T: Send + 'static> Door<T> {
+impl<T: Send + 'static> Handle<T> {
     /// Load a component, check it against its world with `fit`, and warm up.
     fn open<P: Send + Sync + 'static>(
         engine: &Engine,
         artifact: &Artifact<'_>,
-        fit: impl FnOnce(InstancePre<Bound>) -> wasmtime::Result<P>,
-        instantiate: impl Fn(&P, &mut Store<Bound>) -> wasmtime::Result<T> + Send + Sync + 'static,
+        fit: impl FnOnce(InstancePre<MemoryLimiter>) -> wasmtime::Result<P>,
+        instantiate: impl Fn(&P, &mut Store<MemoryLimiter>) -> wasmtime::Result<T>
+        + Send
+        + Sync
+        + 'static,
     ) -> Result<Self, Error> {
         let prepared = prepare(engine, artifact)?;
         let origin = prepared.origin;
@@ -224,7 +227,7 @@ impl<T: Send + 'static> Door<T> {
         engine: &Engine,
         decider: String,
         origin: Origin,
-        instantiate: impl Fn(&mut Store<Bound>) -> wasmtime::Result<T> + Send + Sync + 'static,
+        instantiate: impl Fn(&mut Store<MemoryLimiter>) -> wasmtime::Result<T> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let limits = engine.config().small;
         let make = {
@@ -242,7 +245,7 @@ impl<T: Send + 'static> Door<T> {
 /// Check a component's exports against its world.
 fn fitted<P>(
     prepared: Prepared,
-    fit: impl FnOnce(InstancePre<Bound>) -> wasmtime::Result<P>,
+    fit: impl FnOnce(InstancePre<MemoryLimiter>) -> wasmtime::Result<P>,
 ) -> Result<(String, P), Error> {
     let Prepared {
         name, component, ..

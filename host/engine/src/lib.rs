@@ -22,7 +22,6 @@
 //! - Every call ends: in an answer, or in an [`Error`] that names the decider.
 
 pub mod artifact;
-mod bound;
 pub mod cache;
 #[cfg(feature = "compile")]
 mod compiler;
@@ -31,6 +30,7 @@ pub mod deciders;
 pub mod engine;
 pub mod error;
 pub mod files;
+mod memory_limiter;
 mod pool;
 #[cfg(feature = "compile")]
 pub mod precompile;

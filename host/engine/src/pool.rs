@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use wasmtime::Store;
 
-use crate::bound::{Bound, Fall};
 use crate::config::CallLimits;
 use crate::engine::{Engine, Job};
 use crate::error::Error;
+use crate::memory_limiter::{CallFailure, MemoryLimiter};
 
 /// One instance in its own store.
 pub(crate) struct Warm<T> {
-    store: Store<Bound>,
+    store: Store<MemoryLimiter>,
     guest: T,
     /// Memory held when it was loaded, in bytes.
     loaded_bytes: usize,
@@ -28,9 +28,12 @@ impl<T> Warm<T> {
     pub(crate) fn load(
         engine: &Engine,
         limits: &CallLimits,
-        load: impl FnOnce(&mut Store<Bound>) -> wasmtime::Result<T>,
+        load: impl FnOnce(&mut Store<MemoryLimiter>) -> wasmtime::Result<T>,
     ) -> wasmtime::Result<Self> {
-        let mut store = Store::new(engine.wasmtime(), Bound::new(limits.memory_bytes_max));
+        let mut store = Store::new(
+            engine.wasmtime(),
+            MemoryLimiter::new(limits.memory_bytes_max),
+        );
         store.limiter(|bound| bound);
         store.set_epoch_deadline(limits.ticks());
         let guest = load(&mut store)?;
@@ -140,10 +143,10 @@ impl<T: Send + 'static> Pool<T> {
     /// Call into one instance, within the pool's limits.
     pub(crate) fn call<R>(
         &self,
-        run: impl FnOnce(&mut Store<Bound>, &T) -> wasmtime::Result<R>,
+        run: impl FnOnce(&mut Store<MemoryLimiter>, &T) -> wasmtime::Result<R>,
     ) -> Result<R, Error> {
         let taken = self.0.take()?;
-        let loss = Loss(&self.0);
+        let loss = LossGuard(&self.0);
         // Bound after `loss`, so dropped before it: the memory of an instance
         // that is lost goes back before its replacement asks for some.
         let mut warm = taken;
@@ -166,9 +169,9 @@ impl<T: Send + 'static> Pool<T> {
 /// While it lives, an instance is in use. Dropped, it counts the instance as
 /// lost: after an error, when it outgrew its bound, and also when the host
 /// itself unwinds.
-struct Loss<'a, T: Send + 'static>(&'a Arc<Inner<T>>);
+struct LossGuard<'a, T: Send + 'static>(&'a Arc<Inner<T>>);
 
-impl<T: Send + 'static> Drop for Loss<'_, T> {
+impl<T: Send + 'static> Drop for LossGuard<'_, T> {
     fn drop(&mut self) {
         self.0.lose();
     }
@@ -292,16 +295,16 @@ fn fill<T: Send>(
 /// What an error of the engine means to the caller.
 pub(crate) fn failure(decider: &str, limits: &CallLimits, error: &wasmtime::Error) -> Error {
     let decider = decider.to_owned();
-    match Fall::of(error) {
-        Fall::Memory => Error::Memory {
+    match CallFailure::of(error) {
+        CallFailure::Memory => Error::Memory {
             decider,
             memory_bytes_max: limits.memory_bytes_max,
         },
-        Fall::Deadline => Error::Deadline {
+        CallFailure::Deadline => Error::Deadline {
             decider,
             deadline_ms: milliseconds(limits.deadline),
         },
-        Fall::Trapped(detail) => Error::Trapped { decider, detail },
+        CallFailure::Trapped(detail) => Error::Trapped { decider, detail },
     }
 }
 

@@ -3,8 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test's own functions may fail it")]
 
-#[path = "hostile/wrapped.rs"]
-mod wrapped;
+#[path = "hostile/wat_component.rs"]
+mod wat_component;
 
 use std::sync::{Arc, LazyLock, Mutex};
 
@@ -12,7 +12,7 @@ use kgents_engine::deciders::{health, pheromone, policy, router};
 use kgents_engine::{
     Engine, EngineConfig, Error, Health, LoadError, Origin, Pheromones, Policy, Remote, Router,
 };
-use wrapped::{artifact, component};
+use wat_component::{artifact, component};
 
 const URL: &str = "http://decide.example";
 

@@ -6,9 +6,9 @@
 
 use kgents_classifier::tables::{Calibration, Features, Logistic};
 
-use crate::folds::{Kind, Seen};
+use crate::cross_validation::{Kind, Observation};
 use crate::learner::Calibrations;
-use crate::logistic::{Case, Pull, fit, log_odds, predict};
+use crate::logistic::{Case, Regularization, fit, log_odds, predict};
 
 /// Share of requests that are taken to be for nobody here.
 const OUT_OF_SCOPE: f64 = 0.2;
@@ -99,7 +99,11 @@ impl Fitted {
 
 /// Fits a tier's calibration to what was seen; `is_right` tells whether the first agent
 /// is the right one.
-pub(crate) fn fitted(tier: Tier, seen: &[Seen], is_right: impl Fn(&Seen) -> bool) -> Fitted {
+pub(crate) fn fitted(
+    tier: Tier,
+    seen: &[Observation],
+    is_right: impl Fn(&Observation) -> bool,
+) -> Fitted {
     let weights = weights(seen);
     let own = count_of_own(seen);
     let prior = tier.shipped();
@@ -107,19 +111,20 @@ pub(crate) fn fitted(tier: Tier, seen: &[Seen], is_right: impl Fn(&Seen) -> bool
         return Fitted::shipped(tier);
     }
     let few = (PRIOR_LINES / own).powi(2);
-    let pull = Pull {
+    let pull = Regularization {
         weights: PULL + few,
         intercept: few,
     };
-    let case = |(seen, weight): (&Seen, &f64)| Case {
+    let case = |(seen, weight): (&Observation, &f64)| Case {
         features: tier.in_scope_features(&seen.features),
         is_one: seen.kind == Kind::Own,
         weight: *weight,
     };
     let cases: Vec<Case> = seen.iter().zip(&weights).map(case).collect();
     let in_scope = rising(cases, &prior.in_scope, pull);
-    let probability = |seen: &Seen| predict(&in_scope, &tier.in_scope_features(&seen.features));
-    let case = |(seen, weight): (&Seen, &f64)| Case {
+    let probability =
+        |seen: &Observation| predict(&in_scope, &tier.in_scope_features(&seen.features));
+    let case = |(seen, weight): (&Observation, &f64)| Case {
         features: vec![log_odds(probability(seen)), seen.share],
         is_one: is_right(seen),
         weight: *weight,
@@ -139,7 +144,11 @@ pub(crate) fn fitted(tier: Tier, seen: &[Seen], is_right: impl Fn(&Seen) -> bool
 }
 
 /// The probabilities of being in scope, and of the first agent's being right.
-pub(crate) fn probabilities(calibration: &Calibration, tier: Tier, seen: &Seen) -> (f64, f64) {
+pub(crate) fn probabilities(
+    calibration: &Calibration,
+    tier: Tier,
+    seen: &Observation,
+) -> (f64, f64) {
     let in_scope = predict(
         &calibration.in_scope,
         &tier.in_scope_features(&seen.features),
@@ -151,7 +160,7 @@ pub(crate) fn probabilities(calibration: &Calibration, tier: Tier, seen: &Seen) 
 /// How many lines of routes that were learnt this is worth: all of them where they weigh
 /// the same, and few where many weigh little beside others. Source: the effective sample
 /// size of Kish, Survey Sampling, 1965.
-fn count_of_own(seen: &[Seen]) -> f64 {
+fn count_of_own(seen: &[Observation]) -> f64 {
     let own = seen.iter().filter(|seen| seen.kind == Kind::Own);
     let (sum, squares) = own.fold((0.0, 0.0), |(sum, squares), seen| {
         let weight = f64::from(seen.weight);
@@ -165,7 +174,7 @@ fn count_of_own(seen: &[Seen]) -> f64 {
 }
 
 /// Each kind's lines share what the kind counts, in proportion to their own weights.
-fn weights(seen: &[Seen]) -> Vec<f64> {
+fn weights(seen: &[Observation]) -> Vec<f64> {
     let sum = |kind| {
         let of_kind = seen.iter().filter(|seen| seen.kind == kind);
         of_kind.map(|seen| f64::from(seen.weight)).sum::<f64>()
@@ -176,7 +185,7 @@ fn weights(seen: &[Seen]) -> Vec<f64> {
         (true, false) => 1.0,
         _ => 0.0,
     };
-    let weight = |seen: &Seen| {
+    let weight = |seen: &Observation| {
         let (share, of) = match seen.kind {
             Kind::Own => (1.0 - OUT_OF_SCOPE, own),
             Kind::Stranger => (OUT_OF_SCOPE * near, strangers),
@@ -189,7 +198,7 @@ fn weights(seen: &[Seen]) -> Vec<f64> {
 
 /// The best fit in which no feature lowers the probability: being more alike never makes
 /// it less likely. A feature that would is left out.
-fn rising(mut cases: Vec<Case>, prior: &Logistic, pull: Pull) -> Logistic {
+fn rising(mut cases: Vec<Case>, prior: &Logistic, pull: Regularization) -> Logistic {
     let mut prior = prior.clone();
     loop {
         let found = fit(&cases, &prior, pull);
@@ -247,8 +256,8 @@ fn best_threshold(mut scores: Vec<(f64, bool, f64)>) -> Option<f64> {
 mod tests {
     use super::*;
 
-    fn seen(kind: Kind, alike: f32, share: f64, is_right: bool) -> Seen {
-        Seen {
+    fn seen(kind: Kind, alike: f32, share: f64, is_right: bool) -> Observation {
+        Observation {
             kind,
             right: (kind == Kind::Own).then_some(0),
             best: usize::from(!is_right),
@@ -266,7 +275,7 @@ mod tests {
         }
     }
 
-    fn all() -> Vec<Seen> {
+    fn all() -> Vec<Observation> {
         let mut all = Vec::new();
         for at in 0..400 {
             let part = at as f32 / 400.0;
@@ -323,7 +332,7 @@ mod tests {
 
     #[test]
     fn a_flood_that_weighs_little_is_no_more_evidence_than_a_few_lines() {
-        let line = |weight| Seen {
+        let line = |weight| Observation {
             weight,
             ..seen(Kind::Own, 0.5, 0.0, true)
         };

@@ -22,7 +22,7 @@ pub(crate) struct Head {
 
 /// The routes in a head that a line belongs to, each with its part of it. Together 1.0;
 /// nearly always there is one.
-pub(crate) type Whose = Box<[(usize, f32)]>;
+pub(crate) type Targets = Box<[(usize, f32)]>;
 
 /// Takes from the shares of a line what is right: what stays is the error.
 #[inline(always)]

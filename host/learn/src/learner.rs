@@ -4,10 +4,10 @@ use kgents_classifier::Table;
 use kgents_classifier::Tuned;
 use kgents_classifier::tables::{self, Calibration, Examples, Tables, WORDS_DIMENSIONS};
 
-use crate::head::{Head, Whose};
-use crate::material::Material;
+use crate::encoded_set::EncodedSet;
+use crate::head::{Head, Targets};
 use crate::sentence_head::{self, Sentence};
-use crate::tuning::{self, Pace, Taught, Tuning};
+use crate::tuning::{self, Sample, Schedule, Tuning};
 
 /// Times that every line is gone through.
 const EPOCHS: usize = 8;
@@ -18,7 +18,7 @@ const MIX: f32 = 0.5;
 
 /// Which of a lesson's lines and routes are learnt from.
 #[derive(Debug)]
-pub(crate) struct Choice {
+pub(crate) struct Subset {
     /// Rising places of the lines.
     pub(crate) lines: Vec<usize>,
     /// Rising places of the routes: what the heads call route 0, 1, …
@@ -27,13 +27,13 @@ pub(crate) struct Choice {
     pub(crate) place: Vec<Option<usize>>,
 }
 
-impl Choice {
+impl Subset {
     /// Those that the predicates choose; lines of routes not chosen are left out.
     pub(crate) fn of(
-        material: &Material,
+        material: &EncodedSet,
         route: impl Fn(usize) -> bool,
         line: impl Fn(usize) -> bool,
-    ) -> Choice {
+    ) -> Subset {
         let mut place = vec![None; material.lesson.routes.len()];
         let mut routes = Vec::new();
         for (at, place) in place.iter_mut().enumerate() {
@@ -46,7 +46,7 @@ impl Choice {
             let line = material.lesson.lines.get(*at);
             line.and_then(|line| place.get(line.route as usize).copied().flatten())
         };
-        Choice {
+        Subset {
             lines: (0..material.lesson.lines.len())
                 .filter(|at| line(*at) && owner(at).is_some())
                 .collect(),
@@ -56,7 +56,7 @@ impl Choice {
     }
 
     /// Whose a line is, among the routes chosen; none when its own is not.
-    fn whose(&self, material: &Material, line: usize) -> Option<Whose> {
+    fn whose(&self, material: &EncodedSet, line: usize) -> Option<Targets> {
         let place = |route: usize| self.place.get(route).copied().flatten();
         let own = place(material.lesson.lines.get(line)?.route as usize)?;
         let Some(shared) = material.shared.get(&line) else {
@@ -64,21 +64,21 @@ impl Choice {
         };
         let chosen = shared.routes.iter();
         let chosen = chosen.filter_map(|(route, weight)| Some((place(*route)?, *weight)));
-        let mut whose: Whose = chosen.collect();
+        let mut whose: Targets = chosen.collect();
         let all: f32 = whose.iter().map(|(_, weight)| weight).sum();
         whose.iter_mut().for_each(|(_, weight)| *weight /= all);
         Some(whose)
     }
 
     /// Everything.
-    pub(crate) fn all(material: &Material) -> Choice {
-        Choice::of(material, |_| true, |_| true)
+    pub(crate) fn all(material: &EncodedSet) -> Subset {
+        Subset::of(material, |_| true, |_| true)
     }
 }
 
 /// What was learnt, in the form in which learning can go on.
 #[derive(Debug, Clone)]
-pub(crate) struct Learnt {
+pub(crate) struct Weights {
     pub(crate) tuning: Tuning,
     pub(crate) sentences: Option<Head>,
 }
@@ -90,17 +90,17 @@ pub(crate) struct Calibrations {
     pub(crate) sentences: Calibration,
 }
 
-impl Learnt {
+impl Weights {
     /// Learns the chosen lines from nothing.
-    pub(crate) fn anew(table: &Table, material: &Material, choice: &Choice) -> Learnt {
-        let mut learnt = Learnt {
+    pub(crate) fn anew(table: &Table, material: &EncodedSet, choice: &Subset) -> Weights {
+        let mut learnt = Weights {
             tuning: Tuning::new(table, choice.routes.len()),
             sentences: material
                 .sentences
                 .as_ref()
                 .map(|spoken| Head::new(choice.routes.len(), spoken.dimensions)),
         };
-        let pace = Pace {
+        let pace = Schedule {
             epochs: EPOCHS,
             rows: tuning::RATE,
             head: tuning::RATE,
@@ -121,28 +121,28 @@ impl Learnt {
     /// Tunes words and their head on these lines.
     pub(crate) fn go_through(
         &mut self,
-        material: &Material,
-        choice: &Choice,
+        material: &EncodedSet,
+        choice: &Subset,
         lines: &[usize],
         weight: impl Fn(usize) -> f32,
-        pace: Pace,
+        pace: Schedule,
     ) {
         let taught = |at: &usize| {
-            Some(Taught {
+            Some(Sample {
                 bag: material.bags.get(*at)?,
                 whose: choice.whose(material, *at)?,
                 weight: weight(*at),
             })
         };
-        let lines: Vec<Taught<'_>> = lines.iter().filter_map(taught).collect();
+        let lines: Vec<Sample<'_>> = lines.iter().filter_map(taught).collect();
         self.tuning.learn(&lines, pace);
     }
 
     /// Trains the sentence head, if there is one, on these lines.
     pub(crate) fn hear(
         &mut self,
-        material: &Material,
-        choice: &Choice,
+        material: &EncodedSet,
+        choice: &Subset,
         lines: &[usize],
         weight: impl Fn(usize) -> f32,
         epochs: usize,
@@ -158,7 +158,7 @@ impl Learnt {
             })
         };
         let lines: Vec<Sentence> = lines.iter().filter_map(sentence).collect();
-        let lessons = sentence_head::Lessons {
+        let lessons = sentence_head::Epochs {
             head,
             vectors: &spoken.lines,
             lines: &lines,
@@ -172,8 +172,8 @@ impl Learnt {
     /// The tables for the router, and the tuned encoder whose vectors they judge.
     pub(crate) fn tables(
         &self,
-        material: &Material,
-        choice: &Choice,
+        material: &EncodedSet,
+        choice: &Subset,
         calibrations: Calibrations,
     ) -> (Tables, Tuned) {
         let tuned = self.tuning.tuned();
@@ -199,7 +199,7 @@ impl Learnt {
     }
 }
 
-fn table_routes(material: &Material, choice: &Choice) -> Vec<tables::Route> {
+fn table_routes(material: &EncodedSet, choice: &Subset) -> Vec<tables::Route> {
     let mut counts = vec![0u32; material.lesson.routes.len()];
     for line in choice
         .lines

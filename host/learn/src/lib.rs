@@ -16,27 +16,27 @@
 //! `lanes`, `steps` and `random` are the arithmetic.
 
 mod calibration;
-mod change;
-mod figures;
-mod fit;
-mod folds;
+mod cross_validation;
+mod encoded_set;
 mod head;
+mod incremental;
 mod learner;
-mod lesson;
 mod logistic;
-mod material;
 pub mod measures;
 mod model;
 mod ports;
 mod random;
 mod sentence_head;
 mod similar;
+mod summary;
+mod training_accuracy;
+mod training_set;
 mod tuning;
 
 pub use kgents_classifier::{
     Calibrated, Classifier, Error, Features, RANKED_MAX, Report, RouteReport, Table, Tables,
     TakenBy, TierReport, Vectors, WORDS_DIMENSIONS, tables,
 };
-pub use lesson::{LINES_MAX, Lesson, Line, ROUTES_MAX, Route};
 pub use model::Model;
 pub use ports::{Judge, Judged, Progress, Sentences};
+pub use training_set::{LINES_MAX, Lesson, Line, ROUTES_MAX, Route};

@@ -21,7 +21,7 @@ pub(crate) struct Case {
 
 /// How strongly the fit is drawn to the prior.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Pull {
+pub(crate) struct Regularization {
     /// Towards the prior's weights, in units of one standard deviation of each feature,
     /// against a mean loss.
     pub(crate) weights: f64,
@@ -30,7 +30,7 @@ pub(crate) struct Pull {
 }
 
 /// The logistic model that fits the cases best. The prior when there are none.
-pub(crate) fn fit(cases: &[Case], prior: &Logistic, pull: Pull) -> Logistic {
+pub(crate) fn fit(cases: &[Case], prior: &Logistic, pull: Regularization) -> Logistic {
     let total: f64 = cases.iter().map(|case| case.weight).sum();
     let features = prior.weights.len();
     if total <= 0.0 || features + 1 > TERMS_MAX {
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const FREE: Pull = Pull {
+    const FREE: Regularization = Regularization {
         weights: 1e-9,
         intercept: 0.0,
     };
@@ -224,7 +224,7 @@ mod tests {
             is_one: false,
             weight: 1.0,
         }];
-        let pull = Pull {
+        let pull = Regularization {
             weights: 1e6,
             intercept: 1e6,
         };
@@ -243,7 +243,7 @@ mod tests {
                 .into_iter()
                 .map(|(a, b, is_one)| Case { features: vec![a, b], is_one, weight: 1.0 })
                 .collect();
-            let pull = Pull { weights: 1e-3, intercept: 1e-3 };
+            let pull = Regularization { weights: 1e-3, intercept: 1e-3 };
             let found = fit(&cases, &prior(&[1.0, 1.0]), pull);
             prop_assert!(found.intercept.is_finite());
             prop_assert!(found.weights.iter().all(|weight| weight.is_finite()));

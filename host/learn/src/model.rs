@@ -8,14 +8,14 @@ use kgents_classifier::{Calibrated, Error, Report, Table, TierReport};
 use sha2::{Digest, Sha256};
 
 use crate::calibration::{self, Fitted, Tier};
-use crate::figures;
-use crate::fit::Fit;
-use crate::folds::{self, Evidence, Kind, Known, Seen, Split};
-use crate::learner::{Calibrations, Choice, Learnt};
-use crate::lesson::Lesson;
-use crate::material::{self, Material};
+use crate::cross_validation::{self, Evidence, Kind, Label, Observation, Split};
+use crate::encoded_set::{self, EncodedSet};
+use crate::learner::{Calibrations, Subset, Weights};
 use crate::ports::{Judge, Progress, Sentences};
 use crate::similar;
+use crate::summary;
+use crate::training_accuracy::TrainingAccuracy;
+use crate::training_set::Lesson;
 
 /// Background lines that the sentence encoder is asked for: 300 gave the same figures as
 /// 2,000, and each costs a millisecond.
@@ -25,11 +25,11 @@ const BACKGROUND_SENTENCES: usize = 500;
 #[derive(Debug, Clone)]
 pub struct Model {
     pub(crate) classifier: Classifier,
-    pub(crate) material: Arc<Material>,
+    pub(crate) material: Arc<EncodedSet>,
     /// In the form in which learning can go on.
-    pub(crate) learnt: Learnt,
+    pub(crate) learnt: Weights,
     /// Which of its own lines it leads right.
-    pub(crate) fit: Fit,
+    pub(crate) fit: TrainingAccuracy,
 }
 
 impl Model {
@@ -51,18 +51,19 @@ impl Model {
         judge: &dyn Judge,
         told: &dyn Progress,
     ) -> Result<Model, Error> {
-        let material = Material::new(lesson, &table, sentences, None)?;
+        let material = EncodedSet::new(lesson, &table, sentences, None)?;
         let split = Split::of(&material);
         let parts = split.count + 1;
         let mut evidence = Evidence::default();
         told.at(0, parts);
         for fold in 0..split.count {
-            folds::run(&split, fold, &material, &table, judge, &mut evidence)?;
+            cross_validation::run(&split, fold, &material, &table, judge, &mut evidence)?;
             told.at(fold + 1, parts);
         }
-        let choice = Choice::all(&material);
-        let learnt = Learnt::anew(&table, &material, &choice);
-        let (tables, tuned) = learnt.tables(&material, &choice, folds::bare_calibrations());
+        let choice = Subset::all(&material);
+        let learnt = Weights::anew(&table, &material, &choice);
+        let (tables, tuned) =
+            learnt.tables(&material, &choice, cross_validation::bare_calibrations());
         let mut model = Model {
             classifier: Classifier {
                 report: initial_report(&material, version(&material, &table, None)),
@@ -72,7 +73,7 @@ impl Model {
             },
             material: Arc::new(material),
             learnt,
-            fit: Fit::default(),
+            fit: TrainingAccuracy::default(),
         };
         if split.count > 0 {
             model.see_background(sentences, judge, &mut evidence)?;
@@ -83,8 +84,8 @@ impl Model {
             model.classifier.report.similar_cosine_min,
         ) = similar::bounds(&evidence.pairs);
         model.take_in(&evidence);
-        model.classifier.report.by_route = figures::by_route(&model.material, evidence.best_tier());
-        model.fit = Fit::measure(&model.material, &model.classifier, judge, None)?;
+        model.classifier.report.by_route = summary::by_route(&model.material, evidence.best_tier());
+        model.fit = TrainingAccuracy::measure(&model.material, &model.classifier, judge, None)?;
         model.classifier.report.fit = model.fit.share();
         told.at(parts, parts);
         Ok(model)
@@ -127,7 +128,7 @@ impl Model {
         }
         let mut model = self.bare();
         let mut evidence = Evidence::default();
-        let asked: Vec<(&str, Known)> = lines
+        let asked: Vec<(&str, Label)> = lines
             .iter()
             .map(|(text, route)| {
                 let kind = if route.is_some() {
@@ -139,7 +140,7 @@ impl Model {
                 let weight = 1.0;
                 (
                     text.as_str(),
-                    Known {
+                    Label {
                         kind,
                         right,
                         weight,
@@ -197,7 +198,7 @@ impl Model {
     /// The same model with calibrations under which the router shows shares.
     fn bare(&self) -> Model {
         let mut model = self.clone();
-        model.set_calibrations(folds::bare_calibrations());
+        model.set_calibrations(cross_validation::bare_calibrations());
         model
     }
 
@@ -215,13 +216,13 @@ impl Model {
         judge: &dyn Judge,
         evidence: &mut Evidence,
     ) -> Result<(), Error> {
-        let known = Known {
+        let known = Label {
             kind: Kind::Background,
             right: None,
             weight: 1.0,
         };
         let texts = self.classifier.table.background().iter();
-        let asked: Vec<(&str, Known)> = texts.map(|text| (text.as_str(), known)).collect();
+        let asked: Vec<(&str, Label)> = texts.map(|text| (text.as_str(), known)).collect();
         self.see(&asked, BACKGROUND_SENTENCES, sentences, judge, evidence)
     }
 
@@ -229,18 +230,19 @@ impl Model {
     /// sentences.
     fn see(
         &self,
-        asked: &[(&str, Known)],
+        asked: &[(&str, Label)],
         spoken_max: usize,
         encoder: Option<&dyn Sentences>,
         judge: &dyn Judge,
         evidence: &mut Evidence,
     ) -> Result<(), Error> {
-        let choice = Choice::all(&self.material);
+        let choice = Subset::all(&self.material);
         let words = asked
             .iter()
             .map(|(text, known)| (self.vectors(text, None), *known));
-        let (questions, known): (Vec<Vectors>, Vec<Known>) = words.collect();
-        let seen = folds::judged(judge, &self.classifier.tables, &questions, &known, &choice)?;
+        let (questions, known): (Vec<Vectors>, Vec<Label>) = words.collect();
+        let seen =
+            cross_validation::judged(judge, &self.classifier.tables, &questions, &known, &choice)?;
         evidence.words.extend(seen);
         let Some(encoder) = encoder.filter(|_| self.classifier.tables.sentences.is_some()) else {
             return Ok(());
@@ -249,12 +251,13 @@ impl Model {
         let spoken = asked.iter().take(spoken_max);
         encoder.expect(&spoken.clone().map(|(text, _)| *text).collect::<Vec<_>>());
         for (text, of_text) in spoken {
-            if let Some(sentence) = material::encoded(encoder, text)? {
+            if let Some(sentence) = encoded_set::encoded(encoder, text)? {
                 questions.push(self.vectors(text, Some(sentence)));
                 known.push(*of_text);
             }
         }
-        let seen = folds::judged(judge, &self.classifier.tables, &questions, &known, &choice)?;
+        let seen =
+            cross_validation::judged(judge, &self.classifier.tables, &questions, &known, &choice)?;
         evidence.sentences.extend(seen);
         Ok(())
     }
@@ -262,13 +265,13 @@ impl Model {
     /// Fits the calibrations to what was seen, and reports it.
     fn take_in(&mut self, evidence: &Evidence) {
         let material = Arc::clone(&self.material);
-        let is_right = |seen: &Seen| {
+        let is_right = |seen: &Observation| {
             let right = seen.right;
             right.is_some_and(|right| material.is_same_agent(right, seen.best))
         };
-        let tier = |tier, seen: &[Seen]| -> (Fitted, TierReport) {
+        let tier = |tier, seen: &[Observation]| -> (Fitted, TierReport) {
             let fitted = calibration::fitted(tier, seen, is_right);
-            let report = figures::tier(tier, &fitted, seen, is_right);
+            let report = summary::tier(tier, &fitted, seen, is_right);
             (fitted, report)
         };
         let (words, words_report) = tier(Tier::Words, &evidence.words);
@@ -289,7 +292,7 @@ impl Model {
 
 impl Evidence {
     /// What the best tier saw of its own lines.
-    fn best_tier(&self) -> &[Seen] {
+    fn best_tier(&self) -> &[Observation] {
         match self.sentences.is_empty() {
             true => &self.words,
             false => &self.sentences,
@@ -298,7 +301,7 @@ impl Evidence {
 }
 
 /// The report of a training set, before anything is measured.
-fn initial_report(material: &Material, version: String) -> Report {
+fn initial_report(material: &EncodedSet, version: String) -> Report {
     let lesson = &material.lesson;
     Report {
         version,
@@ -323,7 +326,7 @@ fn initial_report(material: &Material, version: String) -> Report {
 }
 
 /// Digest of all that a model depends on, in 16 hexadecimal digits.
-pub(crate) fn version(material: &Material, table: &Table, changed_from: Option<&str>) -> String {
+pub(crate) fn version(material: &EncodedSet, table: &Table, changed_from: Option<&str>) -> String {
     let mut hash = Sha256::new();
     hash.update(material.lesson.digest());
     hash.update(table.digest());

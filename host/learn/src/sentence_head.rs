@@ -3,7 +3,7 @@
 use kgents_classifier::simd::{self, Work};
 use kgents_classifier::tables::Examples;
 
-use crate::head::{Head, Step, Whose, take_right};
+use crate::head::{Head, Step, Targets, take_right};
 use crate::random::Random;
 
 /// The learning rate at the beginning; it falls to zero evenly.
@@ -20,12 +20,12 @@ const DECAY: f32 = 3e-3;
 pub(crate) struct Sentence {
     /// Place of its vector.
     pub(crate) at: usize,
-    pub(crate) whose: Whose,
+    pub(crate) whose: Targets,
     pub(crate) weight: f32,
 }
 
 /// A run through the lines.
-pub(crate) struct Lessons<'a> {
+pub(crate) struct Epochs<'a> {
     pub(crate) head: &'a mut Head,
     pub(crate) vectors: &'a Examples,
     pub(crate) lines: &'a [Sentence],
@@ -34,14 +34,14 @@ pub(crate) struct Lessons<'a> {
     pub(crate) seed: u64,
 }
 
-impl Lessons<'_> {
+impl Epochs<'_> {
     /// Goes through the lines, each epoch in another order.
     pub(crate) fn learn(self) {
         simd::run(self);
     }
 }
 
-impl Work for Lessons<'_> {
+impl Work for Epochs<'_> {
     type Output = ();
 
     #[inline(always)]

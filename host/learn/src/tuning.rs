@@ -9,7 +9,7 @@ use kgents_classifier::bag::{Bag, PAIR_ROWS};
 use kgents_classifier::simd::{self, Work, dot};
 use kgents_classifier::tables::{LOGIT_SCALE, WORDS_DIMENSIONS};
 
-use crate::head::{Head, Step, Whose, take_right};
+use crate::head::{Head, Step, Targets, take_right};
 use crate::random::Random;
 
 /// The learning rate of rows and head, at the beginning; it falls to zero evenly.
@@ -26,15 +26,15 @@ const FIRST: f32 = 1e-8;
 
 /// A line as it is learnt.
 #[derive(Clone)]
-pub(crate) struct Taught<'a> {
+pub(crate) struct Sample<'a> {
     pub(crate) bag: &'a Bag,
-    pub(crate) whose: Whose,
+    pub(crate) whose: Targets,
     pub(crate) weight: f32,
 }
 
 /// How often and how fast lines are gone through.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Pace {
+pub(crate) struct Schedule {
     pub(crate) epochs: usize,
     /// The rate of the rows.
     pub(crate) rows: f32,
@@ -70,8 +70,8 @@ impl Tuning {
     }
 
     /// Goes through the lines at this pace, each epoch in another order.
-    pub(crate) fn learn(&mut self, lines: &[Taught<'_>], pace: Pace) {
-        simd::run(Lessons {
+    pub(crate) fn learn(&mut self, lines: &[Sample<'_>], pace: Schedule) {
+        simd::run(Epochs {
             tuning: self,
             lines,
             pace,
@@ -82,7 +82,7 @@ impl Tuning {
     pub(crate) fn tuned(&self) -> Tuned {
         let mut tuned = Tuned::default();
         for row in &self.rows {
-            let scale = kgents_classifier::quantize::in_steps(row, &mut tuned.steps);
+            let scale = kgents_classifier::quantize::quantize(row, &mut tuned.steps);
             tuned.scales.push(scale);
         }
         tuned
@@ -90,10 +90,10 @@ impl Tuning {
 }
 
 /// A run through the lines.
-struct Lessons<'a> {
+struct Epochs<'a> {
     tuning: &'a mut Tuning,
-    lines: &'a [Taught<'a>],
-    pace: Pace,
+    lines: &'a [Sample<'a>],
+    pace: Schedule,
 }
 
 /// What is written over for every line.
@@ -104,7 +104,7 @@ struct Scratch {
     shares: Vec<f32>,
 }
 
-impl Work for Lessons<'_> {
+impl Work for Epochs<'_> {
     type Output = ();
 
     #[inline(always)]
@@ -135,7 +135,7 @@ impl Work for Lessons<'_> {
 
 impl Tuning {
     #[inline(always)]
-    fn step(&mut self, line: &Taught<'_>, pace: Pace, left: f32, scratch: &mut Scratch) {
+    fn step(&mut self, line: &Sample<'_>, pace: Schedule, left: f32, scratch: &mut Scratch) {
         let mut vector = [0.0f32; WORDS_DIMENSIONS];
         for (row, weight) in &scratch.kept {
             if let Some(row) = self.rows.get(*row) {
@@ -196,15 +196,15 @@ mod tests {
 
     fn learnt(lines: &[(Bag, usize)], seed: u64) -> Tuning {
         let mut tuning = Tuning::new(&Table::shipped().unwrap(), 2);
-        let lines: Vec<Taught<'_>> = lines
+        let lines: Vec<Sample<'_>> = lines
             .iter()
-            .map(|(bag, route)| Taught {
+            .map(|(bag, route)| Sample {
                 bag,
                 whose: [(*route, 1.0)].into(),
                 weight: 1.0,
             })
             .collect();
-        let pace = Pace {
+        let pace = Schedule {
             epochs: 8,
             rows: RATE,
             head: RATE,

@@ -7,8 +7,8 @@ use kgents_decide_wire::BODY_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::policy::{Problem, Query, Source, Subject, Verdict};
-use super::policy_door::LoadError;
-use super::remote::Asked;
+use super::policy_handle::LoadError;
+use super::remote::RemoteClient;
 use crate::error::Error;
 
 /// What is kept free beside the policies for the question itself: some hundred
@@ -21,7 +21,7 @@ const SOURCES_BYTES_MAX: usize = BODY_BYTES_MAX - QUESTION_BYTES;
 
 /// The questions as they travel, and an answer to each.
 #[derive(Serialize)]
-enum Ask<'a> {
+enum Request<'a> {
     Evaluate {
         sources: &'a [Source],
         subject: &'a Subject,
@@ -34,18 +34,18 @@ enum Ask<'a> {
 }
 
 #[derive(Deserialize)]
-enum Evaluated {
-    Evaluate(Result<Judged, Vec<Problem>>),
+enum EvaluateResponse {
+    Evaluate(Result<Evaluation, Vec<Problem>>),
 }
 
 #[derive(Deserialize)]
-struct Judged {
+struct Evaluation {
     ids: Vec<String>,
     verdicts: Vec<Verdict>,
 }
 
 #[derive(Deserialize)]
-enum LoadSaid {
+enum LoadResponse {
     Load(Result<Loaded, Vec<Problem>>),
 }
 
@@ -55,41 +55,41 @@ struct Loaded {
 }
 
 #[derive(Deserialize)]
-enum SchemaSaid {
+enum SchemaResponse {
     Schema(String),
 }
 
 /// Policies that a decider elsewhere found valid.
 #[derive(Clone)]
 pub(super) struct RemoteSet {
-    asked: Asked,
+    client: RemoteClient,
     sources: Arc<[Source]>,
     ids: Arc<[String]>,
 }
 
 /// Has policies validated.
-pub(super) fn load(asked: &Asked, sources: &[Source]) -> Result<RemoteSet, LoadError> {
-    let body = asked.body(&Ask::Load { sources })?;
+pub(super) fn load(client: &RemoteClient, sources: &[Source]) -> Result<RemoteSet, LoadError> {
+    let body = client.body(&Request::Load { sources })?;
     if body.len() > SOURCES_BYTES_MAX {
         let bytes = body.len();
         let detail = format!(
             "the policies take {bytes} bytes, and at most {SOURCES_BYTES_MAX} can go along with a question; \
              use fewer, or the mesh's own deciders (no `deciders` in mesh.yaml)"
         );
-        return Err(asked.failed(detail).into());
+        return Err(client.failed(detail).into());
     }
-    let LoadSaid::Load(loaded) = asked.send(body)?;
+    let LoadResponse::Load(loaded) = client.send(body)?;
     let Loaded { ids } = loaded.map_err(LoadError::Problems)?;
     Ok(RemoteSet {
-        asked: asked.clone(),
+        client: client.clone(),
         sources: sources.into(),
         ids: ids.into(),
     })
 }
 
 /// The Cedar schema.
-pub(super) fn schema(asked: &Asked) -> Result<String, Error> {
-    let SchemaSaid::Schema(text) = asked.ask(&Ask::Schema {})?;
+pub(super) fn schema(client: &RemoteClient) -> Result<String, Error> {
+    let SchemaResponse::Schema(text) = client.ask(&Request::Schema {})?;
     Ok(text)
 }
 
@@ -105,21 +105,21 @@ impl RemoteSet {
         subject: &Subject,
         queries: &[Query],
     ) -> Result<Vec<Verdict>, Error> {
-        let ask = Ask::Evaluate {
+        let ask = Request::Evaluate {
             sources: &self.sources,
             subject,
             queries,
         };
-        let body = self.asked.body(&ask)?;
+        let body = self.client.body(&ask)?;
         if body.len() > BODY_BYTES_MAX && queries.len() > 1 {
             let (first, second) = queries.split_at(queries.len() / 2);
             let mut verdicts = self.evaluate(subject, first)?;
             verdicts.extend(self.evaluate(subject, second)?);
             return Ok(verdicts);
         }
-        let Evaluated::Evaluate(judged) = self.asked.send(body)?;
-        let unlike = |what: &str| self.asked.failed(format!("its answer {what}"));
-        let Judged { ids, verdicts } =
+        let EvaluateResponse::Evaluate(judged) = self.client.send(body)?;
+        let unlike = |what: &str| self.client.failed(format!("its answer {what}"));
+        let Evaluation { ids, verdicts } =
             judged.map_err(|_| unlike("refuses policies that it found valid before"))?;
         if ids != *self.ids {
             return Err(unlike("is about other policies than it found valid before"));

@@ -29,18 +29,21 @@ pub trait Remote: Send + Sync {
 
 /// One decider elsewhere.
 #[derive(Clone)]
-pub(super) struct Asked {
+pub(super) struct RemoteClient {
     decider: &'static str,
     remote: Arc<dyn Remote>,
 }
 
-impl Asked {
+impl RemoteClient {
     pub(super) fn new(decider: &'static str, remote: Arc<dyn Remote>) -> Self {
         Self { decider, remote }
     }
 
-    /// Asks; `Said` is what may be answered to this question.
-    pub(super) fn ask<Said: DeserializeOwned>(&self, ask: &impl Serialize) -> Result<Said, Error> {
+    /// Asks; `Response` is what may be answered to this question.
+    pub(super) fn ask<Response: DeserializeOwned>(
+        &self,
+        ask: &impl Serialize,
+    ) -> Result<Response, Error> {
         self.send(self.body(ask)?)
     }
 
@@ -50,7 +53,10 @@ impl Asked {
     }
 
     /// Asks with a body made before.
-    pub(super) fn send<Said: DeserializeOwned>(&self, body: Vec<u8>) -> Result<Said, Error> {
+    pub(super) fn send<Response: DeserializeOwned>(
+        &self,
+        body: Vec<u8>,
+    ) -> Result<Response, Error> {
         if body.len() > BODY_BYTES_MAX {
             let bytes = body.len();
             return Err(self.failed(format!(

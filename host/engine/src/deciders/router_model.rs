@@ -11,10 +11,10 @@ use super::bindings::router::{Router as World, RouterPre as WorldPre};
 use super::router::{Among, Classified, Evidence, Question, Ranked, Settled, Tables, Vectors};
 use super::{fitted, no_instance};
 use crate::artifact::{Artifact, Origin, prepare};
-use crate::bound::Bound;
 use crate::config::CallLimits;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::memory_limiter::MemoryLimiter;
 use crate::pool::{Pool, Warm, failure};
 
 /// Why a model was not loaded. The model in use is untouched.
@@ -39,11 +39,11 @@ impl LoadModelError {
 }
 
 /// Makes instances of the router, with a model inside or without.
-pub(super) struct Maker {
+pub(super) struct Factory {
     engine: Engine,
     decider: String,
     origin: Origin,
-    world: WorldPre<Bound>,
+    world: WorldPre<MemoryLimiter>,
 }
 
 /// One instance with its model inside.
@@ -52,7 +52,7 @@ struct Loaded {
     model: ResourceAny,
 }
 
-impl Maker {
+impl Factory {
     /// Load the component, with no instance yet.
     pub(super) fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
         let prepared = prepare(engine, artifact)?;
@@ -75,7 +75,7 @@ impl Maker {
     }
 
     /// An instance without a model.
-    pub(super) fn instantiate(&self, store: &mut Store<Bound>) -> Outcome<World> {
+    pub(super) fn instantiate(&self, store: &mut Store<MemoryLimiter>) -> Outcome<World> {
         self.world.instantiate(store)
     }
 
@@ -106,7 +106,7 @@ impl Maker {
 
     fn bring_in(
         &self,
-        store: &mut Store<Bound>,
+        store: &mut Store<MemoryLimiter>,
         tables: &Tables,
     ) -> Outcome<Result<Loaded, String>> {
         let guest = self.world.instantiate(&mut *store)?;

@@ -9,23 +9,23 @@ use super::engine::ReflexEngine;
 use super::usage::InstanceShare;
 use super::world::{Guest, World};
 use super::{Entry, Fault, Reaction, Stimulus};
-use crate::bound::Bound;
 use crate::config::TICK;
+use crate::memory_limiter::MemoryLimiter;
 
 /// Most that an answer may take on the host, in bytes: a list can name one text many
 /// times, and each is copied.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Data of each store.
-pub(super) struct Room {
-    bound: Bound,
+pub(super) struct StoreData {
+    bound: MemoryLimiter,
     /// Processor time of the calling thread when the first tick of this call came.
     began: Option<Duration>,
 }
 
 /// One instance in its own store.
 pub(super) struct Instance {
-    store: Store<Room>,
+    store: Store<StoreData>,
     guest: Guest,
     /// Memory held when it was made, in bytes.
     made_bytes: usize,
@@ -36,8 +36,8 @@ impl Instance {
     /// Makes one, within the engine's bounds.
     pub(super) fn make(world: &World, engine: &ReflexEngine) -> wasmtime::Result<Self> {
         let deadline = engine.config().deadline;
-        let room = Room {
-            bound: Bound::new(engine.config().memory_bytes_max),
+        let room = StoreData {
+            bound: MemoryLimiter::new(engine.config().memory_bytes_max),
             began: None,
         };
         let mut store = Store::new(engine.wasmtime(), room);
@@ -77,7 +77,7 @@ impl Instance {
 /// its thread, not by the clock on the wall: on a busy machine a reflex that does
 /// nothing wrong may wait for a long time. Reading that clock costs more than a whole
 /// reaction, so it is read at ticks only.
-fn go_on(mut context: StoreContextMut<'_, Room>, deadline: Duration) -> UpdateDeadline {
+fn go_on(mut context: StoreContextMut<'_, StoreData>, deadline: Duration) -> UpdateDeadline {
     let now = clock_gettime(ClockId::ThreadCPUTime);
     let now = Duration::new(
         now.tv_sec.unsigned_abs(),

@@ -13,18 +13,18 @@
 //! - [`Cron`]: when a scheduled one runs.
 
 mod bindings;
+mod canonical_abi;
+mod component_cache;
 mod config;
 mod cron;
-mod elsewhere;
 mod engine;
 mod error;
 mod instance;
-mod layout;
 pub mod manifest;
-mod moment;
 mod reflex;
-mod shelf;
+mod remote;
 pub mod shell;
+mod timestamp;
 mod usage;
 mod world;
 
@@ -32,15 +32,15 @@ pub use bindings::exports::kgents::reflex::react::{
     Action, Allowance, Cause, Change, Count, Emission, Entry, Fault, Level, Limit, Line, Mark,
     Message, Moment, Pheromone, Rate, Reaction, Request, Span, Status, Stimulus, Value,
 };
+pub use component_cache::{Deployed, Shelf};
 pub use config::{ReflexConfig, ShelfConfig};
 pub use cron::Cron;
-pub use elsewhere::{Ask, Elsewhere, worded};
 pub use engine::ReflexEngine;
 pub use error::Error;
 pub use manifest::{
     Cell, Deed, GroupBy, Least, Manifest, Pause, SENSED_MAX, Scalar, Schedule, Trigger,
 };
-pub use moment::offset;
 pub use reflex::Reflex;
-pub use shelf::{Deployed, Shelf};
+pub use remote::{Ask, Elsewhere, worded};
+pub use timestamp::offset;
 pub use usage::{Figures, Scarce, open_maps};

@@ -9,7 +9,7 @@ use super::manifest::Manifest;
 use super::usage::LoadedShare;
 use super::world::World;
 use super::{Entry, Fault, Reaction, Stimulus};
-use crate::bound::Fall;
+use crate::memory_limiter::CallFailure;
 
 /// A reflex that is loaded. Cheap to clone, and safe to call from any thread.
 #[derive(Clone)]
@@ -109,31 +109,33 @@ impl Reflex {
     }
 
     fn instance(&self) -> Result<Instance, Error> {
-        Instance::make(&self.0.world, &self.0.engine).map_err(|error| match Fall::of(&error) {
-            Fall::Trapped(detail) => Error::Room {
-                reflex: self.name(),
-                detail,
-            },
-            fall => self.told(fall),
+        Instance::make(&self.0.world, &self.0.engine).map_err(|error| {
+            match CallFailure::of(&error) {
+                CallFailure::Trapped(detail) => Error::Room {
+                    reflex: self.name(),
+                    detail,
+                },
+                fall => self.told(fall),
+            }
         })
     }
 
     fn fallen(&self, error: &wasmtime::Error) -> Error {
-        self.told(Fall::of(error))
+        self.told(CallFailure::of(error))
     }
 
-    fn told(&self, fall: Fall) -> Error {
+    fn told(&self, fall: CallFailure) -> Error {
         let (reflex, config) = (self.name(), self.0.engine.config());
         match fall {
-            Fall::Memory => Error::Memory {
+            CallFailure::Memory => Error::Memory {
                 reflex,
                 memory_bytes_max: config.memory_bytes_max,
             },
-            Fall::Deadline => Error::Deadline {
+            CallFailure::Deadline => Error::Deadline {
                 reflex,
                 deadline_ms: u64::try_from(config.deadline.as_millis()).unwrap_or(u64::MAX),
             },
-            Fall::Trapped(detail) => Error::Trapped { reflex, detail },
+            CallFailure::Trapped(detail) => Error::Trapped { reflex, detail },
         }
     }
 

@@ -8,8 +8,8 @@ use wasmtime::component::{Component, Linker as Components};
 use wasmtime::{InstancePre, Linker, Memory, Module, ModuleExport, Store, TypedFunc};
 
 use super::bindings::{Reflex as Bindings, ReflexPre};
-use super::instance::Room;
-use super::{Entry, Fault, Reaction, Stimulus, layout};
+use super::instance::StoreData;
+use super::{Entry, Fault, Reaction, Stimulus, canonical_abi};
 
 /// The canonical ABI's function for room: old place, old length, alignment, new length.
 type Realloc = TypedFunc<(u32, u32, u32, u32), u32>;
@@ -52,11 +52,11 @@ impl Compiled {
 /// What instances are made of.
 pub(super) enum World {
     Own {
-        module: InstancePre<Room>,
+        module: InstancePre<StoreData>,
         /// Of [`MEMORY`], [`REALLOC`] and [`REACT`].
         exports: [ModuleExport; 3],
     },
-    Foreign(ReflexPre<Room>),
+    Foreign(ReflexPre<StoreData>),
 }
 
 /// An instance, as it is entered.
@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    pub(super) fn instantiate(&self, store: &mut Store<Room>) -> wasmtime::Result<Guest> {
+    pub(super) fn instantiate(&self, store: &mut Store<StoreData>) -> wasmtime::Result<Guest> {
         let (module, [memory, realloc, react]) = match self {
             Self::Foreign(component) => return component.instantiate(store).map(Guest::Foreign),
             Self::Own { module, exports } => (module, exports),
@@ -125,7 +125,7 @@ impl Guest {
     /// Lets it react; at most so many bytes of its answer are copied.
     pub(super) fn react(
         &mut self,
-        store: &mut Store<Room>,
+        store: &mut Store<StoreData>,
         stimulus: &Stimulus,
         memory: &[Entry],
         answer_bytes_max: usize,
@@ -143,24 +143,24 @@ impl Guest {
 impl Own {
     fn react(
         &mut self,
-        store: &mut Store<Room>,
+        store: &mut Store<StoreData>,
         stimulus: &Stimulus,
         memory: &[Entry],
         answer_bytes_max: usize,
     ) -> wasmtime::Result<Result<Reaction, Fault>> {
         let mut arguments = ARGUMENTS.take();
-        layout::write(self.at, stimulus, memory, &mut arguments);
+        canonical_abi::write(self.at, stimulus, memory, &mut arguments);
         let length = u32::try_from(arguments.len())?;
-        let align = layout::ALIGN as u32;
+        let align = canonical_abi::ALIGN as u32;
         let at = self.realloc.call(&mut *store, (0, 0, align, length))?;
         if at != self.at {
             self.at = at;
-            layout::write(at, stimulus, memory, &mut arguments);
+            canonical_abi::write(at, stimulus, memory, &mut arguments);
         }
         self.memory.write(&mut *store, at as usize, &arguments)?;
         ARGUMENTS.set(arguments);
         let answer = self.react.call(&mut *store, at)?;
-        let answer = layout::read(self.memory.data(&*store), answer, answer_bytes_max);
+        let answer = canonical_abi::read(self.memory.data(&*store), answer, answer_bytes_max);
         Ok(answer?)
     }
 }

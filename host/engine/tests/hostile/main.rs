@@ -9,12 +9,12 @@
 )]
 
 mod code;
+mod component_cache;
 mod health;
 mod policy;
 mod reflex;
 mod router;
-mod shelf;
-mod wrapped;
+mod wat_component;
 
 use std::num::NonZeroUsize;
 use std::sync::mpsc;
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use kgents_engine::config::CallLimits;
 use kgents_engine::{Engine, EngineConfig};
-use wrapped::{artifact, component};
+use wat_component::{artifact, component};
 
 /// Runs a test whose guest loops forever, and fails it if the engine never stops the guest.
 fn with_watchdog(test: impl FnOnce() + Send + 'static) {

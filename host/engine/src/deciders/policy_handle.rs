@@ -11,13 +11,13 @@ use wasmtime::{Result as Outcome, Store};
 use super::bindings::policy::{Policy as World, PolicyPre as WorldPre};
 use super::policy::{Problem, Query, Source, Subject, Verdict};
 use super::policy_remote::{self, RemoteSet};
-use super::remote::{Asked, Remote};
+use super::remote::{Remote, RemoteClient};
 use super::{fitted, no_instance};
 use crate::artifact::{Artifact, Origin, prepare};
-use crate::bound::Bound;
 use crate::config::CallLimits;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::memory_limiter::MemoryLimiter;
 use crate::pool::{Pool, Warm, failure};
 
 /// Why a set of policies was not loaded. The set in use is untouched.
@@ -47,15 +47,15 @@ pub struct Policy(Backing);
 
 #[derive(Clone)]
 enum Backing {
-    Warm(Arc<Maker>),
-    Remote(Asked),
+    Warm(Arc<Factory>),
+    Remote(RemoteClient),
 }
 
-struct Maker {
+struct Factory {
     engine: Engine,
     decider: String,
     origin: Origin,
-    world: WorldPre<Bound>,
+    world: WorldPre<MemoryLimiter>,
 }
 
 /// One instance with its policies inside.
@@ -76,7 +76,7 @@ impl Policy {
         let prepared = prepare(engine, artifact)?;
         let origin = prepared.origin;
         let (decider, world) = fitted(prepared, WorldPre::new)?;
-        Ok(Self(Backing::Warm(Arc::new(Maker {
+        Ok(Self(Backing::Warm(Arc::new(Factory {
             engine: engine.clone(),
             decider,
             origin,
@@ -86,7 +86,7 @@ impl Policy {
 
     /// Ask it elsewhere.
     pub fn remote(remote: Arc<dyn Remote>) -> Self {
-        Self(Backing::Remote(Asked::new("policy", remote)))
+        Self(Backing::Remote(RemoteClient::new("policy", remote)))
     }
 
     /// Where its machine code came from.
@@ -106,8 +106,8 @@ impl Policy {
     pub fn load(&self, sources: &[Source]) -> Result<PolicySet, LoadError> {
         let maker = match &self.0 {
             Backing::Warm(maker) => maker,
-            Backing::Remote(asked) => {
-                let set = policy_remote::load(asked, sources)?;
+            Backing::Remote(client) => {
+                let set = policy_remote::load(client, sources)?;
                 return Ok(PolicySet(Set::Remote(set)));
             }
         };
@@ -135,7 +135,7 @@ impl Policy {
     pub fn schema(&self) -> Result<String, Error> {
         let maker = match &self.0 {
             Backing::Warm(maker) => maker,
-            Backing::Remote(asked) => return policy_remote::schema(asked),
+            Backing::Remote(client) => return policy_remote::schema(client),
         };
         let limits = maker.limits();
         let mut text = String::new();
@@ -150,12 +150,12 @@ impl Policy {
     }
 }
 
-impl Maker {
+impl Factory {
     fn limits(&self) -> CallLimits {
         self.engine.config().policy_load
     }
 
-    fn bring_in(&self, store: &mut Store<Bound>, sources: &[Source]) -> Outcome<Loading> {
+    fn bring_in(&self, store: &mut Store<MemoryLimiter>, sources: &[Source]) -> Outcome<Loading> {
         let guest = self.world.instantiate(&mut *store)?;
         let sets = guest.kgents_policy_authorization().policy_set();
         let loaded = sets.call_load(store, sources)?;

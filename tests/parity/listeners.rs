@@ -1,4 +1,4 @@
-//! The doors of one mesh, all open at once.
+//! The listeners of one mesh, all open at once.
 
 use std::path::PathBuf;
 
@@ -7,11 +7,11 @@ use kgents_tests::{Agent, App, Mesh, Runtime, root};
 
 use crate::table::Who;
 
-/// What callers name as the mesh's address, at every door: cards hold it.
+/// What callers name as the mesh's address, at every listener: cards hold it.
 const HOST: &str = "mesh.example";
 
-/// One mesh, its agent, and every door to it that this machine can open.
-pub struct Doors {
+/// One mesh, its agent, and every listener to it that this machine can open.
+pub struct Listeners {
     pub mesh: Mesh,
     pub agent: Agent,
     apps: Vec<(&'static str, App)>,
@@ -25,14 +25,14 @@ struct Tokens {
     user: String,
 }
 
-/// A door that is not the native one.
-pub struct Door<'a> {
+/// A listener that is not the native one.
+pub struct Listener<'a> {
     app: &'a App,
     tokens: &'a Tokens,
 }
 
-impl Doors {
-    /// A mesh with the agent `parrot`, and the doors to it.
+impl Listeners {
+    /// A mesh with the agent `parrot`, and the listeners to it.
     pub fn open() -> Self {
         let agent = Agent::start();
         let mesh = Mesh::start();
@@ -64,7 +64,7 @@ impl Doors {
         client(self.mesh.url(), &self.tokens, who)
     }
 
-    /// A caller at each door, by what runs it, who calls the mesh by that name.
+    /// A caller at each listener, by what runs it, who calls the mesh by that name.
     pub fn callers(&self, who: Who, host: &str) -> Vec<(&'static str, Client)> {
         let native = std::iter::once(("the mesh", self.mesh.url()));
         let others = self.apps.iter().map(|(name, app)| (*name, app.url()));
@@ -72,17 +72,17 @@ impl Doors {
         native.chain(others).map(called).collect()
     }
 
-    /// The other doors, by what runs them.
-    pub fn others(&self) -> impl Iterator<Item = (&'static str, Door<'_>)> {
+    /// The other listeners, by what runs them.
+    pub fn others(&self) -> impl Iterator<Item = (&'static str, Listener<'_>)> {
         self.apps.iter().map(|(name, app)| {
             let tokens = &self.tokens;
-            (*name, Door { app, tokens })
+            (*name, Listener { app, tokens })
         })
     }
 }
 
-impl Door<'_> {
-    /// A caller at this door.
+impl Listener<'_> {
+    /// A caller at this listener.
     pub fn client(&self, who: Who) -> Client {
         client(self.app.url(), self.tokens, who)
     }

@@ -20,13 +20,13 @@ const NOT_COMPARED: [&str; 5] = [
 
 /// Status, headers and body of an answer.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct Normalized {
     pub status: u16,
     headers: Vec<(String, String)>,
     body: String,
 }
 
-impl Seen {
+impl Normalized {
     /// What `client` sees of a request.
     #[track_caller]
     pub fn of(client: &Client, request: &Request) -> Self {
@@ -62,7 +62,7 @@ impl Seen {
     }
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for Normalized {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:?}\n    {}", self.status, self.headers, self.body)
     }

@@ -5,12 +5,12 @@ use std::collections::HashMap;
 
 use kgents_classifier::Classifier;
 use kgents_classifier::Error;
-use kgents_classifier::bag::digested;
+use kgents_classifier::bag::fnv1a;
 
-use crate::folds;
-use crate::lesson::Line;
-use crate::material::Material;
+use crate::cross_validation;
+use crate::encoded_set::EncodedSet;
 use crate::ports::Judge;
+use crate::training_set::Line;
 
 /// Lines that are looked at, at most; half as many at least, where there are so many.
 const LINES: usize = 1_000;
@@ -18,17 +18,17 @@ const LINES: usize = 1_000;
 /// Lines by what they say and whose they are, so that a changed model looks at the same
 /// ones as the model it comes from.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Fit(HashMap<u64, Led>);
+pub(crate) struct TrainingAccuracy(HashMap<u64, Prediction>);
 
 /// Whether a line was led to its agent.
 #[derive(Debug, Clone, Copy)]
-struct Led {
+struct Prediction {
     now: bool,
     /// By the first model that knew it since the last training in full.
     first: bool,
 }
 
-impl Fit {
+impl TrainingAccuracy {
     /// Share of the lines that are led right; none of none.
     pub(crate) fn share(&self) -> Option<f64> {
         let right = self.0.values().filter(|led| led.now).count();
@@ -37,7 +37,7 @@ impl Fit {
 
     /// How much less of the lines that both know is led right than by the model before.
     pub(crate) fn lost_since(&self, before: &Self) -> f64 {
-        let known = |(line, led): (&u64, &Led)| Some((before.0.get(line)?.now, led.now));
+        let known = |(line, led): (&u64, &Prediction)| Some((before.0.get(line)?.now, led.now));
         lost(self.0.iter().filter_map(known))
     }
 
@@ -57,15 +57,15 @@ fn lost(lines: impl Iterator<Item = (bool, bool)>) -> f64 {
     f64::from(lost) / all.max(1) as f64
 }
 
-impl Fit {
+impl TrainingAccuracy {
     /// Has the router judge some of the model's own lines, which also makes sure that it
     /// takes the tables. `before` is that of the model this one was changed from.
     pub(crate) fn measure(
-        material: &Material,
+        material: &EncodedSet,
         classifier: &Classifier,
         judge: &dyn Judge,
-        before: Option<&Fit>,
-    ) -> Result<Fit, Error> {
+        before: Option<&TrainingAccuracy>,
+    ) -> Result<TrainingAccuracy, Error> {
         let lines = &material.lesson.lines;
         // Powers of two, so that with more lines some of the same ones stay.
         let every = lines.len().div_ceil(LINES).next_power_of_two() as u64;
@@ -79,26 +79,26 @@ impl Fit {
             |(_, at, _): &(u64, usize, &Line)| material.question(*at, &classifier.tuned, true);
         let questions: Vec<_> = chosen.iter().filter_map(question).collect();
         if questions.is_empty() {
-            return Ok(Fit::default());
+            return Ok(TrainingAccuracy::default());
         }
-        let answers = folds::asked(judge, &classifier.tables, &questions)?;
+        let answers = cross_validation::asked(judge, &classifier.tables, &questions)?;
         let led = chosen.iter().zip(answers).map(|((name, _, line), answer)| {
             let best = answer.map(|answer| answer.route as usize);
             let now = best.is_some_and(|best| material.is_same_agent(line.route as usize, best));
             let known = before.and_then(|before| before.0.get(name));
             let first = known.map_or(now, |known| known.first);
-            (*name, Led { now, first })
+            (*name, Prediction { now, first })
         });
-        Ok(Fit(led.collect()))
+        Ok(TrainingAccuracy(led.collect()))
     }
 
     /// A line with its route, whatever its place.
-    fn key(material: &Material, line: &Line) -> u64 {
+    fn key(material: &EncodedSet, line: &Line) -> u64 {
         let route = material.lesson.routes.get(line.route as usize);
         let key = route.map(|route| [&*route.agent, &*route.cluster, &*route.skill]);
         let parts = key.into_iter().flatten().chain([line.text.as_str()]);
         // No text has this byte: it is none of UTF-8.
-        digested(parts.flat_map(|part| part.bytes().chain([0xff])))
+        fnv1a(parts.flat_map(|part| part.bytes().chain([0xff])))
     }
 }
 
@@ -106,17 +106,17 @@ impl Fit {
 mod tests {
     use super::*;
 
-    fn fit(lines: &[(u64, bool, bool)]) -> Fit {
+    fn fit(lines: &[(u64, bool, bool)]) -> TrainingAccuracy {
         let led = |(line, first, now): &(u64, bool, bool)| {
             (
                 *line,
-                Led {
+                Prediction {
                     now: *now,
                     first: *first,
                 },
             )
         };
-        Fit(lines.iter().map(led).collect())
+        TrainingAccuracy(lines.iter().map(led).collect())
     }
 
     #[test]
@@ -139,7 +139,10 @@ mod tests {
         assert_eq!(after.share(), Some(0.4));
         assert_eq!(before.lost_since(&after), -0.25, "and won back");
         assert_eq!(
-            (Fit::default().share(), Fit::default().lost_in_all()),
+            (
+                TrainingAccuracy::default().share(),
+                TrainingAccuracy::default().lost_in_all()
+            ),
             (None, 0.0)
         );
     }

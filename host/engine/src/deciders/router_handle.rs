@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::bindings::router::Router as World;
-use super::remote::{Asked, Remote};
+use super::remote::{Remote, RemoteClient};
 use super::router::{Evidence, Question, Step, Tables};
-use super::router_model::{LoadModelError, Maker, RouterModel};
-use super::{Backing, Door};
+use super::router_model::{Factory, LoadModelError, RouterModel};
+use super::{Backing, Handle};
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
@@ -17,12 +17,12 @@ use crate::error::Error;
 #[derive(Clone)]
 pub struct Router {
     decides: Backing<World>,
-    models: Arc<Maker>,
+    models: Arc<Factory>,
 }
 
 /// The question and its answer, as they travel.
 #[derive(Serialize)]
-enum Ask<'a> {
+enum Request<'a> {
     Decide {
         question: &'a Question,
         evidence: &'a Evidence,
@@ -30,7 +30,7 @@ enum Ask<'a> {
 }
 
 #[derive(Deserialize)]
-enum Said {
+enum Response {
     Decide(Step),
 }
 
@@ -41,14 +41,14 @@ impl Router {
     /// [`Error::Artifact`], [`Error::Imports`], [`Error::World`] or
     /// [`Error::Instance`].
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        let models = Arc::new(Maker::load(engine, artifact)?);
+        let models = Arc::new(Factory::load(engine, artifact)?);
         let instantiate = {
             let models = Arc::clone(&models);
             move |store: &mut _| models.instantiate(store)
         };
-        let door = Door::warm(engine, models.decider(), models.origin(), instantiate)?;
+        let handle = Handle::warm(engine, models.decider(), models.origin(), instantiate)?;
         Ok(Self {
-            decides: Backing::Warm(door),
+            decides: Backing::Warm(handle),
             models,
         })
     }
@@ -68,8 +68,8 @@ impl Router {
         remote: Arc<dyn Remote>,
     ) -> Result<Self, Error> {
         Ok(Self {
-            decides: Backing::Remote(Asked::new("router", remote)),
-            models: Arc::new(Maker::load(engine, artifact)?),
+            decides: Backing::Remote(RemoteClient::new("router", remote)),
+            models: Arc::new(Factory::load(engine, artifact)?),
         })
     }
 
@@ -93,13 +93,13 @@ impl Router {
     /// [`Error::Busy`]; [`Error::Remote`] where it is asked elsewhere.
     pub fn decide(&self, question: &Question, evidence: &Evidence) -> Result<Step, Error> {
         match &self.decides {
-            Backing::Warm(door) => door.pool.call(|store, guest| {
+            Backing::Warm(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_router_routing()
                     .call_decide(store, question, evidence)
             }),
-            Backing::Remote(asked) => {
-                let Said::Decide(step) = asked.ask(&Ask::Decide { question, evidence })?;
+            Backing::Remote(client) => {
+                let Response::Decide(step) = client.ask(&Request::Decide { question, evidence })?;
                 Ok(step)
             }
         }

@@ -34,13 +34,13 @@ type Read<T> = Result<T, Unreadable>;
 pub(super) fn write(at: u32, stimulus: &Stimulus, memory: &[Entry], bytes: &mut Vec<u8>) {
     bytes.clear();
     bytes.resize(ARGUMENTS, 0);
-    let mut writing = Writing { at, bytes };
+    let mut writing = Writer { at, bytes };
     writing.moment(0, stimulus.now);
     writing.maybe(16, stimulus.group.as_deref());
     match &stimulus.cause {
         Cause::Sense(sensed) => {
             writing.put(28, [0]);
-            writing.list(32, sensed, PHEROMONE, Writing::pheromone);
+            writing.list(32, sensed, PHEROMONE, Writer::pheromone);
         }
         Cause::Request(request) => {
             writing.put(28, [1]);
@@ -52,16 +52,16 @@ pub(super) fn write(at: u32, stimulus: &Stimulus, memory: &[Entry], bytes: &mut 
             writing.change(32, change);
         }
     }
-    writing.list(88, memory, ENTRY, Writing::entry);
+    writing.list(88, memory, ENTRY, Writer::entry);
 }
 
-struct Writing<'a> {
+struct Writer<'a> {
     /// Where the first byte will lie.
     at: u32,
     bytes: &'a mut Vec<u8>,
 }
 
-impl Writing<'_> {
+impl Writer<'_> {
     fn put<const N: usize>(&mut self, at: usize, bytes: [u8; N]) {
         if let Some(place) = self.bytes.get_mut(at..at + N) {
             place.copy_from_slice(&bytes);
@@ -182,7 +182,7 @@ impl Writing<'_> {
 /// # Errors
 /// [`Unreadable`].
 pub(super) fn read(memory: &[u8], at: u32, bytes_max: usize) -> Read<Result<Reaction, Fault>> {
-    let mut reading = Reading {
+    let mut reading = Reader {
         memory,
         left: bytes_max,
     };
@@ -190,9 +190,9 @@ pub(super) fn read(memory: &[u8], at: u32, bytes_max: usize) -> Read<Result<Reac
     match reading.tag(at)? {
         0 => Ok(Ok(Reaction {
             fired: reading.flag(at + 4)?,
-            actions: reading.list(at + 8, ACTION, Reading::action)?,
+            actions: reading.list(at + 8, ACTION, Reader::action)?,
             memory: match reading.flag(at + 16)? {
-                true => Some(reading.list(at + 20, ENTRY, Reading::entry)?),
+                true => Some(reading.list(at + 20, ENTRY, Reader::entry)?),
                 false => None,
             },
         })),
@@ -206,13 +206,13 @@ pub(super) fn read(memory: &[u8], at: u32, bytes_max: usize) -> Read<Result<Reac
 
 const NO_CASE: Unreadable = Unreadable("a tag that no case has");
 
-struct Reading<'a> {
+struct Reader<'a> {
     memory: &'a [u8],
     /// Bytes that may still be copied: one text can be named many times.
     left: usize,
 }
 
-impl Reading<'_> {
+impl Reader<'_> {
     fn get<const N: usize>(&self, at: usize) -> Read<[u8; N]> {
         let bytes = self.memory.get(at..).and_then(<[u8]>::first_chunk);
         bytes

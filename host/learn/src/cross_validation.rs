@@ -8,9 +8,9 @@ use kgents_classifier::Error;
 use kgents_classifier::Table;
 use kgents_classifier::tables::{Calibration, Features, Logistic, Tables, Vectors};
 
-use crate::learner::{Calibrations, Choice, Learnt};
+use crate::encoded_set::EncodedSet;
+use crate::learner::{Calibrations, Subset, Weights};
 use crate::logistic::log_odds;
-use crate::material::Material;
 use crate::ports::{Judge, Judged};
 use crate::random::Random;
 use crate::similar::{self, Pair};
@@ -47,7 +47,7 @@ pub(crate) enum Kind {
 
 /// A line with what the router saw in it.
 #[derive(Debug, Clone)]
-pub(crate) struct Seen {
+pub(crate) struct Observation {
     pub(crate) kind: Kind,
     /// The route it belongs to, in the lesson; none when out of scope.
     pub(crate) right: Option<usize>,
@@ -63,15 +63,15 @@ pub(crate) struct Seen {
 /// All that was seen, of both tiers.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
-    pub(crate) words: Vec<Seen>,
-    pub(crate) sentences: Vec<Seen>,
+    pub(crate) words: Vec<Observation>,
+    pub(crate) sentences: Vec<Observation>,
     /// Held-out lines, each with the nearest other one.
     pub(crate) pairs: Vec<Pair>,
 }
 
 /// What is known of a question.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Known {
+pub(crate) struct Label {
     pub(crate) kind: Kind,
     pub(crate) right: Option<usize>,
     pub(crate) weight: f32,
@@ -88,7 +88,7 @@ pub(crate) struct Split {
 }
 
 impl Split {
-    pub(crate) fn of(material: &Material) -> Split {
+    pub(crate) fn of(material: &EncodedSet) -> Split {
         let routes = &material.lesson.routes;
         let mut sizes = vec![0usize; routes.len()];
         let mut lines = Vec::new();
@@ -137,9 +137,9 @@ impl Split {
     }
 
     /// What the fold learns from.
-    fn choice(&self, material: &Material, fold: usize) -> Choice {
+    fn choice(&self, material: &EncodedSet, fold: usize) -> Subset {
         let in_fold = |folds: &[Option<usize>], at: usize| folds.get(at) == Some(&Some(fold));
-        Choice::of(
+        Subset::of(
             material,
             |route| !in_fold(&self.routes, route),
             |line| !in_fold(&self.lines, line),
@@ -160,13 +160,13 @@ impl Split {
 pub(crate) fn run(
     split: &Split,
     fold: usize,
-    material: &Material,
+    material: &EncodedSet,
     table: &Table,
     judge: &dyn Judge,
     evidence: &mut Evidence,
 ) -> Result<(), Error> {
     let choice = split.choice(material, fold);
-    let learnt = Learnt::anew(table, material, &choice);
+    let learnt = Weights::anew(table, material, &choice);
     let (tables, tuned) = learnt.tables(material, &choice, bare_calibrations());
     let held_out = split.held_out(fold);
     let known = |at: usize| {
@@ -179,7 +179,7 @@ pub(crate) fn run(
             // Somebody else does the same: it is no stranger's.
             return None;
         }
-        Some(Known {
+        Some(Label {
             kind: if is_own { Kind::Own } else { Kind::Stranger },
             right: is_own.then_some(route),
             weight: line.weight,
@@ -191,7 +191,7 @@ pub(crate) fn run(
             let is_whole = question.sentence.is_some() || !with_sentence;
             is_whole.then_some((question, known(*at)?))
         });
-        asked.collect::<(Vec<Vectors>, Vec<Known>)>()
+        asked.collect::<(Vec<Vectors>, Vec<Label>)>()
     };
     let (questions, known) = ask(false);
     let seen = judged(judge, &tables, &questions, &known, &choice)?;
@@ -219,16 +219,16 @@ pub(crate) fn judged(
     judge: &dyn Judge,
     tables: &Tables,
     questions: &[Vectors],
-    known: &[Known],
-    choice: &Choice,
-) -> Result<Vec<Seen>, Error> {
+    known: &[Label],
+    choice: &Subset,
+) -> Result<Vec<Observation>, Error> {
     if questions.is_empty() || choice.routes.is_empty() {
         return Ok(Vec::new());
     }
     let answers = asked(judge, tables, questions)?;
-    let seen = |(answer, known): (Option<Judged>, &Known)| {
+    let seen = |(answer, known): (Option<Judged>, &Label)| {
         let answer = answer?;
-        Some(Seen {
+        Some(Observation {
             kind: known.kind,
             right: known.right,
             best: choice.routes.get(answer.route as usize).copied()?,

@@ -10,15 +10,15 @@ use kgents_classifier::bag::Bag;
 use kgents_classifier::simd;
 use kgents_classifier::tables::{Examples, Vectors, WORDS_DIMENSIONS};
 
-use crate::lesson::Lesson;
 use crate::ports::Sentences;
+use crate::training_set::Lesson;
 
 /// Numbers that a sentence vector may have; the router takes no more.
 const DIMENSIONS_MAX: usize = 4_096;
 
 /// A lesson with all that does not depend on what is learnt from it.
 #[derive(Debug)]
-pub(crate) struct Material {
+pub(crate) struct EncodedSet {
     /// Its lines are in the order of their routes.
     pub(crate) lesson: Lesson,
     /// One per line.
@@ -27,7 +27,7 @@ pub(crate) struct Material {
     pub(crate) shared: HashMap<usize, Arc<Shared>>,
     /// Each line in the encoder as shipped.
     pub(crate) plain: Examples,
-    pub(crate) sentences: Option<Spoken>,
+    pub(crate) sentences: Option<SentenceVectors>,
 }
 
 /// Words that stand in several routes. What they teach is that they are as much the one's
@@ -42,21 +42,21 @@ pub(crate) struct Shared {
 
 /// The lines in a sentence encoder.
 #[derive(Debug)]
-pub(crate) struct Spoken {
+pub(crate) struct SentenceVectors {
     pub(crate) encoder: String,
     pub(crate) dimensions: usize,
     /// One per line; zeros for one that could not be encoded.
     pub(crate) lines: Examples,
 }
 
-impl Material {
+impl EncodedSet {
     /// Reads a lesson. What `known` already has of its texts is not computed again.
     pub(crate) fn new(
         lesson: Lesson,
         table: &Table,
         encoder: Option<&dyn Sentences>,
-        known: Option<&Material>,
-    ) -> Result<Material, Error> {
+        known: Option<&EncodedSet>,
+    ) -> Result<EncodedSet, Error> {
         let lesson = lesson.ordered()?;
         let known_lines = known.map(|known| known.lesson.lines.as_slice());
         let places: HashMap<&str, usize> = known_lines
@@ -84,7 +84,7 @@ impl Material {
             Some(encoder) => spoken(&lesson, encoder, |text| known.zip(place(text)))?,
             None => None,
         };
-        Ok(Material {
+        Ok(EncodedSet {
             shared: shared(&lesson, &bags),
             lesson,
             bags,
@@ -172,8 +172,8 @@ pub(crate) fn encoded(encoder: &dyn Sentences, text: &str) -> Result<Option<Vec<
 fn spoken<'a>(
     lesson: &Lesson,
     encoder: &dyn Sentences,
-    known: impl Fn(&str) -> Option<(&'a Spoken, usize)>,
-) -> Result<Option<Spoken>, Error> {
+    known: impl Fn(&str) -> Option<(&'a SentenceVectors, usize)>,
+) -> Result<Option<SentenceVectors>, Error> {
     let dimensions = encoder.dimensions();
     if !(1..=DIMENSIONS_MAX).contains(&dimensions) {
         return Err(Error::Sentences {
@@ -193,7 +193,7 @@ fn spoken<'a>(
         lines.push(vector.as_ref().unwrap_or(&zeros));
     }
     let most_are_missing = 2 * missing > lesson.lines.len();
-    Ok((!most_are_missing).then(|| Spoken {
+    Ok((!most_are_missing).then(|| SentenceVectors {
         encoder: encoder.name().to_owned(),
         dimensions,
         lines,

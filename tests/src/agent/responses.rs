@@ -20,13 +20,13 @@ pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// Which binding asked, and what it has to be told again.
 #[derive(Clone)]
-enum Voice {
+enum Responder {
     Rpc { id: Value },
     Rest,
 }
 
 /// What was asked.
-enum Asked {
+enum Operation {
     Message {
         text: String,
         streams: bool,
@@ -69,9 +69,9 @@ pub async fn speak(state: &Arc<State>, seen: &Seen) -> Response<Body> {
     }
     let (voice, asked) = understand(seen);
     let (text, streams) = match asked {
-        Asked::Message { text, streams } => (text, streams),
-        Asked::GetTask(id) => return voice.task(state, &id),
-        Asked::CancelTask(id) => {
+        Operation::Message { text, streams } => (text, streams),
+        Operation::GetTask(id) => return voice.task(state, &id),
+        Operation::CancelTask(id) => {
             let mut tasks = state.tasks.lock().unwrap();
             if let Some((_, of)) = tasks.iter_mut().find(|(other, _)| *other == id) {
                 *of = "TASK_STATE_CANCELED";
@@ -79,19 +79,22 @@ pub async fn speak(state: &Arc<State>, seen: &Seen) -> Response<Body> {
             drop(tasks);
             return voice.task(state, &id);
         }
-        Asked::ListTasks if state.options.is_able => return voice.tasks(state),
-        Asked::Subscribe(id) => return voice.follow(state, &id),
-        Asked::Hook(id, url) if state.options.is_able => {
+        Operation::ListTasks if state.options.is_able => return voice.tasks(state),
+        Operation::Subscribe(id) => return voice.follow(state, &id),
+        Operation::Hook(id, url) if state.options.is_able => {
             let told = json!({"taskId": id, "id": "h", "url": url});
             state.hooks.lock().unwrap().push((id, url));
             return voice.result(&told.to_string());
         }
-        Asked::ExtendedCard if state.options.is_able => {
+        Operation::ExtendedCard if state.options.is_able => {
             let mut card = state.card();
             card["description"] = json!("For those it knows.");
             return voice.result(&card.to_string());
         }
-        Asked::ListTasks | Asked::Hook(..) | Asked::ExtendedCard | Asked::Nonsense => {
+        Operation::ListTasks
+        | Operation::Hook(..)
+        | Operation::ExtendedCard
+        | Operation::Nonsense => {
             return voice.error(-32601, 404, "METHOD_NOT_FOUND", "what?");
         }
     };
@@ -125,41 +128,41 @@ pub async fn speak(state: &Arc<State>, seen: &Seen) -> Response<Body> {
     }
 }
 
-fn understand(seen: &Seen) -> (Voice, Asked) {
+fn understand(seen: &Seen) -> (Responder, Operation) {
     let body: Value = serde_json::from_slice(&seen.body).unwrap_or_default();
     let path = seen.line.split(['?', ' ']).nth(1).unwrap_or_default();
     if path == "/rpc" {
         let id = body["id"].clone();
         let asked = of_method(body["method"].as_str().unwrap_or_default(), &body["params"]);
-        return (Voice::Rpc { id }, asked);
+        return (Responder::Rpc { id }, asked);
     }
     let path = path.trim_start_matches("/rest");
     let asked = match path.strip_prefix("/v1").unwrap_or(path) {
         "/message:send" => of_method("SendMessage", &body),
         "/message:stream" => of_method("SendStreamingMessage", &body),
-        "/tasks" => Asked::ListTasks,
-        "/extendedAgentCard" => Asked::ExtendedCard,
+        "/tasks" => Operation::ListTasks,
+        "/extendedAgentCard" => Operation::ExtendedCard,
         path => match path.strip_prefix("/tasks/") {
             Some(rest) => of_task(rest, &body),
-            None => Asked::Nonsense,
+            None => Operation::Nonsense,
         },
     };
-    (Voice::Rest, asked)
+    (Responder::Rest, asked)
 }
 
 /// What stands behind `/tasks/`.
-fn of_task(rest: &str, body: &Value) -> Asked {
+fn of_task(rest: &str, body: &Value) -> Operation {
     if rest.ends_with("/pushNotificationConfigs") {
         return of_method("CreateTaskPushNotificationConfig", body);
     }
     match rest.rsplit_once(':') {
-        Some((id, "cancel")) => Asked::CancelTask(id.to_owned()),
-        Some((id, "subscribe")) => Asked::Subscribe(id.to_owned()),
-        _ => Asked::GetTask(rest.to_owned()),
+        Some((id, "cancel")) => Operation::CancelTask(id.to_owned()),
+        Some((id, "subscribe")) => Operation::Subscribe(id.to_owned()),
+        _ => Operation::GetTask(rest.to_owned()),
     }
 }
 
-fn of_method(method: &str, params: &Value) -> Asked {
+fn of_method(method: &str, params: &Value) -> Operation {
     let id = || params["id"].as_str().unwrap_or_default().to_owned();
     let text = || {
         let text = params.pointer("/message/parts/0/text");
@@ -167,24 +170,24 @@ fn of_method(method: &str, params: &Value) -> Asked {
         text.and_then(Value::as_str).unwrap_or_default().to_owned()
     };
     match method {
-        "SendMessage" | "message/send" => Asked::Message {
+        "SendMessage" | "message/send" => Operation::Message {
             text: text(),
             streams: false,
         },
-        "SendStreamingMessage" | "message/stream" => Asked::Message {
+        "SendStreamingMessage" | "message/stream" => Operation::Message {
             text: text(),
             streams: true,
         },
-        "GetTask" => Asked::GetTask(id()),
-        "CancelTask" => Asked::CancelTask(id()),
-        "ListTasks" => Asked::ListTasks,
-        "SubscribeToTask" => Asked::Subscribe(id()),
-        "GetExtendedAgentCard" => Asked::ExtendedCard,
+        "GetTask" => Operation::GetTask(id()),
+        "CancelTask" => Operation::CancelTask(id()),
+        "ListTasks" => Operation::ListTasks,
+        "SubscribeToTask" => Operation::Subscribe(id()),
+        "GetExtendedAgentCard" => Operation::ExtendedCard,
         "CreateTaskPushNotificationConfig" => {
             let text = |name: &str| params[name].as_str().unwrap_or_default().to_owned();
-            Asked::Hook(text("taskId"), text("url"))
+            Operation::Hook(text("taskId"), text("url"))
         }
-        _ => Asked::Nonsense,
+        _ => Operation::Nonsense,
     }
 }
 
@@ -207,7 +210,7 @@ fn message(text: &str, tokens: Option<u64>) -> String {
     json!({ "message": message }).to_string()
 }
 
-impl Voice {
+impl Responder {
     fn wrap(&self, result: &str) -> String {
         match self {
             Self::Rpc { id } => format!(r#"{{"jsonrpc":"2.0","id":{id},"result":{result}}}"#),

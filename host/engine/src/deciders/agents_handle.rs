@@ -1,6 +1,6 @@
 //! The agents decider: what does this message to one of the mesh's own agents ask for?
 
-use super::Door;
+use super::Handle;
 use super::agents::{Message, Operation, Outcome, Reply, Unclear};
 use super::bindings::agents::{Agents as World, AgentsPre as WorldPre};
 use crate::artifact::{Artifact, Origin};
@@ -9,7 +9,7 @@ use crate::error::Error;
 
 /// The agents decider, warm.
 #[derive(Clone)]
-pub struct Agents(Door<World>);
+pub struct Agents(Handle<World>);
 
 impl Agents {
     /// Load it.
@@ -18,7 +18,7 @@ impl Agents {
     /// [`Error::Artifact`], [`Error::Imports`], [`Error::World`] or
     /// [`Error::Instance`].
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        Door::open(engine, artifact, WorldPre::new, |world, store| {
+        Handle::open(engine, artifact, WorldPre::new, |world, store| {
             world.instantiate(store)
         })
         .map(Self)

@@ -3,8 +3,8 @@
 use kgents_classifier::{RouteReport, TakenBy, TierReport};
 
 use crate::calibration::{Fitted, Tier, probabilities};
-use crate::folds::{Kind, Seen};
-use crate::material::Material;
+use crate::cross_validation::{Kind, Observation};
+use crate::encoded_set::EncodedSet;
 use crate::measures::{self, Outcome};
 
 /// One tier's figures. Out of scope are background lines, repeated or left out so that they
@@ -12,8 +12,8 @@ use crate::measures::{self, Outcome};
 pub(crate) fn tier(
     tier: Tier,
     fitted: &Fitted,
-    seen: &[Seen],
-    is_right: impl Fn(&Seen) -> bool,
+    seen: &[Observation],
+    is_right: impl Fn(&Observation) -> bool,
 ) -> TierReport {
     let own = seen.iter().filter(|seen| seen.kind == Kind::Own);
     let in_scope = own.clone().count();
@@ -47,7 +47,7 @@ pub(crate) fn tier(
 }
 
 /// What became of each route's held-out lines.
-pub(crate) fn by_route(material: &Material, seen: &[Seen]) -> Vec<RouteReport> {
+pub(crate) fn by_route(material: &EncodedSet, seen: &[Observation]) -> Vec<RouteReport> {
     let routes = &material.lesson.routes;
     let mut all: Vec<(usize, usize, Vec<usize>)> = vec![Default::default(); routes.len()];
     for seen in seen.iter().filter(|seen| seen.kind == Kind::Own) {

@@ -39,22 +39,22 @@ struct Inner {
     cache: Cache,
     memory_bytes_max: usize,
     maps_max: usize,
-    known: Mutex<HashMap<Digest, Weak<Place>>>,
+    known: Mutex<HashMap<Digest, Weak<Slot>>>,
     loaded: Mutex<Loaded>,
-    /// Reflexes loaded since the start: the time that `Place::used` is told in. Between
+    /// Reflexes loaded since the start: the time that `Slot::used` is told in. Between
     /// two of them nobody has to make room, so it does not matter who was used when.
     time: AtomicU64,
 }
 
 #[derive(Default)]
 struct Loaded {
-    places: Vec<Weak<Place>>,
+    places: Vec<Weak<Slot>>,
     evicted: u64,
     short: Option<Scarce>,
 }
 
 /// One deployed reflex.
-struct Place {
+struct Slot {
     digest: Digest,
     manifest: Arc<Manifest>,
     used: AtomicU64,
@@ -66,7 +66,7 @@ struct Place {
 /// has it.
 #[derive(Clone)]
 pub struct Deployed {
-    place: Arc<Place>,
+    place: Arc<Slot>,
     shelf: Arc<Inner>,
 }
 
@@ -206,7 +206,7 @@ impl Shelf {
         Some(self.deployed(place))
     }
 
-    fn deployed(&self, place: Arc<Place>) -> Deployed {
+    fn deployed(&self, place: Arc<Slot>) -> Deployed {
         Deployed {
             place,
             shelf: Arc::clone(&self.0),
@@ -215,7 +215,7 @@ impl Shelf {
 
     fn place(&self, digest: Digest, manifest: Arc<Manifest>, reflex: Option<Reflex>) -> Deployed {
         let is_loaded = reflex.is_some();
-        let place = Arc::new(Place {
+        let place = Arc::new(Slot {
             digest,
             manifest,
             used: AtomicU64::new(self.0.time.load(Relaxed)),
@@ -293,7 +293,7 @@ impl Inner {
         })
     }
 
-    fn load(&self, place: &Place) -> Result<Reflex, Error> {
+    fn load(&self, place: &Slot) -> Result<Reflex, Error> {
         let kept = self
             .engine
             .load_kept(&self.cache, &place.manifest, &place.digest);
@@ -309,7 +309,7 @@ impl Inner {
     }
 
     /// Counts a reflex that was just loaded.
-    fn note(&self, place: &Arc<Place>) {
+    fn note(&self, place: &Arc<Slot>) {
         let now = self.time.fetch_add(1, Relaxed) + 1;
         place.used.store(now, Relaxed);
         lock(&self.loaded).places.push(Arc::downgrade(place));
@@ -336,7 +336,7 @@ impl Inner {
             self.tell(short);
         }
         loaded.short = Some(short);
-        let mut places: Vec<Arc<Place>> = loaded.places.iter().filter_map(Weak::upgrade).collect();
+        let mut places: Vec<Arc<Slot>> = loaded.places.iter().filter_map(Weak::upgrade).collect();
         places.sort_by_cached_key(|place| place.used.load(Relaxed));
         let mut left = places.len().div_ceil(EVICTED_PART);
         places.retain(|place| {
@@ -369,7 +369,7 @@ impl Inner {
     }
 }
 
-impl Place {
+impl Slot {
     /// Drops its code and instances, unless it is in use. Whether it is gone.
     fn let_go(&self) -> bool {
         let mut reflex = match self.reflex.try_lock() {

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::bindings::pheromone::{Pheromone as World, PheromonePre as WorldPre};
 use super::pheromone::{Draft, Filter, Pheromone, Problem, Sensed};
-use super::remote::{Asked, Remote};
-use super::{Backing, Door};
+use super::remote::{Remote, RemoteClient};
+use super::{Backing, Handle};
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
@@ -18,7 +18,7 @@ pub struct Pheromones(Backing<World>);
 
 /// The questions as they travel, and an answer to each.
 #[derive(Serialize)]
-enum Ask<'a> {
+enum Request<'a> {
     Accept {
         draft: &'a Draft,
         own_kinds: &'a [String],
@@ -36,17 +36,17 @@ enum Ask<'a> {
 }
 
 #[derive(Deserialize)]
-enum Accepted {
+enum AcceptResponse {
     Accept(Result<Pheromone, Vec<Problem>>),
 }
 
 #[derive(Deserialize)]
-enum Strength {
+enum IntensityResponse {
     Intensity(f64),
 }
 
 #[derive(Deserialize)]
-enum Heard {
+enum SenseResponse {
     Sense(Vec<Sensed>),
 }
 
@@ -57,15 +57,15 @@ impl Pheromones {
     /// [`Error::Artifact`], [`Error::Imports`], [`Error::World`] or
     /// [`Error::Instance`].
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        Door::open(engine, artifact, WorldPre::new, |world, store| {
+        Handle::open(engine, artifact, WorldPre::new, |world, store| {
             world.instantiate(store)
         })
-        .map(|door| Self(Backing::Warm(door)))
+        .map(|handle| Self(Backing::Warm(handle)))
     }
 
     /// Ask it elsewhere.
     pub fn remote(remote: Arc<dyn Remote>) -> Self {
-        Self(Backing::Remote(Asked::new("pheromone", remote)))
+        Self(Backing::Remote(RemoteClient::new("pheromone", remote)))
     }
 
     /// Where its machine code came from.
@@ -95,13 +95,13 @@ impl Pheromones {
         now_ms: u64,
     ) -> Result<Result<Pheromone, Vec<Problem>>, Error> {
         match &self.0 {
-            Backing::Warm(door) => door.pool.call(|store, guest| {
+            Backing::Warm(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
                     .call_accept(store, draft, own_kinds, now_ms)
             }),
-            Backing::Remote(asked) => {
-                let Accepted::Accept(accepted) = asked.ask(&Ask::Accept {
+            Backing::Remote(client) => {
+                let AcceptResponse::Accept(accepted) = client.ask(&Request::Accept {
                     draft,
                     own_kinds,
                     now_ms,
@@ -117,14 +117,14 @@ impl Pheromones {
     /// As [`Self::accept`].
     pub fn intensity(&self, pheromone: &Pheromone, now_ms: u64) -> Result<f64, Error> {
         match &self.0 {
-            Backing::Warm(door) => door.pool.call(|store, guest| {
+            Backing::Warm(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
                     .call_intensity(store, pheromone, now_ms)
             }),
-            Backing::Remote(asked) => {
-                let Strength::Intensity(intensity) =
-                    asked.ask(&Ask::Intensity { pheromone, now_ms })?;
+            Backing::Remote(client) => {
+                let IntensityResponse::Intensity(intensity) =
+                    client.ask(&Request::Intensity { pheromone, now_ms })?;
                 Ok(intensity)
             }
         }
@@ -142,13 +142,13 @@ impl Pheromones {
         now_ms: u64,
     ) -> Result<Vec<Sensed>, Error> {
         match &self.0 {
-            Backing::Warm(door) => door.pool.call(|store, guest| {
+            Backing::Warm(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_pheromone_sensing()
                     .call_sense(store, pheromones, filter, now_ms)
             }),
-            Backing::Remote(asked) => {
-                let Heard::Sense(sensed) = asked.ask(&Ask::Sense {
+            Backing::Remote(client) => {
+                let SenseResponse::Sense(sensed) = client.ask(&Request::Sense {
                     pheromones,
                     filter,
                     now_ms,

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use kgents_classifier::Classifier;
 use kgents_classifier::{Error, RouteReport};
 
-use crate::fit::Fit;
-use crate::learner::{Calibrations, Choice, Learnt};
-use crate::lesson::Lesson;
-use crate::material::Material;
+use crate::encoded_set::EncodedSet;
+use crate::learner::{Calibrations, Subset, Weights};
 use crate::model::{Model, version};
 use crate::ports::{Judge, Sentences};
 use crate::random::Random;
-use crate::tuning::{Pace, RATE};
+use crate::training_accuracy::TrainingAccuracy;
+use crate::training_set::Lesson;
+use crate::tuning::{RATE, Schedule};
 
 /// Times that the lines are gone through.
 const EPOCHS: usize = 2;
@@ -73,7 +73,7 @@ impl Model {
             );
         }
         let known = Some(self.material.as_ref());
-        let material = Material::new(lesson, &self.classifier.table, sentences, known)?;
+        let material = EncodedSet::new(lesson, &self.classifier.table, sentences, known)?;
         if material.sentences.is_none() && encoder.is_some() {
             let lesson = material.lesson;
             return Model::train(
@@ -85,7 +85,7 @@ impl Model {
             );
         }
         let difference = Difference::between(&self.material, &material);
-        let choice = Choice::all(&material);
+        let choice = Subset::all(&material);
         let learnt = self.relearnt(&material, &choice, &difference);
         let calibrations = Calibrations {
             words: self.classifier.tables.words_calibration.clone(),
@@ -115,9 +115,10 @@ impl Model {
             },
             material: Arc::new(material),
             learnt,
-            fit: Fit::default(),
+            fit: TrainingAccuracy::default(),
         };
-        model.fit = Fit::measure(&model.material, &model.classifier, judge, Some(&self.fit))?;
+        model.fit =
+            TrainingAccuracy::measure(&model.material, &model.classifier, judge, Some(&self.fit))?;
         model.classifier.report.fit = model.fit.share();
         model.classifier.report.lost = model.fit.lost_since(&self.fit);
         model.classifier.report.lost_in_all = model.fit.lost_in_all();
@@ -125,7 +126,7 @@ impl Model {
     }
 
     /// The heads for the new routes, trained on what changed.
-    fn relearnt(&self, material: &Material, choice: &Choice, difference: &Difference) -> Learnt {
+    fn relearnt(&self, material: &EncodedSet, choice: &Subset, difference: &Difference) -> Weights {
         let mut learnt = self.learnt.clone();
         let starts = difference.starts(
             |line| Some(self.classifier.tuned.vector(material.bags.get(line)?)),
@@ -147,7 +148,7 @@ impl Model {
             let factor = if is_changed { CHANGED_WEIGHT } else { 1.0 };
             line.map_or(0.0, |line| line.weight * factor)
         };
-        let pace = Pace {
+        let pace = Schedule {
             epochs: EPOCHS,
             rows: RATE / 2.0,
             head: RATE,
@@ -161,7 +162,7 @@ impl Model {
 }
 
 impl Difference {
-    fn between(before: &Material, after: &Material) -> Difference {
+    fn between(before: &EncodedSet, after: &EncodedSet) -> Difference {
         let key = |route: &crate::Route| {
             (
                 route.agent.clone(),
@@ -200,7 +201,7 @@ impl Difference {
     fn starts(
         &self,
         vector: impl Fn(usize) -> Option<Vec<f32>>,
-        material: &Material,
+        material: &EncodedSet,
     ) -> Vec<Result<usize, Vec<f32>>> {
         let mut starts: Vec<Result<usize, Vec<f32>>> = Vec::new();
         for place in &self.before {
@@ -224,7 +225,7 @@ impl Difference {
 
     /// The lines to go through, rising, so many of them of what did not change, and how many
     /// belong to what did.
-    fn to_learn(&self, material: &Material, seed: u64, repeated: usize) -> (Vec<usize>, usize) {
+    fn to_learn(&self, material: &EncodedSet, seed: u64, repeated: usize) -> (Vec<usize>, usize) {
         let lines = &material.lesson.lines;
         let is_changed = |at: &usize| {
             lines
@@ -241,7 +242,7 @@ impl Difference {
     }
 
     /// The routes' reports of before; a changed or new route has none.
-    fn reports(&self, material: &Material, before: &[RouteReport]) -> Vec<RouteReport> {
+    fn reports(&self, material: &EncodedSet, before: &[RouteReport]) -> Vec<RouteReport> {
         let routes = material.lesson.routes.iter().enumerate();
         let report = |(at, route): (usize, &crate::Route)| {
             let known = self.before.get(at).copied().flatten();
@@ -261,7 +262,7 @@ impl Difference {
 }
 
 /// Each route's lines, with the bits of their weights.
-fn lines_of(material: &Material) -> Vec<Vec<(&str, u32)>> {
+fn lines_of(material: &EncodedSet) -> Vec<Vec<(&str, u32)>> {
     let mut of_routes = vec![Vec::new(); material.lesson.routes.len()];
     for line in &material.lesson.lines {
         if let Some(lines) = of_routes.get_mut(line.route as usize) {
@@ -288,10 +289,10 @@ fn is_mostly_new(old: &[(&str, u32)], new: &[(&str, u32)]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lesson::{Line, Route};
+    use crate::training_set::{Line, Route};
     use kgents_classifier::Table;
 
-    fn material(routes: &[(&str, &[&str])]) -> Material {
+    fn material(routes: &[(&str, &[&str])]) -> EncodedSet {
         let route = |(agent, _): &(&str, &[&str])| Route {
             agent: (*agent).to_owned(),
             cluster: "here".into(),
@@ -310,7 +311,7 @@ mod tests {
                 weight: 1.0,
             }));
         }
-        Material::new(lesson, &Table::shipped().unwrap(), None, None).unwrap()
+        EncodedSet::new(lesson, &Table::shipped().unwrap(), None, None).unwrap()
     }
 
     #[test]

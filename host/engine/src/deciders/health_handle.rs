@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::bindings::health::{Health as World, HealthPre as WorldPre};
 use super::health::{Limits, Probe, Verdict};
-use super::remote::{Asked, Remote};
-use super::{Backing, Door};
+use super::remote::{Remote, RemoteClient};
+use super::{Backing, Handle};
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
 use crate::error::Error;
@@ -18,7 +18,7 @@ pub struct Health(Backing<World>);
 
 /// The question and its answer, as they travel.
 #[derive(Serialize)]
-enum Ask<'a> {
+enum Request<'a> {
     Judge {
         probes: &'a [Probe],
         limits: Limits,
@@ -27,7 +27,7 @@ enum Ask<'a> {
 }
 
 #[derive(Deserialize)]
-enum Said {
+enum Response {
     Judge(Verdict),
 }
 
@@ -38,15 +38,15 @@ impl Health {
     /// [`Error::Artifact`], [`Error::Imports`], [`Error::World`] or
     /// [`Error::Instance`].
     pub fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
-        Door::open(engine, artifact, WorldPre::new, |world, store| {
+        Handle::open(engine, artifact, WorldPre::new, |world, store| {
             world.instantiate(store)
         })
-        .map(|door| Self(Backing::Warm(door)))
+        .map(|handle| Self(Backing::Warm(handle)))
     }
 
     /// Ask it elsewhere.
     pub fn remote(remote: Arc<dyn Remote>) -> Self {
-        Self(Backing::Remote(Asked::new("health", remote)))
+        Self(Backing::Remote(RemoteClient::new("health", remote)))
     }
 
     /// Where its machine code came from.
@@ -69,13 +69,13 @@ impl Health {
     /// [`Error::Busy`]; [`Error::Remote`] where it is asked elsewhere.
     pub fn judge(&self, probes: &[Probe], limits: Limits, now_ms: u64) -> Result<Verdict, Error> {
         match &self.0 {
-            Backing::Warm(door) => door.pool.call(|store, guest| {
+            Backing::Warm(handle) => handle.pool.call(|store, guest| {
                 guest
                     .kgents_health_judging()
                     .call_judge(store, probes, limits, now_ms)
             }),
-            Backing::Remote(asked) => {
-                let Said::Judge(verdict) = asked.ask(&Ask::Judge {
+            Backing::Remote(client) => {
+                let Response::Judge(verdict) = client.ask(&Request::Judge {
                     probes,
                     limits,
                     now_ms,

@@ -17,7 +17,7 @@ struct Exceeded {
 }
 
 /// Why a call into an instance ended without an answer.
-pub(crate) enum Fall {
+pub(crate) enum CallFailure {
     /// It asked for more memory than its bound.
     Memory,
     /// It was interrupted.
@@ -26,7 +26,7 @@ pub(crate) enum Fall {
     Trapped(String),
 }
 
-impl Fall {
+impl CallFailure {
     /// What an error of the engine means.
     pub(crate) fn of(error: &wasmtime::Error) -> Self {
         if error.is::<Exceeded>() {
@@ -41,12 +41,12 @@ impl Fall {
 }
 
 /// Data of each store: what the instance may hold and what it holds.
-pub(crate) struct Bound {
+pub(crate) struct MemoryLimiter {
     memory_bytes_max: usize,
     memory_bytes: usize,
 }
 
-impl Bound {
+impl MemoryLimiter {
     pub(crate) fn new(memory_bytes_max: usize) -> Self {
         Self {
             memory_bytes_max,
@@ -60,7 +60,7 @@ impl Bound {
     }
 }
 
-impl ResourceLimiter for Bound {
+impl ResourceLimiter for MemoryLimiter {
     fn memory_growing(
         &mut self,
         current: usize,
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_bound_is_on_the_sum_of_all_memories() {
-        let mut bound = Bound::new(100);
+        let mut bound = MemoryLimiter::new(100);
         assert!(bound.memory_growing(0, 60, None).unwrap());
         assert!(bound.memory_growing(60, 70, None).unwrap());
         assert_eq!(bound.memory_bytes(), 70);
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_table_storm_is_refused() {
-        let mut bound = Bound::new(100);
+        let mut bound = MemoryLimiter::new(100);
         assert!(!bound.table_growing(0, 100_001, None).unwrap());
     }
 }
