@@ -1,6 +1,5 @@
-//! What is fuzzed: each parser of bytes that come from strangers, as one
-//! function of bytes. None may panic, and what is read and written again has to
-//! be read as the same.
+//! Fuzz targets: one function per parser of untrusted bytes. None may panic, and parsed
+//! values must survive a round trip.
 //!
 //! `cargo xtask fuzz TARGET` feeds them inputs that libFuzzer makes up
 //! (`libfuzzer/`, nightly); a test feeds them `seeds/`, which is what is known to

@@ -1,7 +1,6 @@
-//! The agent that is called: as fast as an honest one can be. It reads the
-//! JSON-RPC request, checks the method, and answers the words it was sent, as a
-//! message or as a finished task. It runs in a process of its own, on one
-//! thread, so that its processor time is not the mesh's.
+//! A minimal upstream agent. It parses the JSON-RPC request and echoes the text as a
+//! message or a completed task. It runs single-threaded in its own process, so its CPU time
+//! is not counted as the mesh's.
 
 use std::convert::Infallible;
 use std::io::{BufRead as _, BufReader, Read as _};

@@ -1,5 +1,4 @@
-//! The hop: an agent called through the mesh beside the same agent called
-//! directly, in turns, so that both see the same machine.
+//! Proxy overhead: alternates calls through the mesh with direct calls to the same agent.
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
-//! The load: connections that are kept, each sending its next request when the
-//! answer to the last is there (a closed loop). It speaks just enough HTTP/1.1
-//! to be cheap, since it shares the processor with what it measures, and checks
-//! every answer.
+//! Closed-loop load generator on keep-alive connections. It implements minimal HTTP/1.1,
+//! because it shares the CPU with the mesh, and checks every response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,14 +1,11 @@
-//! Measurements: what the mesh costs, each beside a peer or a limit that was
-//! measured in the same run, so that the ratio holds on any machine.
+//! Benchmarks. Each measures the mesh against a peer or a baseline in the same run, so that
+//! the ratio holds on any machine. None asserts a time.
 //!
-//! `cargo xtask bench [SUBJECT] [--quick] [--clinc150 DIR] [--output text|json]`
-//! builds and runs this. It asserts nothing about time: it tells.
+//! `cargo xtask bench [SUBJECT] [--quick] [--clinc150 DIR] [--output text|json]` builds and
+//! runs them.
 //!
-//! Reading order: this file (subjects), [`table`] (what is told), [`timing`];
-//! the rooms alone: [`deciders`], [`codecs`], [`encoder`], [`search`],
-//! [`routing`], [`reflex`], [`audit`]; the mesh as a process: [`mesh`], [`agent`], [`load`],
-//! [`process`], and what is measured with them: [`hop`], [`start`], [`memory`],
-//! [`spin`].
+//! In process: [`deciders`], [`codecs`], [`encoder`], [`search`], [`routing`], [`reflex`],
+//! [`audit`]. Against the binary: [`hop`], [`start`], [`memory`], [`spin`].
 
 mod agent;
 mod audit;

@@ -1,5 +1,5 @@
-//! What the system knows of a process: processor time and memory. Read from
-//! `/proc`; on systems without one these figures are missing, not zero.
+//! CPU time and memory of a process, from `/proc`. Without `/proc` the values are missing,
+//! not zero.
 
 use std::fs;
 use std::time::Duration;

@@ -1,7 +1,6 @@
-//! Reflexes in the engine room: what one reaction costs, what each takes of memory and of
-//! the mappings that a process may have, fifty thousand deployed; and in `sensing` ten
-//! thousand at work in a mesh, in `condition` a condition beside an interpreter of CEL, in
-//! `live` the time from a saved file to a rule in force.
+//! Reflexes in the engine: latency, memory and mappings, with up to 50,000 deployed.
+//! `sensing` runs 10,000 in a mesh, `condition` compares with a CEL interpreter, and `live`
+//! times a reload.
 //!
 //! The many are copies of one that is shipped, under names of their own: each has its own
 //! component, machine code and instance, as different ones would.

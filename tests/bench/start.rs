@@ -1,5 +1,5 @@
-//! `kgents up` until it listens and until it has answered a caller: on empty
-//! folders, again, and after it was killed with records in its trail.
+//! Time from `kgents up` to listening and to the first response: cold, warm, and after a
+//! crash.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
-//! What a measurement tells: tables whose columns name their units, printed
-//! aligned (and as such valid Markdown), or as JSON.
+//! Result tables with units, printed as aligned Markdown or as JSON.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Times of repeated work, and what most of them are below.
+//! Timing samples and their percentiles.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

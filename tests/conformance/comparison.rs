@@ -1,5 +1,5 @@
-//! The checks of a suite on both sides of a mesh. Pure but for reading the list of
-//! what the suites themselves get wrong.
+//! Compares a suite's results with and without the mesh, allowing for known errors in the
+//! suite.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! How the checks of a suite ended. Pure but for reading a file.
+//! Parses the results of a suite's checks.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Programs that others wrote, run for a bounded time, ended by their process id.
+//! Runs third-party programs with a timeout and stops them by process id.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};

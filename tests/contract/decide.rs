@@ -1,6 +1,5 @@
-//! Four deciders, three ways: warm as the nucleus has them, through the deployed
-//! `decide` component, and natively (which `components/decide` tests against the
-//! same table). The answers are the same.
+//! Four deciders return the same results in the host's engine, through the `decide`
+//! component, and natively (`components/decide` tests that against the same table).
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,4 @@
-//! The deciders as built, called the way the nucleus calls them: what their WIT
-//! promises holds in WebAssembly too.
+//! The built deciders keep their WIT contracts when called through the engine.
 
 #![allow(
     clippy::unwrap_used,

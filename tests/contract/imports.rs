@@ -1,4 +1,4 @@
-//! Every decider, as built: imports nothing and exports exactly its WIT world.
+//! Every built decider has no imports and exports exactly its WIT world.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Who gets in, and who may do what: identities, policies, the gateways' door.
+//! Authentication and authorization: identities, policies and gateways.
 
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Answer, Client, Mesh, Setup};

@@ -1,4 +1,4 @@
-//! What agents get wrong: unreachable, silent, broken off, talking nonsense.
+//! Agents that are unreachable, time out, disconnect or send invalid responses.
 
 use kgents_tests::http::message;
 use kgents_tests::{Agent, AgentOptions, Client, Mesh, Setup};

@@ -1,5 +1,5 @@
-//! What operators get wrong: cards, policies, the mesh folder. Each mistake is
-//! told where it stands, and what was in force stays.
+//! Invalid cards, policies and config files. Each error is reported with its location, and
+//! the last valid configuration stays active.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! What callers get wrong: each gets its protocol's own error with a hint, and
-//! the next request is served.
+//! Invalid requests get their protocol's error with a hint, and do not affect the next
+//! request.
 
 use kgents_gateway::grpc;
 use kgents_tests::http::message;

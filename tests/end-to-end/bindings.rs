@@ -1,5 +1,4 @@
-//! The contract on every binding: cards, messages, streams, tasks, and what
-//! travels with them.
+//! Cards, messages, streams, tasks and their metadata on every binding.
 
 use kgents_tests::http::message;
 use kgents_tests::{Agent, AgentOptions, Answer, Client, Mesh};

@@ -1,5 +1,5 @@
-//! Signed cards: whose count, what policies make of it, and the command line's words. And cards
-//! that change while their agent is called.
+//! Signed cards: trusted signers, policies and CLI output. Also cards that change during a
+//! call.
 
 use std::fs;
 use std::io::{Read as _, Write as _};

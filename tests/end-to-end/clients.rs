@@ -1,4 +1,4 @@
-//! Clients that others wrote: the official Python SDKs of A2A and MCP.
+//! The official Python SDKs of A2A and MCP as clients.
 
 use std::path::Path;
 use std::process::Command;

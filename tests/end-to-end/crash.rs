@@ -1,4 +1,4 @@
-//! kill -9 under load, many times: what was acknowledged is never lost.
+//! Repeated `kill -9` under load loses no acknowledged write.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! State on disk that was damaged: what is lost is said before anything is, and the way on
-//! that is told is one.
+//! Corrupt state on disk: the mesh reports what would be lost before discarding it, and its
+//! recovery hint works.
 
 use std::fs;
 

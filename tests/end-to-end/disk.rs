@@ -1,5 +1,4 @@
-//! A disk that is full: nothing is done that cannot be recorded, and service
-//! returns with the space.
+//! On a full disk the mesh rejects what it cannot audit, and recovers when space is freed.
 
 use std::fs::{self, File};
 use std::io::Write as _;

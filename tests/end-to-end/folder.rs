@@ -1,4 +1,4 @@
-//! The mesh folder as people lay it out and save it; nothing in it is ignored silently.
+//! Layouts and encodings of the mesh folder. No file is ignored silently.
 
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, Setup, until};

@@ -1,4 +1,4 @@
-//! Starting, stopping, and callers that go away.
+//! Startup, shutdown and client disconnects.
 
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Mesh, until};

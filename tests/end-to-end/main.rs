@@ -1,5 +1,4 @@
-//! The mesh from outside: the real binary, driven by its command line and over
-//! HTTP, with real agents behind it.
+//! End-to-end tests: the real binary with real agents, driven by its CLI and over HTTP.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Every binding and version of A2A to every other, over the real binary: what of a
-//! message and of its answer arrives. The outcome is the table in docs/versions.md.
+//! Translation between every pair of A2A bindings and versions. The result is the table in
+//! docs/versions.md.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,4 +1,5 @@
-//! MCP servers that the mesh starts: their settings, their failures, and what a question may run.
+//! MCP servers that the mesh spawns: their settings, failures, and the tools a routed
+//! request may run.
 
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, Ran, Setup, root, until};

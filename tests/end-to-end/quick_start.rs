@@ -1,5 +1,4 @@
-//! What a user does first, in the order of the README, and what scripts rely
-//! on: exit codes and the shapes of `--output`.
+//! The README's first steps, and what scripts rely on: exit codes and `--output` formats.
 
 use std::fs;
 

@@ -1,5 +1,4 @@
-//! Reflexes: those that come with the mesh, and those that are saved into its folder
-//! while it runs.
+//! Built-in reflexes, and reflexes saved to the mesh folder at run time.
 
 use kgents_tests::{Client, Mesh, Setup, until};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! The mesh folder is watched: what is saved comes into force.
+//! Changes to the mesh folder are reloaded.
 
 use std::fs;
 

@@ -1,5 +1,4 @@
-//! The past under other settings: what a replay tells has to be what a mesh with those
-//! settings does.
+//! Replaying history under other settings predicts what a mesh with those settings does.
 
 use kgents_tests::{Mesh, Setup, until};
 use serde_json::{Value, json};

@@ -1,5 +1,5 @@
-//! Neither secrets nor what is said are found in logs, trail or metrics,
-//! however talkative the mesh is told to be.
+//! Secrets and message content never appear in logs, the audit log or metrics, at any log
+//! level.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Servers of tools behind the mesh.
+//! MCP servers behind the mesh.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,5 +1,4 @@
-//! Many streams through one process: each caller hears its own, and who reads slowly holds
-//! up the agent, not the mesh's memory.
+//! Concurrent streams stay separate, and a slow reader applies backpressure to the agent.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,5 +1,4 @@
-//! Tasks from outside: listed over all agents, subscribed to after a restart, and their
-//! callers notified of how they end.
+//! Listing tasks across agents, resubscribing after a restart, and push notifications.
 
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};

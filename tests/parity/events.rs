@@ -1,4 +1,4 @@
-//! Streams: each event leaves every listener as it comes, in the same pieces.
+//! Every listener streams events unbuffered and in the same chunks.
 
 use kgents_tests::http::message;
 

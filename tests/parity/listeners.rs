@@ -1,4 +1,4 @@
-//! The listeners of one mesh, all open at once.
+//! One mesh with all its listeners running.
 
 use std::path::PathBuf;
 

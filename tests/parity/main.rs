@@ -1,7 +1,6 @@
-//! The same mesh wherever its listener runs: one table of requests through the
-//! native listener, through the gateway component on our engine, and through the
-//! same component under Spin, where there is one. What comes back has to be the
-//! same to the byte.
+//! Sends one table of requests to the native listener, to the gateway component on our
+//! engine, and to the same component under Spin if it is installed. The responses must be
+//! byte-identical.
 //!
 //! Two things differ between two calls to one mesh by their nature and are made
 //! alike before comparing: names of audit events, and the numbers an agent gives

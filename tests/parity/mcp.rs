@@ -1,5 +1,5 @@
-//! The Model Context Protocol behind every listener: a gateway reads nothing of it, so what
-//! the mesh says of callers, hosts and origins is what they are told.
+//! MCP through every listener. A gateway does not parse MCP, so the mesh checks callers,
+//! hosts and origins.
 
 use kgents_tests::http::{Client, Request};
 use kgents_tests::{Agent, Mesh, Runtime, Setup};

@@ -1,5 +1,4 @@
-//! An answer as a caller sees it, without what differs between two calls by
-//! nature.
+//! A response with its per-call values (event and task ids) normalized.
 
 use std::fmt;
 

@@ -1,6 +1,5 @@
-//! Reflexes in a Spin application answer as they do in the engine room: `kgents reflex build
-//! --spin` makes the application, `kgents up -f` (and `spin up`, where there is one) runs it,
-//! and the nucleus' way to reflexes elsewhere asks it.
+//! Reflexes built with `kgents reflex build --spin` return the same results as in the
+//! host's engine, under `kgents up -f` and, if installed, `spin up`.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The requests, one a row.
+//! The table of requests.
 
 use kgents_tests::http::message;
 

@@ -1,10 +1,12 @@
-//! A Spin application as a process: under our own engine, or under Spin itself.
+//! Runs a Spin application as a process, under `kgents up -f` or under Spin.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -29,6 +31,8 @@ pub enum Runtime {
 pub struct App {
     folder: TempDir,
     child: Child,
+    /// Whether the child leads its own process group.
+    is_group_leader: bool,
     url: String,
 }
 
@@ -104,6 +108,7 @@ impl App {
         let mut app = Self {
             folder,
             child,
+            is_group_leader: matches!(runtime, Runtime::Spin(_)),
             url: String::new(),
         };
         app.url = until("an application that serves", || {
@@ -140,14 +145,11 @@ impl App {
     /// # Panics
     /// When it does not end, or ends badly.
     pub fn stop(mut self) {
-        let line = format!("kill -TERM {}", self.pid());
-        assert!(
-            Command::new("sh")
-                .args(["-c", &line])
-                .status()
-                .unwrap()
-                .success()
-        );
+        let pid = Pid::from_child(&self.child);
+        match self.is_group_leader {
+            true => kill_process_group(pid, Signal::TERM).unwrap(),
+            false => kill_process(pid, Signal::TERM).unwrap(),
+        }
         let status = until("the application to end", || self.child.try_wait().unwrap());
         assert!(status.success(), "{status}: {}", self.log());
     }
@@ -167,6 +169,8 @@ fn theirs(spin: &Path, folder: &Path) -> Command {
     let mut command = Command::new(spin);
     command.args(["up", "--listen", &address]);
     command.arg("--state-dir").arg(folder.join("state"));
+    // `spin up` serves from a child, `spin trigger`, which outlives it unless both are killed.
+    command.process_group(0);
     command
 }
 
@@ -185,6 +189,9 @@ fn address(stdout: &str) -> Option<String> {
 
 impl Drop for App {
     fn drop(&mut self) {
+        if self.is_group_leader {
+            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        }
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {

@@ -1,9 +1,6 @@
-//! What tests of several rooms share: where the build left things, the mesh as
-//! a process, an agent to call, and a client that sees every byte.
-//!
-//! Reading order: `mesh` (the binary under test), `app` (a Spin application),
-//! `agent` (what a mesh calls), `http` (who calls it), `python` (what others wrote),
-//! `ran`, `poll`.
+//! Shared test support: build paths, the mesh as a process (`mesh`), Spin applications
+//! (`app`), mock agents and servers (`agent`, `scripted`), a raw HTTP client (`http`) and
+//! Python environments (`python`).
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,4 @@
-//! A mesh as its users have it: the real binary, in folders of its own, spoken
-//! to by its command line and over HTTP.
+//! Runs the real binary in temporary folders and drives it by its CLI and over HTTP.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

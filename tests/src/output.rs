@@ -1,4 +1,4 @@
-//! What came of a command of the command line.
+//! The exit code and output of a CLI command.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Waiting for something that another process does.
+//! Polls for a condition, with a timeout.
 
 use std::thread;
 use std::time::{Duration, Instant};

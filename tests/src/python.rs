@@ -1,4 +1,4 @@
-//! A Python with packages of its own, from the package index.
+//! Python virtual environments with packages from PyPI.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! A text as the rows that it is the sum of: its word pieces, and pairs of neighbours.
+//! Bag of tokens: a text as the embedding rows of its word pieces and their bigrams.
 
 use std::sync::Arc;
 

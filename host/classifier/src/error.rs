@@ -1,12 +1,11 @@
-//! What can go wrong: a damaged table, a lesson nothing can be learnt from, a judge
-//! that does not answer.
+//! Errors from loading the embedding table or training a model.
 
 /// A model cannot be made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A part of the static encoder is not what this build reads. The shipped parts are
     /// compiled in, so a shipped one never is.
-    #[error("the static encoder's {part} {problem}; make it again with table/make.py")]
+    #[error("the static encoder's {part} {problem}; regenerate it with table/make.py")]
     Table {
         /// Name of the file: `static64.bin`, `vocab.txt` or `background.txt`.
         part: &'static str,
@@ -15,9 +14,7 @@ pub enum Error {
     },
     /// More than is learnt from in the time that a change of cards may take. The search
     /// rung serves such a mesh without a model.
-    #[error(
-        "{found} {what} are more than the {max} that a model is trained for; search routes without a model"
-    )]
+    #[error("too many {what} to train a model ({found}, limit {max}); routing uses search instead")]
     TooLarge {
         /// `routes` or `lines`.
         what: &'static str,
@@ -27,7 +24,7 @@ pub enum Error {
         max: usize,
     },
     /// A line belongs to no route of its lesson.
-    #[error("line {line} belongs to route {route}, the lesson has {routes} routes")]
+    #[error("line {line} refers to route {route}, but the training set has {routes} routes")]
     UnknownRoute {
         /// Place of the line, from 0.
         line: usize,
@@ -37,7 +34,7 @@ pub enum Error {
         routes: usize,
     },
     /// A weight is not above 0.0 and at most 1.0.
-    #[error("line {line} has weight {weight}, it has to be above 0 and at most 1")]
+    #[error("line {line} has weight {weight}; expected above 0 and at most 1")]
     Weight {
         /// Place of the line, from 0.
         line: usize,
@@ -53,7 +50,7 @@ pub enum Error {
         problem: String,
     },
     /// There is nothing to calibrate on.
-    #[error("of the {lines} lines to calibrate on none {missing}; add some that do")]
+    #[error("none of the {lines} calibration lines {missing}; add some that do")]
     Calibration {
         /// How many lines were given.
         lines: usize,
@@ -61,7 +58,7 @@ pub enum Error {
         missing: &'static str,
     },
     /// The decider did not judge.
-    #[error("the router did not judge the model's own examples: {problem}")]
+    #[error("the router failed to score the training examples: {problem}")]
     Judge {
         /// What it said, or what is wrong with its answer.
         problem: String,

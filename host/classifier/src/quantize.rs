@@ -1,4 +1,4 @@
-//! Vectors in whole steps: a fourth of the size, and the same to the bit everywhere.
+//! Quantizes vectors to 8 bits with one scale each, bit-identically on every processor.
 
 use crate::simd;
 use crate::tables::Examples;

@@ -1,4 +1,4 @@
-//! What a model says of itself, from lines that its folds did not learn from.
+//! A model's cross-validation metrics.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Sums of products, in one order on every processor.
+//! Vector arithmetic with the same summation order on every processor.
 //!
 //! The only file with `unsafe`. A sum runs in eight lanes that are added up in a fixed
 //! order, and Rust neither fuses nor reorders floating point: so the code compiled for

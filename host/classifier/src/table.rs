@@ -1,4 +1,4 @@
-//! The static encoder as it is shipped: one vector a word piece, and a vocabulary.
+//! The built-in static embedding table: a vocabulary and one vector per word piece.
 //!
 //! A text's vector is the direction of the sum of its pieces' rows. How the rows were
 //! made, and from what, is in `table/README.md`.
@@ -60,7 +60,7 @@ impl Table {
         let count = header(rows).map_err(damaged)?;
         let pieces = WordPiece::parse(vocabulary).map_err(|error| Error::Table {
             part: "vocab.txt",
-            problem: format!("is not one: {error}"),
+            problem: format!("is invalid: {error}"),
         })?;
         if pieces.len() != count {
             let problem = format!("has {} tokens for {count} rows", pieces.len());
@@ -168,7 +168,7 @@ fn header(rows: &[u8]) -> Result<usize, String> {
         .and_then(|n| n.checked_add(HEADER_BYTES));
     if wanted != Some(rows.len()) {
         return Err(format!(
-            "has {} bytes, which {count} rows do not take",
+            "has {} bytes, the wrong size for {count} rows",
             rows.len()
         ));
     }
@@ -198,7 +198,7 @@ mod tests {
             (
                 cut,
                 VOCABULARY,
-                "static64.bin has 2075511 bytes, which 30522 rows do not take",
+                "static64.bin has 2075511 bytes, the wrong size for 30522 rows",
             ),
             (
                 &other,
@@ -228,13 +228,13 @@ mod tests {
             (
                 ROWS,
                 "a",
-                "vocab.txt is not one: the vocabulary has no `[UNK]`",
+                "vocab.txt is invalid: the vocabulary has no `[UNK]`",
             ),
         ] {
             let error = Table::parse(rows, vocabulary, "").unwrap_err().to_string();
             assert!(error.contains(wanted), "{error}");
             assert!(
-                error.ends_with("make it again with table/make.py"),
+                error.ends_with("regenerate it with table/make.py"),
                 "{error}"
             );
         }

@@ -1,6 +1,5 @@
-//! What a model is made of, as the `router` component takes it in: the records of the
-//! same names in `kgents:router/routing`, in plain Rust. Their documentation is there;
-//! here is what a maker of tables has to keep to.
+//! A model's weights, mirroring the records of the same names in `kgents:router/routing`.
+//! The records are documented there; the comments here give the constraints on a producer.
 
 /// Numbers in a vector of the static encoder.
 pub const WORDS_DIMENSIONS: usize = 64;

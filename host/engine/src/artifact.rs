@@ -1,7 +1,6 @@
-//! A decider's bytes: the component, and machine code made from it ahead of
-//! time. Machine code is run as it is, so it is trusted only when a stamp ties
-//! it to this component and to this engine; otherwise the component is compiled
-//! anew, which is slower and safe.
+//! Loads a decider from its component and precompiled code. Precompiled code runs
+//! unchecked, so it is loaded only if its stamp matches. Otherwise the component is
+//! compiled, or, without the `compile` feature, loading fails.
 
 use std::fmt;
 
@@ -173,7 +172,8 @@ fn compile(engine: &Engine, artifact: &Artifact<'_>, reason: Origin) -> Result<C
     tracing::warn!(
         decider = artifact.name,
         ?reason,
-        "no usable precompiled code: compiling at start, which takes seconds for the policy decider",
+        "no usable precompiled code; compiling at startup, which takes seconds for the policy \
+         decider",
     );
     Component::from_binary(engine.wasmtime(), artifact.wasm)
         .map_err(|error| unloadable(artifact, &error))
@@ -204,7 +204,7 @@ fn precompiled(engine: &Engine, artifact: &Artifact<'_>) -> Result<Component, Or
         tracing::warn!(
             decider = artifact.name,
             error = format!("{error:#}"),
-            "precompiled code was refused",
+            "wasmtime rejected the precompiled code",
         );
         Origin::Refused
     })

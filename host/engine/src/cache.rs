@@ -1,6 +1,6 @@
-//! Compiled components kept between starts, [sealed](crate::sealed). A file that does
-//! not open is deleted, and the component compiled anew. The folder is private (0700):
-//! against somebody who can write it nothing in it could help.
+//! On-disk cache of compiled components, each with a [checksum](crate::sealed). A file that
+//! fails the check is deleted and recompiled. The folder is private (0700), because a
+//! checksum does not protect against someone who can write to it.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -60,14 +60,14 @@ impl Cache {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "a compiled component cannot be read");
+                tracing::warn!(path = %path.display(), %error, "failed to read a cached component");
                 return None;
             }
         };
         let Some(code) = sealed::open(&file, compatibility, digest) else {
             tracing::warn!(
                 path = %path.display(),
-                "a compiled component is not what was written: deleted, compiling anew",
+                "cached component failed its checksum; deleting and recompiling it",
             );
             remove(&path);
             return None;
@@ -81,7 +81,7 @@ impl Cache {
                 tracing::warn!(
                     path = %path.display(),
                     error = format!("{error:#}"),
-                    "a compiled component was refused: deleted, compiling anew",
+                    "wasmtime rejected a cached component; deleting and recompiling it",
                 );
                 remove(&path);
                 None
@@ -94,7 +94,7 @@ impl Cache {
     pub fn store(&self, compatibility: &str, digest: &Digest, sealed: &[u8]) {
         let path = self.path(compatibility, digest);
         if let Err(error) = write(&self.folder, &path, sealed) {
-            tracing::warn!(path = %path.display(), %error, "a compiled component cannot be kept");
+            tracing::warn!(path = %path.display(), %error, "failed to cache a compiled component");
         }
     }
 
@@ -164,7 +164,7 @@ pub fn touch(path: &Path) {
 
 fn remove(path: &Path) {
     if let Err(error) = fs::remove_file(path) {
-        tracing::warn!(path = %path.display(), %error, "a file of the cache cannot be deleted");
+        tracing::warn!(path = %path.display(), %error, "failed to delete a cache file");
     }
 }
 

@@ -1,5 +1,4 @@
-//! How many instances the engine keeps, how long a call may take and how much
-//! memory an instance may hold.
+//! Pool sizes, call deadlines and memory limits.
 
 use std::num::NonZeroUsize;
 use std::thread::available_parallelism;

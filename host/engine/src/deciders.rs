@@ -1,10 +1,8 @@
-//! The five doors: one typed handle per decider, cheap to clone and safe to
-//! call from any thread. Records are generated from `wit/` and documented there.
+//! One typed handle per decider, cheap to clone and safe to call from any thread. The
+//! records are generated from `wit/` and documented there.
 //!
-//! Calls block for microseconds and never longer than their deadline, so they
-//! may be made from async code. Four of the doors may instead lead to deciders
-//! that are deployed elsewhere ([`Remote`]): the same records and answers, at the
-//! price of an HTTP request each.
+//! Calls block for microseconds and never past their deadline, so async code may make them.
+//! Four of the handles can call a [`Remote`] decider instead, at one HTTP request per call.
 
 mod agents_handle;
 mod bindings;

@@ -1,6 +1,5 @@
-//! One wasmtime engine for precompiling and running, with the two threads it
-//! needs: the tick that makes deadlines come true, and the loader that replaces
-//! lost instances.
+//! The wasmtime engine for deciders, with its epoch ticker thread and the loader thread
+//! that replaces discarded instances.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;

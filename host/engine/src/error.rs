@@ -1,4 +1,4 @@
-//! What can go wrong between the host and a decider.
+//! Errors from loading or calling a decider.
 
 /// A decider cannot be loaded, or did not answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,7 +18,7 @@ pub enum Error {
         detail: String,
     },
     /// The component asks for something from outside; a decider may not.
-    #[error("decider `{decider}` imports `{import}`; a decider imports nothing")]
+    #[error("decider `{decider}` imports `{import}`; deciders must have no imports")]
     Imports {
         /// Name of the decider.
         decider: String,
@@ -26,7 +26,7 @@ pub enum Error {
         import: String,
     },
     /// The component's exports are not those of its WIT world.
-    #[error("decider `{decider}` does not fit its world: {detail}")]
+    #[error("decider `{decider}` does not match its WIT world: {detail}")]
     World {
         /// Name of the decider.
         decider: String,
@@ -34,7 +34,7 @@ pub enum Error {
         detail: String,
     },
     /// A fresh instance cannot be made, for lack of memory or address space.
-    #[error("decider `{decider}` has no instance: {detail}")]
+    #[error("failed to instantiate decider `{decider}`: {detail}")]
     Instance {
         /// Name of the decider.
         decider: String,
@@ -59,7 +59,7 @@ pub enum Error {
         deadline_ms: u64,
     },
     /// The call asked for more memory than an instance may hold.
-    #[error("decider `{decider}` asked for more than {memory_bytes_max} bytes of memory")]
+    #[error("decider `{decider}` exceeded its memory limit of {memory_bytes_max} bytes")]
     Memory {
         /// Name of the decider.
         decider: String,
@@ -68,7 +68,7 @@ pub enum Error {
     },
     /// The decider is asked elsewhere, and gave no answer that can be used. Asking
     /// again later may succeed.
-    #[error("decider `{decider}` at {url} gave no answer: {detail}")]
+    #[error("request to decider `{decider}` at {url} failed: {detail}")]
     Remote {
         /// Name of the decider.
         decider: String,

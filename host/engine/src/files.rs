@@ -1,5 +1,4 @@
-//! Deciders as files of the build, for what does not embed them: measurements
-//! and tests.
+//! Reads deciders from the build's output folder, for tests and benchmarks.
 
 use std::fs;
 use std::io;

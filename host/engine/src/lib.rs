@@ -1,25 +1,17 @@
-//! Runs the deciders: WebAssembly components that import nothing and answer
-//! one kind of question each (where to, may they, how strong, how healthy,
-//! what is meant).
+//! Runs deciders and reflexes: WebAssembly components without imports.
 //!
-//! In reading order:
-//! - [`config`]: how many instances, how long, how much memory;
-//! - [`artifact`]: a decider's bytes, and when precompiled code may be trusted;
-//! - [`engine`]: one wasmtime engine, its clock tick and its loader thread;
-//! - `bound`, `pool`: warm instances behind a deadline and a memory bound;
-//! - [`deciders`]: the five typed doors, records generated from `wit/`; four of
-//!   them may lead to deciders deployed elsewhere;
-//! - [`precompile`]: machine code made ahead of time, for the build;
-//! - [`files`]: deciders read from the build's folder;
-//! - [`sealed`], [`cache`]: machine code with the checksum that vouches for it, and a
-//!   folder for it;
-//! - [`reflexes`]: small rules compiled to components.
+//! [`Engine`] loads an [`Artifact`] and [`deciders`] has a typed handle for each decider.
+//! [`reflexes`] has a separate engine, tuned for many small instances. [`sealed`] and
+//! [`cache`] store compiled code.
+//!
+//! The `compile` feature links Cranelift and adds the `precompile` module and binary.
+//! Without it the engine runs only code that a build with the feature precompiled.
 //!
 //! Invariants:
 //! - The linker is empty, so a component with any import cannot be loaded.
-//! - An instance that trapped, ran out of time or of memory is dropped and
-//!   never entered again; a loaded spare answers the next call.
-//! - Every call ends: in an answer, or in an [`Error`] that names the decider.
+//! - An instance that trapped, timed out or ran out of memory is dropped and never entered
+//!   again; a preloaded spare takes the next call.
+//! - Every call ends, with a result or with an [`Error`] that names the decider.
 
 pub mod artifact;
 pub mod cache;

@@ -1,4 +1,4 @@
-//! The memory bound of one instance.
+//! Limits the memory of one instance.
 
 use wasmtime::{ResourceLimiter, Result, Trap};
 
@@ -10,7 +10,9 @@ const TABLE_ELEMENTS_MAX: usize = 100_000;
 /// not a failed growth: a guest that ignores the failure would spin until its
 /// deadline, and the caller could not tell why.
 #[derive(Debug, thiserror::Error)]
-#[error("an instance may hold {memory_bytes_max} bytes of memory, {memory_bytes} were asked for")]
+#[error(
+    "instance memory limit exceeded ({memory_bytes} bytes requested, limit {memory_bytes_max})"
+)]
 struct Exceeded {
     memory_bytes: usize,
     memory_bytes_max: usize,

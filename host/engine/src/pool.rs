@@ -1,6 +1,6 @@
-//! Warm instances of one decider. A call takes one, uses it alone, and gives it
-//! back; one that failed is dropped, a spare is there at once, and the loader
-//! thread makes the next. No async runtime: calls take microseconds.
+//! Instance pool of one decider. A call has exclusive use of an instance. A failed instance
+//! is dropped, a spare takes its place, and the loader thread creates the next spare. Calls
+//! take microseconds, so the pool is synchronous.
 
 use std::num::NonZeroUsize;
 use std::sync::mpsc::Sender;
@@ -238,7 +238,7 @@ impl<T: Send + 'static> Inner<T> {
             }
         };
         if self.loader.send(Box::new(refill)).is_err() {
-            tracing::error!(decider = self.decider, "the loader thread is gone");
+            tracing::error!(decider = self.decider, "the loader thread has exited");
         }
     }
 
@@ -259,7 +259,7 @@ impl<T: Send + 'static> Inner<T> {
                         decider = self.decider,
                         code = error.code(),
                         %error,
-                        "a lost instance could not be replaced; the next call tries again",
+                        "failed to replace a discarded instance; the next call retries",
                     );
                     return;
                 }

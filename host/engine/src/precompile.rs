@@ -1,5 +1,5 @@
-//! Machine code made ahead of time. The policy decider takes seconds to
-//! compile; a mesh should be up in one.
+//! Ahead-of-time compilation. Compiling the policy decider takes seconds, which is too long
+//! for startup.
 
 use std::fs;
 use std::io;

@@ -1,6 +1,5 @@
-//! Machine code in one piece with a checksum that ties it to the component it was made
-//! from and to the engine it was made for. Machine code is run as it is, so nothing
-//! else may be loaded.
+//! Compiled code with a checksum that ties it to its component and engine. Compiled code
+//! runs unchecked, so nothing else may be loaded.
 //!
 //! The checksum finds damage and mix-ups. Whoever can write the bytes can write a
 //! checksum as well, so they must come from where only this user, or our own build, can

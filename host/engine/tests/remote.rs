@@ -1,5 +1,4 @@
-//! The doors to deciders that are asked elsewhere: what they send, what they make
-//! of the answer, and what they say when there is none.
+//! Remote deciders: request encoding, response decoding and errors.
 
 #![expect(clippy::unwrap_used, reason = "a test's own functions may fail it")]
 
@@ -367,9 +366,9 @@ fn policies_that_cannot_go_along_are_refused_with_their_size() {
     assert_eq!(error.code(), "decider-remote");
     assert_eq!(
         error.to_string(),
-        "decider `policy` at http://decide.example gave no answer: the policies take 1000051 bytes, \
-         and at most 917504 can go along with a question; use fewer, or the mesh's own deciders \
-         (no `deciders` in mesh.yaml)"
+        "request to decider `policy` at http://decide.example failed: the policies are too large \
+         for a remote decider (1000051 bytes, limit 917504); use fewer policies, or remove \
+         `deciders` from mesh.yaml to use the built-in deciders"
     );
 }
 
@@ -392,7 +391,7 @@ fn more_questions_than_fit_are_asked_in_several_requests() {
         .evaluate(&subject(), &[query("y".repeat(500_000))])
         .unwrap_err();
     assert!(
-        error.to_string().contains("at most 1048576 can be sent"),
+        error.to_string().contains("bytes, limit 1048576)"),
         "{error}"
     );
 }
@@ -405,20 +404,20 @@ fn an_answer_that_is_none_fails_by_the_name_of_the_decider_and_its_address() {
     };
     let error = decide(elsewhere(|_| Err("connection refused".to_owned())));
     assert_eq!(error.decider(), Some("router"));
-    let told = "decider `router` at http://decide.example gave no answer: ";
+    let told = "request to decider `router` at http://decide.example failed: ";
     assert_eq!(error.to_string(), format!("{told}connection refused"));
     for (answer, why) in [
         (
             "<html>",
-            "what came back is no answer: the body is not JSON: expected value at line 1 column 1",
+            "invalid response: the body is not JSON: expected value at line 1 column 1",
         ),
         (
             r#"{"judge":1}"#,
-            "what came back is no answer: the body holds `judge`, which is not known; known are `decide`",
+            "invalid response: the body holds `judge`, which is not known; known are `decide`",
         ),
         (
             r#"{"decide":{"need":"luck"}}"#,
-            "what came back is no answer: `decide.need` holds `luck`, which is not known; known are `exact`, `rule`, `conversation`, `cache`, `similar`, `classifier`, `search`, `fallback`",
+            "invalid response: `decide.need` holds `luck`, which is not known; known are `exact`, `rule`, `conversation`, `cache`, `similar`, `classifier`, `search`, `fallback`",
         ),
     ] {
         assert_eq!(decide(always(answer)).to_string(), format!("{told}{why}"));
@@ -430,13 +429,13 @@ fn verdicts_that_do_not_fit_the_question_allow_nothing() {
     for (answer, why) in [
         (
             r#"{"evaluate":{"ok":{"ids":["q"],"verdicts":[{"allowed":true,"policy":"q","checked":[],"errors":[]}]}}}"#,
-            "other policies",
+            "different policies",
         ),
         (
             r#"{"evaluate":{"ok":{"ids":["p"],"verdicts":[]}}}"#,
             "one verdict per query",
         ),
-        (r#"{"evaluate":{"err":[]}}"#, "refuses policies"),
+        (r#"{"evaluate":{"err":[]}}"#, "rejects policies"),
     ] {
         let remote = elsewhere(move |body| match body.starts_with(r#"{"load""#) {
             true => judge(body),

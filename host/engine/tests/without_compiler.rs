@@ -48,7 +48,7 @@ fn the_precompiled_router_decides() {
 
 #[test]
 fn the_precompiled_policy_decider_evaluates() {
-    let decider = Policy::load(&engine(), &files("policy").artifact()).unwrap();
+    let decider = Policy::load_decider(&engine(), &files("policy").artifact()).unwrap();
     let source = policy::Source {
         name: "test.cedar".into(),
         text: r#"@id("echo") permit(principal, action, resource == Agent::"echo");"#.into(),

@@ -1,4 +1,4 @@
-//! From what a model makes of lines that it did not learn from to probabilities that hold.
+//! Calibrates scores into probabilities, using held-out lines.
 //!
 //! Two logistic models a tier: is anybody here for this, and given that, is it the first?
 //! Kept apart, because a route that was held out is near others and looks certain. A fifth

@@ -1,4 +1,4 @@
-//! What a model makes of lines that it did not learn from.
+//! Cross-validation: scores lines with models that were not trained on them.
 //!
 //! Five folds. Each learns without a fifth of the lines, which are then in scope, and
 //! without a fifth of the routes, whose lines then play what nobody here does. More of

@@ -1,4 +1,4 @@
-//! A lesson made ready: texts as bags, lines as vectors.
+//! A training set, tokenized and embedded.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -158,7 +158,7 @@ pub(crate) fn encoded(encoder: &dyn Sentences, text: &str) -> Result<Option<Vec<
         return Err(Error::Sentences {
             encoder: encoder.name().to_owned(),
             problem: format!(
-                "gave a vector of {} numbers instead of {dimensions}",
+                "returned a vector of {} dimensions instead of {dimensions}",
                 vector.len()
             ),
         });
@@ -178,7 +178,7 @@ fn spoken<'a>(
     if !(1..=DIMENSIONS_MAX).contains(&dimensions) {
         return Err(Error::Sentences {
             encoder: encoder.name().to_owned(),
-            problem: format!("has {dimensions} dimensions, it may have 1 to {DIMENSIONS_MAX}"),
+            problem: format!("has {dimensions} dimensions; expected 1 to {DIMENSIONS_MAX}"),
         });
     }
     let zeros = vec![0.0; dimensions];

@@ -1,4 +1,4 @@
-//! A model of a lesson that differs little: less than a second for one agent among 1,000.
+//! Incremental training after a small change: under a second for one agent among 1,000.
 //!
 //! What did not change keeps its rows and its sums of squared gradients, so it moves no
 //! more than in the last epoch. New routes start where their lines lie, and so do those

@@ -1,4 +1,4 @@
-//! Learns from some of a lesson's lines and routes, and makes the router's tables of it.
+//! Trains on a subset of the lines and routes, and builds the router's tables.
 
 use kgents_classifier::Table;
 use kgents_classifier::Tuned;

@@ -1,19 +1,17 @@
-//! Learning: what do the agents' cards teach about who takes which request?
+//! Trains the routing classifier from the agents' cards and labelled examples.
 //!
-//! Takes a lesson (routes, and lines that belong to them), gives a model: numbers that the
-//! `router` component loads and judges questions by. Pure and deterministic: the same
-//! lesson, table and sentence vectors give the same model to the bit, on every processor.
+//! [`Model::train`] takes a training set ([`Lesson`]) and returns a [`Model`], whose
+//! [`Classifier`] is all that routing needs. The caller supplies the sentence encoder
+//! ([`Sentences`]), the router ([`Judge`]) and [`Progress`]. [`measures`] has the
+//! evaluation metrics.
 //!
-//! In reading order: [`Lesson`] goes in, [`Model`] comes out, [`tables`] is what it is made
-//! of and [`Report`] what it says of itself. [`Table`] is the shipped static encoder;
-//! [`Sentences`], [`Judge`] and [`Progress`] are what training asks of others. [`measures`]
-//! are the figures that decisions are measured by.
+//! `encoded_set` tokenizes and embeds the training set. `learner` trains the embeddings
+//! (`tuning`) and the linear heads. `cross_validation` scores held-out lines, to which
+//! `calibration` and `similar` are fitted. `incremental` updates a model after a small
+//! change.
 //!
-//! Behind the door: `material` makes a lesson ready (`bag`: a text as rows); `learner` trains
-//! `tuning` (the static encoder and its head) and `sentence_head`, both by `head`; `folds`
-//! lets the router judge what was held out, `calibration` (by `logistic`) and `similar` fit
-//! to that, `figures` reports it; `change` learns what differs, and `fit` tells what that cost.
-//! `lanes`, `steps` and `random` are the arithmetic.
+//! Invariant: training is pure and deterministic. The same training set, table and sentence
+//! vectors give a bit-identical model on every processor.
 
 mod calibration;
 mod cross_validation;

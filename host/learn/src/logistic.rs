@@ -1,4 +1,4 @@
-//! Logistic regression with weights on its lines, drawn towards what is known beforehand.
+//! Weighted logistic regression, regularized towards a prior.
 
 use kgents_classifier::tables::Logistic;
 

@@ -1,5 +1,4 @@
-//! How good are decisions? Figures over labelled questions and what became of
-//! them. Pure; the order of the questions does not matter.
+//! Evaluation metrics over labelled routing outcomes. Pure and independent of order.
 //!
 //! Words: a question is *in scope* when its label is a route, *out of scope* when
 //! it has none. The score of a question is `in_scope`, its probability of being in

@@ -1,4 +1,4 @@
-//! A model: what was learnt from a lesson.
+//! A trained model with its training state: full training and calibration.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What training asks of others: sentence vectors, the router's judgement, and an ear.
+//! The trainer's dependencies: a sentence encoder, the router and a progress callback.
 
 use kgents_classifier::tables::{Features, Tables, Vectors};
 

@@ -1,4 +1,4 @@
-//! A fixed sequence that looks like chance: for orders and for leaving words out.
+//! A seeded pseudo-random generator for shuffling and dropout.
 
 /// Knuth's linear congruential generator, its upper bits.
 pub(crate) struct Random(u64);

@@ -1,4 +1,4 @@
-//! The head over the sentence encoder's vectors in training.
+//! Trains the linear head over sentence embeddings.
 
 use kgents_classifier::simd::{self, Work};
 use kgents_classifier::tables::Examples;

@@ -1,5 +1,5 @@
-//! When may a paraphrase go where its like went? Where the head itself says that it goes
-//! there, and both texts are near: by far the best of the criteria measured.
+//! Fits the thresholds at which a paraphrase may reuse a cached route. The head must agree
+//! and both texts must be close, which was by far the best criterion measured.
 
 use kgents_classifier::simd::{self, Work, dot};
 use kgents_classifier::tables::{Head, LOGIT_SCALE, WORDS_DIMENSIONS};

@@ -1,4 +1,4 @@
-//! A report's figures, from what the folds saw.
+//! Computes a report's metrics from the cross-validation results.
 
 use kgents_classifier::{RouteReport, TakenBy, TierReport};
 

@@ -1,5 +1,4 @@
-//! Does a model lead the lines that it learnt to their agents? And does a change cost any
-//! of those that the models before it led right?
+//! Accuracy on the training set, and how much of it an incremental update loses.
 
 use std::collections::HashMap;
 

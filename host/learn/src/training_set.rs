@@ -1,4 +1,4 @@
-//! What is learnt from: routes, and lines that belong to them.
+//! The training set: routes and their labelled lines.
 
 use kgents_classifier::Error;
 use sha2::{Digest, Sha256};
@@ -153,27 +153,27 @@ mod tests {
         for (given, wanted, code) in [
             (
                 lesson(1, &[(0, "a", 1.0), (1, "b", 1.0)]),
-                "line 1 belongs to route 1, the lesson has 1 routes",
+                "line 1 refers to route 1, but the training set has 1 routes",
                 "learn-unknown-route",
             ),
             (
                 lesson(1, &[(0, "a", f32::NAN)]),
-                "line 0 has weight NaN, it has to be above 0 and at most 1",
+                "line 0 has weight NaN; expected above 0 and at most 1",
                 "learn-weight",
             ),
             (
                 lesson(1, &[(0, "a", 0.0)]),
-                "line 0 has weight 0, it has to be above 0 and at most 1",
+                "line 0 has weight 0; expected above 0 and at most 1",
                 "learn-weight",
             ),
             (
                 lesson(ROUTES_MAX + 1, &[]),
-                "4097 routes are more than the 4096 that a model is trained for; search routes without a model",
+                "too many routes to train a model (4097, limit 4096); routing uses search instead",
                 "learn-too-large",
             ),
             (
                 lesson(1, &vec![(0, "a", 1.0); LINES_MAX + 1]),
-                "65537 lines are more than the 65536 that a model is trained for; search routes without a model",
+                "too many lines to train a model (65537, limit 65536); routing uses search instead",
                 "learn-too-large",
             ),
         ] {

@@ -1,4 +1,4 @@
-//! The static encoder being tuned to the routes, together with the head over it.
+//! Fine-tunes the static embeddings together with their linear head.
 //!
 //! Per line: leave out a fifth of its rows, sum the rest, take the direction, judge it
 //! with the head, and move head and rows against the error.

@@ -1,5 +1,4 @@
-//! What is learnt from a lesson, as seen from outside: with a plain judge in place of the
-//! router component.
+//! Tests training through its public API, with a reference scorer in place of the router.
 
 #![expect(
     clippy::unwrap_used,
@@ -386,13 +385,13 @@ fn operators_lines_calibrate_a_model_and_change_nothing_else() {
     assert_eq!(
         refused(&[("x".to_owned(), None)]),
         (
-            "of the 1 lines to calibrate on none has a route; add some that do".to_owned(),
+            "none of the 1 calibration lines has a route; add some that do".to_owned(),
             "learn-calibration"
         )
     );
     assert_eq!(
         refused(&[("x".to_owned(), Some(6))]).0,
-        "line 0 belongs to route 6, the lesson has 6 routes"
+        "line 0 refers to route 6, but the training set has 6 routes"
     );
 }
 
@@ -432,7 +431,7 @@ fn a_judge_or_encoder_that_fails_is_named() {
     let error = train(None, &Broken(None)).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the router did not judge the model's own examples: tables.words: too large"
+        "the router failed to score the training examples: tables.words: too large"
     );
     let error = train(None, &Broken(Some(1))).unwrap_err();
     assert!(error.to_string().contains("1 answers to "), "{error}");
@@ -442,7 +441,7 @@ fn a_judge_or_encoder_that_fails_is_named() {
         error,
         Error::Sentences {
             encoder: "odd".to_owned(),
-            problem: "gave a vector of 3 numbers instead of 16".to_owned()
+            problem: "returned a vector of 3 dimensions instead of 16".to_owned()
         }
     );
     // An encoder that is away: words alone.

@@ -1,4 +1,4 @@
-//! From a saved file to a rule in force, in a mesh as an operator starts it.
+//! Time from saving a reflex file until the rule is active.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

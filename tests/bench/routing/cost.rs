@@ -1,4 +1,4 @@
-//! What it takes from a question to its decision, policies and all, rung by rung.
+//! Latency of a routing decision, including policies, per stage.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

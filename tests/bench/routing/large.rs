@@ -1,5 +1,4 @@
-//! A mesh of very many skills: what a question takes from its words to the decision,
-//! the language model and the exact search over all of them included.
+//! Routing latency with very many skills, including the sentence encoder and exact search.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

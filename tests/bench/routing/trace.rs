@@ -1,5 +1,4 @@
-//! Requests as they repeat: how many are answered from memory, and how many of those
-//! wrongly.
+//! Route cache hit rate and false hits on repeating requests.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! Agents of whom only names and descriptions are known: the router's labelled set.
+//! Zero-shot routing, from agent names and descriptions only.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Texts like those of cards, and questions like those of people, from a seed.
+//! Generates card texts and queries from a seed.
 
 use std::sync::Arc;
 

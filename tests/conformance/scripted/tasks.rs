@@ -1,4 +1,4 @@
-//! The tasks of the scripted agent, and who follows them.
+//! The scripted agent's tasks and their subscribers.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;

@@ -1,4 +1,4 @@
-//! What the agent answers, in the words of either binding.
+//! The mock agent's responses, in each binding.
 
 use std::io;
 use std::sync::Arc;

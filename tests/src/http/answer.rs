@@ -1,4 +1,4 @@
-//! Answers as they came, whole or event by event.
+//! HTTP responses and event streams.
 
 use std::io;
 

@@ -1,5 +1,4 @@
-//! `precompile DIR`: machine code for every component of a directory. Part of
-//! the build; `cargo xtask build` runs it.
+//! `precompile DIR` compiles every component in a directory. `cargo xtask build` runs it.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! The agents decider: what does this message to one of the mesh's own agents ask for?
+//! Handle of the agents decider, which parses messages to the built-in agents.
 
 use super::Handle;
 use super::agents::{Message, Operation, Outcome, Reply, Unclear};

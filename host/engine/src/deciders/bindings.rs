@@ -1,6 +1,5 @@
-//! Generated from `wit/`: records and raw calls of the five worlds. The doors
-//! beside this file re-export the records; nothing else uses the raw calls. The
-//! records of those that can be asked elsewhere can be written as JSON.
+//! Bindings generated from `wit/`. Only the handles use the raw calls. The records of
+//! deciders that can be remote are serializable.
 #![allow(
     missing_docs,
     reason = "the records' fields are documented where they are defined, in wit/"

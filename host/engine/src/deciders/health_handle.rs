@@ -1,4 +1,4 @@
-//! The health decider: is this agent healthy?
+//! Handle of the health decider, which derives an agent's status from its probes.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The pheromone decider: how strong is this signal now?
+//! Handle of the pheromone decider, which validates pheromones and computes their decay.
 
 use std::sync::Arc;
 

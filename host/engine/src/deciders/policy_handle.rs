@@ -1,7 +1,5 @@
-//! The policy decider: may this caller do that? Loading policies is costly, so
-//! a set of them is loaded into its own generation of instances and asked from
-//! there; whoever holds the old set keeps it until they let it go. Elsewhere
-//! (`policy_remote`) nothing is kept, and the policies go along with each question.
+//! Handle of the policy decider. Loading policies is expensive, so each policy set has its
+//! own instance pool, which lives as long as a caller holds the set.
 
 use std::sync::Arc;
 

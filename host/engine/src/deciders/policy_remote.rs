@@ -1,5 +1,5 @@
-//! The policy decider elsewhere. It keeps nothing, so a set of policies is kept
-//! here as text and goes along with every question.
+//! Client of a remote policy decider. That decider is stateless, so every request carries
+//! the text of the policies.
 
 use std::sync::Arc;
 
@@ -73,8 +73,9 @@ pub(super) fn load(client: &RemoteClient, sources: &[Source]) -> Result<RemoteSe
     if body.len() > SOURCES_BYTES_MAX {
         let bytes = body.len();
         let detail = format!(
-            "the policies take {bytes} bytes, and at most {SOURCES_BYTES_MAX} can go along with a question; \
-             use fewer, or the mesh's own deciders (no `deciders` in mesh.yaml)"
+            "the policies are too large for a remote decider ({bytes} bytes, limit \
+             {SOURCES_BYTES_MAX}); use fewer policies, or remove `deciders` from mesh.yaml to \
+             use the built-in deciders"
         );
         return Err(client.failed(detail).into());
     }
@@ -118,14 +119,16 @@ impl RemoteSet {
             return Ok(verdicts);
         }
         let EvaluateResponse::Evaluate(judged) = self.client.send(body)?;
-        let unlike = |what: &str| self.client.failed(format!("its answer {what}"));
+        let unlike = |what: &str| self.client.failed(format!("the response {what}"));
         let Evaluation { ids, verdicts } =
-            judged.map_err(|_| unlike("refuses policies that it found valid before"))?;
+            judged.map_err(|_| unlike("rejects policies that were validated earlier"))?;
         if ids != *self.ids {
-            return Err(unlike("is about other policies than it found valid before"));
+            return Err(unlike(
+                "lists different policies than were validated earlier",
+            ));
         }
         if verdicts.len() != queries.len() {
-            return Err(unlike("has not one verdict per query"));
+            return Err(unlike("does not have one verdict per query"));
         }
         Ok(verdicts)
     }

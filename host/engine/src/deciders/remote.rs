@@ -1,4 +1,4 @@
-//! Deciders that are asked elsewhere: the records as the JSON of `/v1/decide`.
+//! JSON client for remote deciders (`/v1/decide`).
 
 use std::sync::Arc;
 
@@ -60,13 +60,12 @@ impl RemoteClient {
         if body.len() > BODY_BYTES_MAX {
             let bytes = body.len();
             return Err(self.failed(format!(
-                "the question takes {bytes} bytes, and at most {BODY_BYTES_MAX} can be sent"
+                "the request is too large ({bytes} bytes, limit {BODY_BYTES_MAX})"
             )));
         }
         let answer = self.remote.ask(&path(self.decider), Some(body));
         let answer = answer.map_err(|why| self.failed(why))?;
-        from_json(&answer)
-            .map_err(|error| self.failed(format!("what came back is no answer: {error}")))
+        from_json(&answer).map_err(|error| self.failed(format!("invalid response: {error}")))
     }
 
     pub(super) fn failed(&self, detail: String) -> Error {

@@ -1,4 +1,4 @@
-//! The router decider: where does this go?
+//! Handle of the router decider.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
-//! What the router learnt from the cards. Its tables are large, so a model is
-//! loaded into its own generation of instances, as policies are, and asked from
-//! there; whoever holds the old model keeps it until they let it go.
+//! A trained routing model, loaded into the router. Its tables are large, so each model has
+//! its own instance pool, which lives as long as a caller holds the model.
 
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ use crate::pool::{Pool, Warm, failure};
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LoadModelError {
     /// The tables do not fit each other; the field, and what is wrong with it.
-    #[error("the model's tables cannot be used: {0}")]
+    #[error("invalid model tables: {0}")]
     Tables(String),
     /// The decider failed.
     #[error(transparent)]
@@ -133,7 +132,7 @@ impl Factory {
         Warm::load(&self.engine, &limits, |store| {
             self.bring_in(store, tables)?.map_err(|problem| {
                 wasmtime::Error::msg(format!(
-                    "tables that fitted in one instance do not fit in another: {problem}"
+                    "model tables loaded in one instance but failed in another: {problem}"
                 ))
             })
         })

@@ -1,5 +1,6 @@
-//! The records of `wit/reflex` as they lie in a reflex's memory, by the component model's
-//! canonical ABI, 32 bits: <https://github.com/WebAssembly/component-model/blob/main/design/mvp/CanonicalABI.md>.
+//! Lowers and lifts the records of `wit/reflex` by the component model's 32-bit canonical
+//! ABI:
+//! <https://github.com/WebAssembly/component-model/blob/main/design/mvp/CanonicalABI.md>.
 //!
 //! The bindings ask the guest for room for every text and list, and look up a dozen things
 //! about the component for each; that was most of what a reaction took. What our own compiler
@@ -24,7 +25,7 @@ pub(super) const ALIGN: usize = 8;
 
 /// An answer that is none: it points out of the memory, or is no text, or too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("its answer cannot be read: {0}")]
+#[error("malformed result: {0}")]
 pub(super) struct Unreadable(&'static str);
 
 type Read<T> = Result<T, Unreadable>;
@@ -204,7 +205,7 @@ pub(super) fn read(memory: &[u8], at: u32, bytes_max: usize) -> Read<Result<Reac
     }
 }
 
-const NO_CASE: Unreadable = Unreadable("a tag that no case has");
+const NO_CASE: Unreadable = Unreadable("unknown variant tag");
 
 struct Reader<'a> {
     memory: &'a [u8],
@@ -215,9 +216,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn get<const N: usize>(&self, at: usize) -> Read<[u8; N]> {
         let bytes = self.memory.get(at..).and_then(<[u8]>::first_chunk);
-        bytes
-            .copied()
-            .ok_or(Unreadable("it lies outside its memory"))
+        bytes.copied().ok_or(Unreadable("pointer out of bounds"))
     }
 
     fn tag(&self, at: usize) -> Read<u8> {
@@ -244,7 +243,7 @@ impl Reader<'_> {
     /// Takes so much from what may be copied.
     fn spend(&mut self, bytes: usize) -> Read<()> {
         let left = self.left.checked_sub(bytes);
-        self.left = left.ok_or(Unreadable("it is too large"))?;
+        self.left = left.ok_or(Unreadable("size limit exceeded"))?;
         Ok(())
     }
 
@@ -252,8 +251,8 @@ impl Reader<'_> {
         let (start, length) = (self.word(at)? as usize, self.word(at + 4)? as usize);
         self.spend(length)?;
         let bytes = self.memory.get(start..start.saturating_add(length));
-        let bytes = bytes.ok_or(Unreadable("a text lies outside its memory"))?;
-        let text = std::str::from_utf8(bytes).map_err(|_| Unreadable("a text is not UTF-8"))?;
+        let bytes = bytes.ok_or(Unreadable("string out of bounds"))?;
+        let text = std::str::from_utf8(bytes).map_err(|_| Unreadable("string is not UTF-8"))?;
         Ok(text.to_owned())
     }
 

@@ -1,6 +1,5 @@
-//! Deployed reflexes, of which there may be more than fit into memory: components and
-//! their machine code are on disk, by digest. One is loaded when it is first needed; when
-//! there is no more room, those that were not used for longest go, never one in use.
+//! LRU cache of deployed reflexes. Components and their compiled code are stored on disk by
+//! digest and loaded on first use. A reflex that is in use is never evicted.
 
 use std::collections::HashMap;
 use std::fs;
@@ -289,7 +288,7 @@ impl Inner {
         }
         Err(Error::File {
             path: path.display().to_string(),
-            detail: "is not the reflex that was deployed; deploy it again".to_owned(),
+            detail: "does not match the digest of the deployed reflex; deploy it again".to_owned(),
         })
     }
 
@@ -357,13 +356,13 @@ impl Inner {
             Scarce::Maps => tracing::warn!(
                 loaded = usage.loaded(),
                 maps_max = self.maps_max,
-                "no more reflexes can be loaded at once, for lack of mappings: raise the \
-                 system's `vm.max_map_count`; until then those not used for long make room"
+                "out of memory mappings; evicting the least recently used reflexes; raise \
+                 `vm.max_map_count` to keep more loaded"
             ),
             Scarce::Memory => tracing::info!(
                 loaded = usage.loaded(),
                 memory_bytes_max = self.memory_bytes_max,
-                "reflexes take all the memory they may: those not used for long make room"
+                "reflex memory limit reached; evicting the least recently used reflexes"
             ),
         }
     }

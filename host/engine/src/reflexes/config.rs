@@ -1,4 +1,4 @@
-//! How much reflexes may take.
+//! Resource limits for reflexes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

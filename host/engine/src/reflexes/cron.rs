@@ -1,5 +1,4 @@
-//! When a scheduled reflex runs: five fields of cron, in UTC, so that no clock is ever
-//! put forward or back.
+//! Five-field cron schedules, evaluated in UTC to avoid daylight saving changes.
 
 use std::cmp::Ordering;
 
@@ -23,7 +22,9 @@ impl Cron {
     pub fn parse(line: &str) -> Result<Self, String> {
         let right = "write minute, hour, day, month and weekday, for example `0 3 * * *`";
         if line.split_whitespace().count() != 5 || !line.is_ascii() {
-            return Err(format!("`{line}` has not the five fields of cron; {right}"));
+            return Err(format!(
+                "cron expression `{line}` must have five fields; {right}"
+            ));
         }
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
@@ -32,10 +33,10 @@ impl Cron {
         let cron = parser
             .parse(line)
             .map(Self)
-            .map_err(|_| format!("`{line}` is no line of cron; {right}"))?;
+            .map_err(|_| format!("invalid cron expression `{line}`; {right}"))?;
         match cron.after(SOME_DAY) {
             Some(_) => Ok(cron),
-            None => Err(format!("`{line}` names a day that never comes")),
+            None => Err(format!("cron expression `{line}` never matches a date")),
         }
     }
 
@@ -133,10 +134,10 @@ mod tests {
     #[test]
     fn what_is_no_line_says_what_is_missing() {
         for (line, message) in [
-            ("@daily", "has not the five fields"),
-            ("0 0 0 * * *", "has not the five fields"),
-            ("61 * * * *", "is no line of cron"),
-            ("0 0 30 2 *", "a day that never comes"),
+            ("@daily", "must have five fields"),
+            ("0 0 0 * * *", "must have five fields"),
+            ("61 * * * *", "invalid cron expression"),
+            ("0 0 30 2 *", "never matches a date"),
         ] {
             let said = Cron::parse(line).unwrap_err();
             assert!(said.contains(message), "{said}");

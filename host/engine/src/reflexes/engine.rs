@@ -1,5 +1,4 @@
-//! The engine that reflexes run in: thousands of small instances, each in a slot of a
-//! mebibyte or less.
+//! The wasmtime engine for reflexes: thousands of pooled instances of at most 1 MiB each.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Why a reflex cannot be loaded, or did not answer.
+//! Errors from loading or running a reflex.
 
 use super::{Fault, manifest};
 
@@ -10,7 +10,7 @@ const USED_UP: &str = "more memory than a reflex may have";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The engine cannot be set up on this machine.
-    #[error("the engine for reflexes cannot start: {detail}")]
+    #[error("the reflex engine cannot start: {detail}")]
     Setup {
         /// What the engine or the operating system said.
         detail: String,
@@ -27,7 +27,7 @@ pub enum Error {
         detail: String,
     },
     /// The component asks for something from outside; a reflex may not.
-    #[error("reflex `{reflex}` imports `{import}`; a reflex imports nothing")]
+    #[error("reflex `{reflex}` imports `{import}`; reflexes must have no imports")]
     Imports {
         /// Its name.
         reflex: String,
@@ -36,7 +36,8 @@ pub enum Error {
     },
     /// The component does not export `kgents:reflex/react` as it is here.
     #[error(
-        "reflex `{reflex}` does not fit this engine: {detail}; build it again with this version"
+        "reflex `{reflex}` is incompatible with this engine: {detail}; rebuild it with this \
+         version"
     )]
     World {
         /// Its name.
@@ -53,7 +54,7 @@ pub enum Error {
         detail: String,
     },
     /// There is no room for another instance.
-    #[error("reflex `{reflex}` has no room to run: {detail}")]
+    #[error("failed to allocate an instance of reflex `{reflex}`: {detail}")]
     Room {
         /// Its name.
         reflex: String,
@@ -69,7 +70,7 @@ pub enum Error {
         deadline_ms: u64,
     },
     /// It asked for more memory than an instance may hold.
-    #[error("reflex `{reflex}` asked for more than {memory_bytes_max} bytes of memory")]
+    #[error("reflex `{reflex}` requested more than {memory_bytes_max} bytes of memory")]
     Memory {
         /// Its name.
         reflex: String,
@@ -86,7 +87,7 @@ pub enum Error {
     },
     /// It is asked elsewhere, and there is no answer that can be used. Asking again later
     /// may succeed.
-    #[error("reflexes at {url} gave no answer: {detail}")]
+    #[error("request to the reflexes at {url} failed: {detail}")]
     Elsewhere {
         /// Where they are.
         url: String,
@@ -94,7 +95,7 @@ pub enum Error {
         detail: String,
     },
     /// It is asked elsewhere, where nobody answers in time, whatever is asked.
-    #[error("reflexes at {url} do not answer: {detail}")]
+    #[error("reflexes at {url} are not responding: {detail}")]
     Silent {
         /// Where they are.
         url: String,

@@ -1,4 +1,4 @@
-//! One instance of a reflex, and what one reaction of it may cost.
+//! One reflex instance, with its CPU time and memory limits.
 
 use std::time::Duration;
 

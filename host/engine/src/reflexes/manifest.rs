@@ -1,6 +1,5 @@
-//! What a compiled reflex says of itself: what wakes it, what it remembers, what it
-//! may ever do. It travels inside the component, in a custom section that engines
-//! pass over, so that one file is all there is to deploy.
+//! A reflex's manifest: its trigger, state and permitted actions. It is stored in a custom
+//! section of the component, so a reflex deploys as one file.
 
 use std::time::Duration;
 
@@ -237,13 +236,13 @@ pub enum Deed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Not the bytes of a component.
-    #[error("this is no WebAssembly component")]
+    #[error("not a WebAssembly component")]
     NoComponent,
     /// A component without the section.
-    #[error("this component is no reflex: it does not say what wakes it")]
+    #[error("the component is not a reflex: it has no manifest declaring a trigger")]
     NoReflex,
     /// A section that cannot be read.
-    #[error("the reflex does not say clearly what it is: {0}")]
+    #[error("invalid reflex manifest: {0}")]
     Unclear(String),
 }
 
@@ -278,7 +277,9 @@ impl Manifest {
                     serde_json::from_slice(json).map_err(|e| Error::Unclear(e.to_string()))?;
                 return match is_label(&manifest.name) {
                     true => Ok(manifest),
-                    false => Err(Error::Unclear("its name is no RFC 1123 label".to_owned())),
+                    false => Err(Error::Unclear(
+                        "the name is not an RFC 1123 label".to_owned(),
+                    )),
                 };
             }
         }
@@ -429,8 +430,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_reader_panic(bytes: Vec<u8>) {
-            let _ = Manifest::read(&[&PREAMBLE[..], &bytes].concat());
+        fn a_damaged_manifest_does_not_panic(
+            changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
+        ) {
+            let mut component = PREAMBLE.to_vec();
+            manifest("a rule").add(&mut component);
+            for (at, byte) in changes {
+                *at.get_mut(&mut component[PREAMBLE.len()..]) = byte;
+            }
+            let _ = Manifest::read(&component);
         }
     }
 }

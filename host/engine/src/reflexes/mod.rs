@@ -1,16 +1,13 @@
-//! Reflexes: small rules compiled to components that import nothing.
+//! Runs reflexes: small rules compiled to components without imports.
 //!
-//! In reading order:
-//! - [`manifest`]: what a compiled reflex says of itself;
-//! - the records of `wit/reflex`, as plain types: what happened ([`Stimulus`]), what is
-//!   remembered ([`Entry`]), what is wanted ([`Reaction`]);
-//! - [`ReflexEngine`]: loads them; an engine of its own, since ten thousand small
-//!   instances want other memory than a few large ones;
-//! - [`Reflex`]: one that is loaded, and reacts;
-//! - [`Shelf`]: more than there is room for; each is loaded when it is needed, and makes
-//!   room for others when it is not.
-//! - [`Elsewhere`]: one that reacts in a Spin application, to the same records;
-//! - [`Cron`]: when a scheduled one runs.
+//! - [`manifest`]: a reflex's metadata;
+//! - [`Stimulus`], [`Entry`], [`Reaction`]: the input, state and output records of
+//!   `wit/reflex`;
+//! - [`ReflexEngine`]: loads reflexes, with memory settings for many small instances;
+//! - [`Reflex`]: a loaded reflex;
+//! - [`Shelf`]: an LRU cache that loads deployed reflexes on demand;
+//! - [`Elsewhere`]: a reflex that runs in a Spin application;
+//! - [`Cron`]: schedules.
 
 mod bindings;
 mod canonical_abi;

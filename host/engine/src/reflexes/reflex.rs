@@ -1,4 +1,4 @@
-//! A reflex that is loaded, and its warm instances.
+//! A loaded reflex and its instance pool.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

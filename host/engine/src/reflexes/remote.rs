@@ -1,6 +1,4 @@
-//! A reflex that is deployed elsewhere, behind the HTTP face of a Spin application
-//! (`components/reflexes`): the same records and the same answers, at the price of a
-//! request each.
+//! HTTP client for a reflex that runs in a Spin application (`components/reflexes`).
 
 use std::sync::Arc;
 
@@ -62,8 +60,12 @@ impl Elsewhere {
     pub fn all(remote: Arc<dyn Remote>) -> Result<Vec<Self>, Error> {
         let list = remote.ask(PATH, None);
         let list = list.map_err(|why| failed(&*remote, why))?;
-        let List { reflexes } = serde_json::from_slice(&list)
-            .map_err(|error| failed(&*remote, format!("what came is no list: {error}")))?;
+        let List { reflexes } = serde_json::from_slice(&list).map_err(|error| {
+            failed(
+                &*remote,
+                format!("invalid reflex list in the response: {error}"),
+            )
+        })?;
         let reflexes = reflexes.into_iter();
         Ok(reflexes
             .map(|manifest| Self::new(manifest, Arc::clone(&remote)))
@@ -96,8 +98,12 @@ impl Elsewhere {
             },
             false => failed(&*self.remote, detail),
         })?;
-        from_json(&answer)
-            .map_err(|error| failed(&*self.remote, format!("what came is no reaction: {error}")))
+        from_json(&answer).map_err(|error| {
+            failed(
+                &*self.remote,
+                format!("invalid reaction in the response: {error}"),
+            )
+        })
     }
 }
 

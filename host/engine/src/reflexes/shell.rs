@@ -1,7 +1,5 @@
-//! What our compiler puts around a reflex's module to make it a component. All reflexes
-//! export the same function with the same types, so all that stands around the module is
-//! the same for each: it is kept as it is, instead of a library that would derive it every
-//! time (and take a minute and a half to be built).
+//! Wraps a reflex's core module as a component. All reflexes have the same export, so the
+//! wrapper is a fixed byte string; a library to derive it would add 90 s to the build.
 
 /// Of every component: magic, and the version that tells it from a module.
 const PREAMBLE: &[u8] = b"\0asm\x0d\0\x01\0";

@@ -1,4 +1,4 @@
-//! Points in time as text, by RFC 3339.
+//! Parses and formats RFC 3339 timestamps.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ impl FromStr for Moment {
     /// Reads `2026-01-01T00:00:00Z`, with a fraction and an offset if there are any.
     fn from_str(text: &str) -> Result<Self, String> {
         read(text).ok_or_else(|| {
-            format!("`{text}` is no point in time; write one like `2026-01-01T00:00:00Z`")
+            format!("invalid timestamp `{text}`; use RFC 3339, like `2026-01-01T00:00:00Z`")
         })
     }
 }

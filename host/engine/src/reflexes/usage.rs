@@ -1,6 +1,6 @@
-//! What reflexes take of the machine, and how much of it there is. Memory is one thing;
-//! the other is mappings, of which Linux lets a process have some 65,000
-//! (`vm.max_map_count`): that, and not memory, bounds how many reflexes can be loaded.
+//! Tracks the memory and memory mappings that reflexes use. Linux allows about 65,000
+//! mappings per process (`vm.max_map_count`), which limits loaded reflexes before memory
+//! does.
 
 use std::fs;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A compiled reflex and its instances, whoever made it: what our own compiler makes is
-//! entered by its module, in two calls; any other by its component.
+//! Instantiates and calls a compiled reflex. Output of our compiler is called as a core
+//! module, in two calls; any other is called as a component.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -86,7 +86,7 @@ impl World {
         match compiled {
             Compiled::Own(module) => {
                 let export = |name| {
-                    let lacks = || wasmtime::Error::msg(format!("it has no `{name}`"));
+                    let lacks = || wasmtime::Error::msg(format!("missing export `{name}`"));
                     module.get_export_index(name).ok_or_else(lacks)
                 };
                 Ok(Self::Own {
@@ -107,7 +107,7 @@ impl World {
             Self::Own { module, exports } => (module, exports),
         };
         let instance = module.instantiate(&mut *store)?;
-        let none = || wasmtime::Error::msg("it exports something else under a known name");
+        let none = || wasmtime::Error::msg("an export has an unexpected type");
         let mut export = |export| instance.get_module_export(&mut *store, export);
         let memory = export(memory).and_then(|one| one.into_memory());
         let realloc = export(realloc).and_then(|one| one.into_func());

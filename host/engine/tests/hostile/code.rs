@@ -1,4 +1,4 @@
-//! What is loaded, and what is not: imports, foreign worlds, broken machine code.
+//! Loading rejects imports, wrong WIT worlds and damaged precompiled code.
 
 use std::fs;
 

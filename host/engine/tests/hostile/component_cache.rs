@@ -1,4 +1,4 @@
-//! More reflexes than there is room for, and a folder that somebody changed.
+//! Eviction from the reflex cache, and tampering with its folder.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Deciders that never return, take all memory, trap, lie or ask for the
-//! network: each costs one call, never the next.
+//! Guests that loop, exhaust memory, trap, return invalid data or import the network. Each
+//! fails one call and does not affect the next.
 
 #![allow(
     clippy::unwrap_used,

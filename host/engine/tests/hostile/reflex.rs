@@ -158,6 +158,19 @@ fn machine_code_that_was_changed_or_is_anothers_is_not_run() {
 }
 
 #[test]
+fn an_engine_without_a_compiler_runs_precompiled_code_only() {
+    let (compiler, component) = (engine(), built(TEXT));
+    let code = compiler.precompile(&component).unwrap();
+    let engine =
+        ReflexEngine::without_compiler(*compiler.config(), compiler.compatibility()).unwrap();
+    let reflex = engine.load(&component, Some(&code)).unwrap();
+    assert_eq!(react(&reflex, 0), Ok(good(true)));
+    let error = engine.load(&component, None).err().unwrap();
+    assert!(error.to_string().contains("no compiler"), "{error}");
+    assert_eq!(engine.precompile(&component), Err(error));
+}
+
+#[test]
 fn what_is_no_reflex_is_refused_by_name() {
     let mut importing = wat::parse_str(r#"(component (import "clock" (func)))"#).unwrap();
     let mut empty = wat::parse_str("(component)").unwrap();
@@ -167,8 +180,8 @@ fn what_is_no_reflex_is_refused_by_name() {
     let cases: [(&[u8], &str, &str); 4] = [
         (&importing, "reflex-imports", "imports `clock`"),
         (&empty, "reflex-world", "react"),
-        (&unnamed, "reflex-no-manifest", "no reflex"),
-        (b"#!/bin/sh", "reflex-no-component", "no WebAssembly"),
+        (&unnamed, "reflex-no-manifest", "not a reflex"),
+        (b"#!/bin/sh", "reflex-no-component", "not a WebAssembly"),
     ];
     for (component, code, told) in cases {
         let error = engine().load(component, None).err().unwrap();

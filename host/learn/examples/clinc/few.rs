@@ -1,4 +1,4 @@
-//! What the constants for lessons of few lines are fitted to.
+//! Prints the data to which the calibration constants for small training sets are fitted.
 
 use anyhow::Result;
 use kgents_learn::{Judge, Lesson, Model, Sentences, Table, Vectors};

@@ -1,5 +1,5 @@
-//! Judges as the `router` component does, in the plainest way there is: for development
-//! and for tests. The product's judge is the component.
+//! A reference implementation of the `router` component's scoring, for development and
+//! tests.
 
 use std::cmp::Ordering;
 

@@ -1,5 +1,5 @@
-//! Asking a client before a request is done: each round is a request of its own, and
-//! how far it came travels with the client, sealed.
+//! Multi-round requests. Each round is a separate request, and the client carries the
+//! sealed state.
 
 use std::hash::{BuildHasher as _, RandomState};
 

@@ -1,4 +1,4 @@
-//! What tools do: they tell, ask, take their time, and answer.
+//! Tool implementations: notifications, elicitation, delays and results.
 
 #![allow(deprecated, reason = "the suite tests what 2026-07-28 deprecates, too")]
 

@@ -1,5 +1,4 @@
-//! The smallest Spin HTTP component: every request is answered `hello`. What a
-//! request costs that does nothing is measured with it.
+//! A minimal Spin HTTP component that responds `hello`, to measure per-request overhead.
 
 #![cfg(target_family = "wasm")]
 

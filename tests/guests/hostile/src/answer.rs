@@ -1,4 +1,4 @@
-//! How answers are written.
+//! Writes responses.
 
 use wasi::http::types::{Fields, OutgoingBody, OutgoingResponse, ResponseOutparam};
 use wasi::io::streams::OutputStream;

@@ -1,4 +1,4 @@
-//! What it asks of its host.
+//! Calls to host interfaces.
 
 use std::fmt::Write as _;
 use std::net::{TcpStream, ToSocketAddrs as _, UdpSocket};

@@ -1,8 +1,5 @@
-//! A Spin HTTP component that does, or misdoes, what its path says. Whatever it
-//! does may cost its own request and no other.
-//!
-//! In reading order: this file (what each path does), `answer` (how answers are
-//! written), `host` (what it asks of its host).
+//! A Spin HTTP component that misbehaves as its request path says. No misbehaviour may
+//! affect another request.
 
 #![cfg(target_family = "wasm")]
 #![allow(
