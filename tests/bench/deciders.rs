@@ -90,8 +90,8 @@ impl Sheet {
         })?;
         let compiled = began.elapsed();
         let loading = Times::try_measure(3, || load(artifact))?;
-        let door = load(artifact)?;
-        let instance = Times::try_measure(self.times.div_ceil(20), || instantiate(&door))?;
+        let handle = load(artifact)?;
+        let instance = Times::try_measure(self.times.div_ceil(20), || instantiate(&handle))?;
         let code = artifact.precompiled.as_ref().map(|code| code.cwasm.len());
         let kibibytes = |bytes: usize| Cell::Number(bytes as f64 / 1024.0, 0);
         self.loads.row([
@@ -102,7 +102,7 @@ impl Sheet {
             milliseconds(compiled, 0),
             microseconds(instance.median(), 1),
         ]);
-        Ok(door)
+        Ok(handle)
     }
 
     /// Measures a call, `share` times fewer than the shortest ones.

@@ -150,7 +150,7 @@ struct Loaded {
     ids: Vec<String>,
 }
 
-/// Asks by the doors of the nucleus.
+/// Calls the deciders through the engine, as the nucleus does.
 fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
     let said = match decider {
         "router" => {
@@ -174,21 +174,21 @@ fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
 }
 
 fn ask_pheromone(deciders: &Deciders, ask: PheromoneAsk) -> PheromoneSaid {
-    let door = &deciders.pheromone;
+    let handle = &deciders.pheromone;
     match ask {
         PheromoneAsk::Accept {
             draft,
             own_kinds,
             now_ms,
-        } => PheromoneSaid::Accept(door.accept(&draft, &own_kinds, now_ms).unwrap()),
+        } => PheromoneSaid::Accept(handle.accept(&draft, &own_kinds, now_ms).unwrap()),
         PheromoneAsk::Intensity { pheromone, now_ms } => {
-            PheromoneSaid::Intensity(door.intensity(&pheromone, now_ms).unwrap())
+            PheromoneSaid::Intensity(handle.intensity(&pheromone, now_ms).unwrap())
         }
         PheromoneAsk::Sense {
             pheromones,
             filter,
             now_ms,
-        } => PheromoneSaid::Sense(door.sense(&pheromones, &filter, now_ms).unwrap()),
+        } => PheromoneSaid::Sense(handle.sense(&pheromones, &filter, now_ms).unwrap()),
     }
 }
 

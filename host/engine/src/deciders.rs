@@ -154,7 +154,7 @@ impl Deciders {
     }
 }
 
-/// What is behind the door of a stateless decider that may be elsewhere.
+/// A stateless decider: a local instance pool or a remote client.
 enum Backing<T: Send + 'static> {
     Warm(Handle<T>),
     Remote(RemoteClient),
