@@ -1,6 +1,5 @@
-//! Four deciders, three ways: warm as the nucleus has them, through the deployed
-//! `decide` component, and natively (which `components/decide` tests against the
-//! same table). The answers are the same.
+//! Four deciders return the same results in the host's engine, through the `decide`
+//! component, and natively (`components/decide` tests that against the same table).
 
 #![allow(
     clippy::unwrap_used,
@@ -151,7 +150,7 @@ struct Loaded {
     ids: Vec<String>,
 }
 
-/// Asks by the doors of the nucleus.
+/// Calls the deciders through the engine, as the nucleus does.
 fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
     let said = match decider {
         "router" => {
@@ -175,21 +174,21 @@ fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
 }
 
 fn ask_pheromone(deciders: &Deciders, ask: PheromoneAsk) -> PheromoneSaid {
-    let door = &deciders.pheromone;
+    let handle = &deciders.pheromone;
     match ask {
         PheromoneAsk::Accept {
             draft,
             own_kinds,
             now_ms,
-        } => PheromoneSaid::Accept(door.accept(&draft, &own_kinds, now_ms).unwrap()),
+        } => PheromoneSaid::Accept(handle.accept(&draft, &own_kinds, now_ms).unwrap()),
         PheromoneAsk::Intensity { pheromone, now_ms } => {
-            PheromoneSaid::Intensity(door.intensity(&pheromone, now_ms).unwrap())
+            PheromoneSaid::Intensity(handle.intensity(&pheromone, now_ms).unwrap())
         }
         PheromoneAsk::Sense {
             pheromones,
             filter,
             now_ms,
-        } => PheromoneSaid::Sense(door.sense(&pheromones, &filter, now_ms).unwrap()),
+        } => PheromoneSaid::Sense(handle.sense(&pheromones, &filter, now_ms).unwrap()),
     }
 }
 

@@ -1,5 +1,4 @@
-//! The mesh from outside: the real binary, driven by its command line and over
-//! HTTP, with real agents behind it.
+//! End-to-end tests: the real binary with real agents, driven by its CLI and over HTTP.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,6 +27,7 @@ mod lifecycle;
 mod matrix;
 mod outside_services;
 mod programs;
+mod quick_start;
 mod reflexes;
 mod reload;
 mod replay;
@@ -37,4 +37,3 @@ mod streams;
 mod tasks;
 mod tutorial;
 mod versions;
-mod walk;

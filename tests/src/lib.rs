@@ -1,9 +1,6 @@
-//! What tests of several rooms share: where the build left things, the mesh as
-//! a process, an agent to call, and a client that sees every byte.
-//!
-//! Reading order: `mesh` (the binary under test), `app` (a Spin application),
-//! `agent` (what a mesh calls), `http` (who calls it), `python` (what others wrote),
-//! `ran`, `poll`.
+//! Shared test support: build paths, the mesh as a process (`mesh`), Spin applications
+//! (`app`), mock agents and servers (`agent`, `scripted`), a raw HTTP client (`http`) and
+//! Python environments (`python`).
 
 #![allow(
     clippy::unwrap_used,
@@ -17,9 +14,9 @@ pub mod agent;
 pub mod app;
 pub mod http;
 pub mod mesh;
+pub mod output;
 pub mod poll;
 pub mod python;
-pub mod ran;
 pub mod scripted;
 
 use std::env;
@@ -29,8 +26,8 @@ pub use agent::{Agent, AgentOptions, Seen};
 pub use app::{App, Runtime};
 pub use http::{Answer, Client, Connection};
 pub use mesh::{Mesh, Setup};
+pub use output::Ran;
 pub use poll::until;
-pub use ran::Ran;
 
 /// The five deciders: names of their folders, worlds and components.
 pub const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];

@@ -1,4 +1,4 @@
-//! Deciders that are asked elsewhere: the records as the JSON of `/v1/decide`.
+//! JSON client for remote deciders (`/v1/decide`).
 
 use std::sync::Arc;
 
@@ -29,18 +29,21 @@ pub trait Remote: Send + Sync {
 
 /// One decider elsewhere.
 #[derive(Clone)]
-pub(super) struct Asked {
+pub(super) struct RemoteClient {
     decider: &'static str,
     remote: Arc<dyn Remote>,
 }
 
-impl Asked {
+impl RemoteClient {
     pub(super) fn new(decider: &'static str, remote: Arc<dyn Remote>) -> Self {
         Self { decider, remote }
     }
 
-    /// Asks; `Said` is what may be answered to this question.
-    pub(super) fn ask<Said: DeserializeOwned>(&self, ask: &impl Serialize) -> Result<Said, Error> {
+    /// Asks; `Response` is what may be answered to this question.
+    pub(super) fn ask<Response: DeserializeOwned>(
+        &self,
+        ask: &impl Serialize,
+    ) -> Result<Response, Error> {
         self.send(self.body(ask)?)
     }
 
@@ -50,17 +53,19 @@ impl Asked {
     }
 
     /// Asks with a body made before.
-    pub(super) fn send<Said: DeserializeOwned>(&self, body: Vec<u8>) -> Result<Said, Error> {
+    pub(super) fn send<Response: DeserializeOwned>(
+        &self,
+        body: Vec<u8>,
+    ) -> Result<Response, Error> {
         if body.len() > BODY_BYTES_MAX {
             let bytes = body.len();
             return Err(self.failed(format!(
-                "the question takes {bytes} bytes, and at most {BODY_BYTES_MAX} can be sent"
+                "the request is too large ({bytes} bytes, limit {BODY_BYTES_MAX})"
             )));
         }
         let answer = self.remote.ask(&path(self.decider), Some(body));
         let answer = answer.map_err(|why| self.failed(why))?;
-        from_json(&answer)
-            .map_err(|error| self.failed(format!("what came back is no answer: {error}")))
+        from_json(&answer).map_err(|error| self.failed(format!("invalid response: {error}")))
     }
 
     pub(super) fn failed(&self, detail: String) -> Error {

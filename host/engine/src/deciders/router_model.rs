@@ -1,6 +1,5 @@
-//! What the router learnt from the cards. Its tables are large, so a model is
-//! loaded into its own generation of instances, as policies are, and asked from
-//! there; whoever holds the old model keeps it until they let it go.
+//! A trained routing model, loaded into the router. Its tables are large, so each model has
+//! its own instance pool, which lives as long as a caller holds the model.
 
 use std::sync::Arc;
 
@@ -11,17 +10,17 @@ use super::bindings::router::{Router as World, RouterPre as WorldPre};
 use super::router::{Among, Classified, Evidence, Question, Ranked, Settled, Tables, Vectors};
 use super::{fitted, no_instance};
 use crate::artifact::{Artifact, Origin, prepare};
-use crate::bound::Bound;
 use crate::config::CallLimits;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::memory_limiter::MemoryLimiter;
 use crate::pool::{Pool, Warm, failure};
 
 /// Why a model was not loaded. The model in use is untouched.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LoadModelError {
     /// The tables do not fit each other; the field, and what is wrong with it.
-    #[error("the model's tables cannot be used: {0}")]
+    #[error("invalid model tables: {0}")]
     Tables(String),
     /// The decider failed.
     #[error(transparent)]
@@ -39,11 +38,11 @@ impl LoadModelError {
 }
 
 /// Makes instances of the router, with a model inside or without.
-pub(super) struct Maker {
+pub(super) struct Factory {
     engine: Engine,
     decider: String,
     origin: Origin,
-    world: WorldPre<Bound>,
+    world: WorldPre<MemoryLimiter>,
 }
 
 /// One instance with its model inside.
@@ -52,7 +51,7 @@ struct Loaded {
     model: ResourceAny,
 }
 
-impl Maker {
+impl Factory {
     /// Load the component, with no instance yet.
     pub(super) fn load(engine: &Engine, artifact: &Artifact<'_>) -> Result<Self, Error> {
         let prepared = prepare(engine, artifact)?;
@@ -75,7 +74,7 @@ impl Maker {
     }
 
     /// An instance without a model.
-    pub(super) fn instantiate(&self, store: &mut Store<Bound>) -> Outcome<World> {
+    pub(super) fn instantiate(&self, store: &mut Store<MemoryLimiter>) -> Outcome<World> {
         self.world.instantiate(store)
     }
 
@@ -106,7 +105,7 @@ impl Maker {
 
     fn bring_in(
         &self,
-        store: &mut Store<Bound>,
+        store: &mut Store<MemoryLimiter>,
         tables: &Tables,
     ) -> Outcome<Result<Loaded, String>> {
         let guest = self.world.instantiate(&mut *store)?;
@@ -133,7 +132,7 @@ impl Maker {
         Warm::load(&self.engine, &limits, |store| {
             self.bring_in(store, tables)?.map_err(|problem| {
                 wasmtime::Error::msg(format!(
-                    "tables that fitted in one instance do not fit in another: {problem}"
+                    "model tables loaded in one instance but failed in another: {problem}"
                 ))
             })
         })

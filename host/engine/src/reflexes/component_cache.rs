@@ -1,6 +1,5 @@
-//! Deployed reflexes, of which there may be more than fit into memory: components and
-//! their machine code are on disk, by digest. One is loaded when it is first needed; when
-//! there is no more room, those that were not used for longest go, never one in use.
+//! LRU cache of deployed reflexes. Components and their compiled code are stored on disk by
+//! digest and loaded on first use. A reflex that is in use is never evicted.
 
 use std::collections::HashMap;
 use std::fs;
@@ -39,22 +38,22 @@ struct Inner {
     cache: Cache,
     memory_bytes_max: usize,
     maps_max: usize,
-    known: Mutex<HashMap<Digest, Weak<Place>>>,
+    known: Mutex<HashMap<Digest, Weak<Slot>>>,
     loaded: Mutex<Loaded>,
-    /// Reflexes loaded since the start: the time that `Place::used` is told in. Between
+    /// Reflexes loaded since the start: the time that `Slot::used` is told in. Between
     /// two of them nobody has to make room, so it does not matter who was used when.
     time: AtomicU64,
 }
 
 #[derive(Default)]
 struct Loaded {
-    places: Vec<Weak<Place>>,
+    places: Vec<Weak<Slot>>,
     evicted: u64,
     short: Option<Scarce>,
 }
 
 /// One deployed reflex.
-struct Place {
+struct Slot {
     digest: Digest,
     manifest: Arc<Manifest>,
     used: AtomicU64,
@@ -66,7 +65,7 @@ struct Place {
 /// has it.
 #[derive(Clone)]
 pub struct Deployed {
-    place: Arc<Place>,
+    place: Arc<Slot>,
     shelf: Arc<Inner>,
 }
 
@@ -206,7 +205,7 @@ impl Shelf {
         Some(self.deployed(place))
     }
 
-    fn deployed(&self, place: Arc<Place>) -> Deployed {
+    fn deployed(&self, place: Arc<Slot>) -> Deployed {
         Deployed {
             place,
             shelf: Arc::clone(&self.0),
@@ -215,7 +214,7 @@ impl Shelf {
 
     fn place(&self, digest: Digest, manifest: Arc<Manifest>, reflex: Option<Reflex>) -> Deployed {
         let is_loaded = reflex.is_some();
-        let place = Arc::new(Place {
+        let place = Arc::new(Slot {
             digest,
             manifest,
             used: AtomicU64::new(self.0.time.load(Relaxed)),
@@ -289,11 +288,11 @@ impl Inner {
         }
         Err(Error::File {
             path: path.display().to_string(),
-            detail: "is not the reflex that was deployed; deploy it again".to_owned(),
+            detail: "does not match the digest of the deployed reflex; deploy it again".to_owned(),
         })
     }
 
-    fn load(&self, place: &Place) -> Result<Reflex, Error> {
+    fn load(&self, place: &Slot) -> Result<Reflex, Error> {
         let kept = self
             .engine
             .load_kept(&self.cache, &place.manifest, &place.digest);
@@ -309,7 +308,7 @@ impl Inner {
     }
 
     /// Counts a reflex that was just loaded.
-    fn note(&self, place: &Arc<Place>) {
+    fn note(&self, place: &Arc<Slot>) {
         let now = self.time.fetch_add(1, Relaxed) + 1;
         place.used.store(now, Relaxed);
         lock(&self.loaded).places.push(Arc::downgrade(place));
@@ -336,7 +335,7 @@ impl Inner {
             self.tell(short);
         }
         loaded.short = Some(short);
-        let mut places: Vec<Arc<Place>> = loaded.places.iter().filter_map(Weak::upgrade).collect();
+        let mut places: Vec<Arc<Slot>> = loaded.places.iter().filter_map(Weak::upgrade).collect();
         places.sort_by_cached_key(|place| place.used.load(Relaxed));
         let mut left = places.len().div_ceil(EVICTED_PART);
         places.retain(|place| {
@@ -357,19 +356,19 @@ impl Inner {
             Scarce::Maps => tracing::warn!(
                 loaded = usage.loaded(),
                 maps_max = self.maps_max,
-                "no more reflexes can be loaded at once, for lack of mappings: raise the \
-                 system's `vm.max_map_count`; until then those not used for long make room"
+                "out of memory mappings; evicting the least recently used reflexes; raise \
+                 `vm.max_map_count` to keep more loaded"
             ),
             Scarce::Memory => tracing::info!(
                 loaded = usage.loaded(),
                 memory_bytes_max = self.memory_bytes_max,
-                "reflexes take all the memory they may: those not used for long make room"
+                "reflex memory limit reached; evicting the least recently used reflexes"
             ),
         }
     }
 }
 
-impl Place {
+impl Slot {
     /// Drops its code and instances, unless it is in use. Whether it is gone.
     fn let_go(&self) -> bool {
         let mut reflex = match self.reflex.try_lock() {
