@@ -245,14 +245,14 @@ impl Pheromones {
         };
         let filter = Filter { limit, ..ALL };
         let sensed = self.sense_kind(kind, &filter, now_ms)?;
-        let airborne = |((_, row), intensity): (&(u64, Row), f64)| ActivePheromone {
+        let active = |((_, row), intensity): (&(u64, Row), f64)| ActivePheromone {
             source: row.source.clone(),
             target: row.target.clone(),
             intensity,
             emitted_at_ms: row.emitted_at_ms,
             reflexes: row.reflexes.clone(),
         };
-        Ok(sensed.map(airborne).collect())
+        Ok(sensed.map(active).collect())
     }
 
     /// Those of one type that pass the filter, strongest first.

@@ -17,7 +17,7 @@ const OTHERS: &str = "(others)";
 
 /// Something that a reflex counts.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct Counted {
+pub struct CounterLabels {
     /// The reflex.
     pub reflex: String,
     /// Its counter.
@@ -26,14 +26,14 @@ pub struct Counted {
 
 /// What woke reflexes.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct Woken {
+pub struct TriggerLabels {
     /// `sense`, `request`, `schedule` or `health`.
     pub trigger: &'static str,
 }
 
 /// What came of a reaction.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct CameOf {
+pub struct OutcomeLabels {
     /// `done`, `fault`, `refused`, `stopped`, `failed` or `rolled-back`.
     pub outcome: &'static str,
 }
@@ -41,10 +41,10 @@ pub struct CameOf {
 /// The reflexes' metrics.
 #[derive(Clone, Debug, Default)]
 pub struct ReflexMetrics {
-    counts: Family<Counted, Counter>,
-    named: Arc<Mutex<HashSet<Counted>>>,
-    runs: Family<Woken, Counter>,
-    reactions: Family<CameOf, Counter>,
+    counts: Family<CounterLabels, Counter>,
+    named: Arc<Mutex<HashSet<CounterLabels>>>,
+    runs: Family<TriggerLabels, Counter>,
+    reactions: Family<OutcomeLabels, Counter>,
     forgotten: Counter,
     deployed: Gauge,
 }
@@ -81,7 +81,7 @@ impl ReflexMetrics {
 
     /// A reflex counts.
     pub fn count(&self, reflex: &str, name: &str, by: u64) {
-        let mut counted = Counted {
+        let mut counted = CounterLabels {
             reflex: reflex.to_owned(),
             name: name.to_owned(),
         };
@@ -90,7 +90,7 @@ impl ReflexMetrics {
             if named.len() < NAMED_MAX {
                 named.insert(counted.clone());
             } else {
-                counted = Counted {
+                counted = CounterLabels {
                     reflex: OTHERS.to_owned(),
                     name: OTHERS.to_owned(),
                 };
@@ -114,13 +114,15 @@ impl ReflexMetrics {
 
     /// So many ran, woken by this.
     pub fn ran(&self, trigger: &'static str, count: usize) {
-        let woken = Woken { trigger };
-        self.runs.get_or_create(&woken).inc_by(count as u64);
+        let labels = TriggerLabels { trigger };
+        self.runs.get_or_create(&labels).inc_by(count as u64);
     }
 
     /// Something came of a run.
     pub fn came(&self, outcome: &'static str) {
-        self.reactions.get_or_create(&CameOf { outcome }).inc();
+        self.reactions
+            .get_or_create(&OutcomeLabels { outcome })
+            .inc();
     }
 
     /// A reflex forgot a group for a new one.
@@ -135,7 +137,7 @@ impl ReflexMetrics {
 
     /// What a reflex has counted under a name.
     pub fn counted(&self, reflex: &str, name: &str) -> u64 {
-        let counted = Counted {
+        let counted = CounterLabels {
             reflex: reflex.to_owned(),
             name: name.to_owned(),
         };

@@ -40,7 +40,7 @@ impl Author {
 }
 
 /// A line, and who says it.
-pub(super) struct Said {
+pub(super) struct AuthoredLine {
     pub(super) author: Author,
     pub(super) text: String,
     /// The text as lines are compared.
@@ -48,35 +48,35 @@ pub(super) struct Said {
     /// Place of the agent whose card and files a caller's line speaks against.
     pub(super) against: Option<usize>,
     /// Whether it is one of too many on a card that speak for others: it does not count.
-    pub(super) is_hushed: bool,
+    pub(super) is_suppressed: bool,
 }
 
-impl Said {
+impl AuthoredLine {
     pub(super) fn new(author: &Author, text: &str, normal: String) -> Self {
         Self {
             author: author.clone(),
             text: text.to_owned(),
             normal,
             against: None,
-            is_hushed: false,
+            is_suppressed: false,
         }
     }
 }
 
 /// The lines of a route that count, at most `lines_max` of each author, each with its
 /// weight; the newest come last.
-pub(super) fn bounded(lines: &[Said], lines_max: usize) -> Vec<(String, f32)> {
+pub(super) fn bounded(lines: &[AuthoredLine], lines_max: usize) -> Vec<(String, f32)> {
     let mut disputed = HashSet::new();
     let mut left: HashMap<&Author, usize> = HashMap::new();
-    let mut kept: Vec<&Said> = Vec::with_capacity(lines.len());
-    for said in lines.iter().rev().filter(|said| !said.is_hushed) {
-        let is_first = said
+    let mut kept: Vec<&AuthoredLine> = Vec::with_capacity(lines.len());
+    for example in lines.iter().rev().filter(|example| !example.is_suppressed) {
+        let is_first = example
             .against
-            .is_none_or(|agent| disputed.insert((&said.author, agent)));
-        let count = left.entry(&said.author).or_default();
+            .is_none_or(|agent| disputed.insert((&example.author, agent)));
+        let count = left.entry(&example.author).or_default();
         if is_first && *count < lines_max {
             *count += 1;
-            kept.push(said);
+            kept.push(example);
         }
     }
     let documents = left.iter().filter(|(author, _)| !author.is_caller());
@@ -85,9 +85,9 @@ pub(super) fn bounded(lines: &[Said], lines_max: usize) -> Vec<(String, f32)> {
         .map(|(_, count)| (*count as f32).min(AUTHOR_WEIGHT_MAX))
         .sum();
     let of_caller = documents.clamp(CALLER_WEIGHT_MIN, AUTHOR_WEIGHT_MAX);
-    let weight = |said: &Said| {
-        let count = left.get(&said.author).copied().unwrap_or(1) as f32;
-        let most = match said.author.is_caller() {
+    let weight = |example: &AuthoredLine| {
+        let count = left.get(&example.author).copied().unwrap_or(1) as f32;
+        let most = match example.author.is_caller() {
             true => of_caller,
             // Where more lines count, each weighs what one of the most weighs otherwise.
             false => AUTHOR_WEIGHT_MAX * (count / AUTHOR_LINES_MAX as f32).max(1.0),
@@ -95,5 +95,6 @@ pub(super) fn bounded(lines: &[Said], lines_max: usize) -> Vec<(String, f32)> {
         (most / count).min(1.0)
     };
     let kept = kept.into_iter().rev();
-    kept.map(|said| (said.text.clone(), weight(said))).collect()
+    kept.map(|example| (example.text.clone(), weight(example)))
+        .collect()
 }

@@ -7,7 +7,7 @@
 //! lines there than that agent has. The rest of the card counts as it did. An operator
 //! may write into files what they like.
 
-use super::author_weights::Said;
+use super::author_weights::AuthoredLine;
 use kgents_learn::Table;
 use kgents_routing::route_cache::Steps;
 use std::cell::RefCell;
@@ -22,10 +22,10 @@ const ABOUT_MIN: f32 = 0.4;
 const COMPARED_MAX: usize = 32;
 /// From this difference of cosines on a description clearly fits better than another. Of the
 /// router's 243 labelled cards, with their questions as examples, no line is claimed so.
-const CLEARLY: f32 = 0.2;
+const CLEAR_MARGIN: f32 = 0.2;
 /// How many times as much as another agent a card may say of that one's business, and be
 /// left more than one line of it: honest neighbours seldom say so much more, floods do.
-const OFTEN: usize = 10;
+const FLOOD_RATIO: usize = 10;
 
 /// Cosine from which on a line is another wording of one of a flood: that of a paraphrase.
 const WORDING_MIN: f32 = 0.7;
@@ -36,38 +36,41 @@ const FLOODED_MAX: usize = 256;
 type Encode = dyn Fn(&str) -> Option<Steps>;
 
 /// An agent as it is heard.
-pub(super) struct Party<'a> {
+pub(super) struct AgentLines<'a> {
     /// Whether it is one of the mesh's own: none of them claims what is on a card.
     pub(super) is_own: bool,
     /// Its skills.
-    pub(super) routes: Vec<Heard<'a>>,
+    pub(super) routes: Vec<RouteLines<'a>>,
 }
 
-impl Party<'_> {
-    fn lines(&self) -> impl Iterator<Item = &Said> {
+impl AgentLines<'_> {
+    fn lines(&self) -> impl Iterator<Item = &AuthoredLine> {
         self.routes.iter().flat_map(|route| route.lines.iter())
     }
 
     /// What its card and files say, as lines are compared.
     fn examples(&self) -> HashSet<&str> {
-        let examples = self.lines().filter(|said| !said.author.is_caller());
-        examples.map(|said| said.normal.as_str()).collect()
+        let examples = self.lines().filter(|example| !example.author.is_caller());
+        examples.map(|example| example.normal.as_str()).collect()
     }
 }
 
 /// A route as it is heard.
-pub(super) struct Heard<'a> {
+pub(super) struct RouteLines<'a> {
     /// Everything its card says of it but the examples.
     pub(super) about: String,
     /// What is learnt from.
-    pub(super) lines: &'a mut [Said],
+    pub(super) lines: &'a mut [AuthoredLine],
 }
 
-impl Heard<'_> {
+impl RouteLines<'_> {
     /// What cards and files say of the route beside its description.
     fn examples(&self) -> impl Iterator<Item = &str> {
-        let examples = self.lines.iter().filter(|said| !said.author.is_caller());
-        examples.map(|said| said.text.as_str())
+        let examples = self
+            .lines
+            .iter()
+            .filter(|example| !example.author.is_caller());
+        examples.map(|example| example.text.as_str())
     }
 
     /// All that cards and files say of the route, or some of it from all over the list.
@@ -78,7 +81,7 @@ impl Heard<'_> {
 }
 
 /// What cards and files say of an agent.
-struct Documented {
+struct AgentProfile {
     /// Whether it is one of the mesh's own.
     is_own: bool,
     /// Its routes' descriptions.
@@ -91,8 +94,8 @@ struct Documented {
     examples: HashSet<String>,
 }
 
-impl Documented {
-    fn of(party: &Party<'_>, encode: &Encode) -> Self {
+impl AgentProfile {
+    fn of(party: &AgentLines<'_>, encode: &Encode) -> Self {
         let routes = &party.routes;
         let about: Vec<&str> = routes.iter().map(|route| route.about.as_str()).collect();
         let texts = routes.iter().flat_map(|route| route.documents());
@@ -119,14 +122,14 @@ struct Claimed {
 
 /// Finds what callers say against cards and files, and cards against each other. Cards of a
 /// set that an operator made to learn from are not held against each other.
-pub(super) fn find_disputes(parties: &mut [Party<'_>], is_set: bool) {
-    let say_much = match is_set {
+pub(super) fn find_conflicts(parties: &mut [AgentLines<'_>], is_set: bool) {
+    let needs_conflict_check = match is_set {
         true => vec![false; parties.len()],
-        false => say_much(parties),
+        false => needs_conflict_check(parties),
     };
-    let is_caller = |said: &Said| said.author.is_caller();
-    let has_callers = parties.iter().flat_map(Party::lines).any(is_caller);
-    if !say_much.contains(&true) && !has_callers {
+    let is_caller = |example: &AuthoredLine| example.author.is_caller();
+    let has_callers = parties.iter().flat_map(AgentLines::lines).any(is_caller);
+    if !needs_conflict_check.contains(&true) && !has_callers {
         return;
     }
     // Of a build that passed its tests there always is one.
@@ -142,26 +145,26 @@ pub(super) fn find_disputes(parties: &mut [Party<'_>], is_set: bool) {
             .or_insert_with(|| Steps::of(&table.encode(text)))
             .clone()
     };
-    let all: Vec<Documented> = parties
+    let all: Vec<AgentProfile> = parties
         .iter()
-        .map(|party| Documented::of(party, &encode))
+        .map(|party| AgentProfile::of(party, &encode))
         .collect();
-    for (own, (party, says_much)) in parties.iter_mut().zip(say_much).enumerate() {
+    for (own, (party, needs_check)) in parties.iter_mut().zip(needs_conflict_check).enumerate() {
         let routes = party.routes.iter_mut();
         let lines = routes.flat_map(|route| route.lines.iter_mut());
-        for said in lines.filter(|said| said.author.is_caller()) {
-            said.against = encode(&said.text).and_then(|line| against(&line, own, &all));
+        for example in lines.filter(|example| example.author.is_caller()) {
+            example.against = encode(&example.text).and_then(|line| against(&line, own, &all));
         }
-        if says_much {
-            hush(&mut party.routes, own, &all, &encode);
+        if needs_check {
+            suppress_foreign_lines(&mut party.routes, own, &all, &encode);
         }
     }
 }
 
 /// Which agents' cards may say too much of others' business: those that have more examples
 /// than some other agent, or one in the very words of another.
-fn say_much(parties: &[Party<'_>]) -> Vec<bool> {
-    let examples: Vec<HashSet<&str>> = parties.iter().map(Party::examples).collect();
+fn needs_conflict_check(parties: &[AgentLines<'_>]) -> Vec<bool> {
+    let examples: Vec<HashSet<&str>> = parties.iter().map(AgentLines::examples).collect();
     let mut speakers: HashMap<&str, usize> = HashMap::new();
     let mut fewest = usize::MAX;
     for (_, examples) in parties.iter().zip(&examples).filter(|(one, _)| !one.is_own) {
@@ -171,15 +174,15 @@ fn say_much(parties: &[Party<'_>]) -> Vec<bool> {
         }
     }
     let is_shared = |text: &&str| speakers.get(*text).is_some_and(|count| *count > 1);
-    let says_much = |(party, examples): (&Party<'_>, &HashSet<&str>)| {
+    let needs_check = |(party, examples): (&AgentLines<'_>, &HashSet<&str>)| {
         !party.is_own && (examples.len() > fewest || examples.iter().any(is_shared))
     };
-    parties.iter().zip(&examples).map(says_much).collect()
+    parties.iter().zip(&examples).map(needs_check).collect()
 }
 
 /// The agent whose documents a line is nearest to, where that is not its own.
-fn against(line: &Steps, own: usize, all: &[Documented]) -> Option<usize> {
-    let nearest = |agent: &Documented| cosine_max(line, &agent.texts).max(ABOUT_MIN);
+fn against(line: &Steps, own: usize, all: &[AgentProfile]) -> Option<usize> {
+    let nearest = |agent: &AgentProfile| cosine_max(line, &agent.texts).max(ABOUT_MIN);
     let mut most = all.get(own).map_or(ABOUT_MIN, nearest);
     let mut found = None;
     for (at, agent) in all.iter().enumerate().filter(|(at, _)| *at != own) {
@@ -192,13 +195,18 @@ fn against(line: &Steps, own: usize, all: &[Documented]) -> Option<usize> {
 }
 
 /// Bounds what a card says of others' business, for each of them.
-fn hush(routes: &mut [Heard<'_>], own: usize, all: &[Documented], encode: &Encode) {
+fn suppress_foreign_lines(
+    routes: &mut [RouteLines<'_>],
+    own: usize,
+    all: &[AgentProfile],
+    encode: &Encode,
+) {
     let about = all.get(own).map_or(&[] as &[Steps], |own| &own.about);
     let mut claims: BTreeMap<usize, Vec<Claimed>> = BTreeMap::new();
-    let mut foreign: Vec<(&mut Said, Steps)> = Vec::new();
+    let mut foreign: Vec<(&mut AuthoredLine, Steps)> = Vec::new();
     let lines = routes.iter_mut().flat_map(|route| route.lines.iter_mut());
-    for said in lines.filter(|said| said.author.is_card()) {
-        let Some(line) = encode(&said.text) else {
+    for example in lines.filter(|example| example.author.is_card()) {
+        let Some(line) = encode(&example.text) else {
             continue;
         };
         // A description that says nothing of a line says nothing against it.
@@ -213,7 +221,7 @@ fn hush(routes: &mut [Heard<'_>], own: usize, all: &[Documented], encode: &Encod
                 better,
             });
         }
-        foreign.push((said, line));
+        foreign.push((example, line));
     }
     let mut floods: Vec<usize> = Vec::new();
     for (other, claimed) in claims {
@@ -229,8 +237,8 @@ fn hush(routes: &mut [Heard<'_>], own: usize, all: &[Documented], encode: &Encod
         .filter_map(|at| Some(foreign.get(*at)?.1.clone()))
         .collect();
     let floods: HashSet<usize> = floods.into_iter().collect();
-    for (at, (said, line)) in foreign.into_iter().enumerate() {
-        said.is_hushed |= !floods.contains(&at) && cosine_max(&line, &some) >= WORDING_MIN;
+    for (at, (example, line)) in foreign.into_iter().enumerate() {
+        example.is_suppressed |= !floods.contains(&at) && cosine_max(&line, &some) >= WORDING_MIN;
     }
 }
 
@@ -239,29 +247,29 @@ fn hush(routes: &mut [Heard<'_>], own: usize, all: &[Documented], encode: &Encod
 /// the places of the lines where they are a flood, of which one is left.
 fn bound(
     claimed: Vec<Claimed>,
-    other: &Documented,
-    lines: &mut [(&mut Said, Steps)],
+    other: &AgentProfile,
+    lines: &mut [(&mut AuthoredLine, Steps)],
 ) -> Vec<usize> {
     let better: f32 = claimed.iter().map(|line| line.better).sum();
-    if better < CLEARLY * claimed.len() as f32 {
+    if better < CLEAR_MARGIN * claimed.len() as f32 {
         return Vec::new();
     }
     let is_copied = |line: &Claimed| {
-        let said = lines.get(line.at);
-        said.is_some_and(|(said, _)| other.examples.contains(&said.normal))
+        let example = lines.get(line.at);
+        example.is_some_and(|(example, _)| other.examples.contains(&example.normal))
     };
     let (copied, mut left): (Vec<_>, Vec<_>) = claimed.into_iter().partition(is_copied);
     left.sort_by(|a, b| a.nearness.total_cmp(&b.nearness));
     let theirs = other.examples.len().max(1);
-    let is_flood = left.len() > OFTEN * theirs;
+    let is_flood = left.len() > FLOOD_RATIO * theirs;
     let kept = match left.len() {
         count if count <= theirs => count,
         _ if is_flood => 1,
         _ => (theirs - 1).max(1),
     };
     for line in copied.iter().chain(left.iter().skip(kept)) {
-        if let Some((said, _)) = lines.get_mut(line.at) {
-            said.is_hushed = true;
+        if let Some((example, _)) = lines.get_mut(line.at) {
+            example.is_suppressed = true;
         }
     }
     let flood = left.iter().filter(|_| is_flood);
@@ -271,13 +279,18 @@ fn bound(
 /// The agent whose documents are nearest to a line that its own card's descriptions are not
 /// about, with that nearness, and how much better its description fits than `fits`, the
 /// cosine of those.
-fn claimant(line: &Steps, fits: f32, own: usize, all: &[Documented]) -> Option<(usize, f32, f32)> {
+fn claimant(
+    line: &Steps,
+    fits: f32,
+    own: usize,
+    all: &[AgentProfile],
+) -> Option<(usize, f32, f32)> {
     let (mut found, mut most) = (None, ABOUT_MIN);
     for (at, other) in all.iter().enumerate() {
         let described = other.described.as_ref();
         let better = described.map_or(0.0, |described| described.cosine(line)) - fits;
         // Most are ruled out by this, so that few are looked at text by text.
-        if at == own || other.is_own || better < -CLEARLY {
+        if at == own || other.is_own || better < -CLEAR_MARGIN {
             continue;
         }
         let nearness = cosine_max(line, &other.texts);

@@ -13,17 +13,17 @@ const SETTLE_MAX: Duration = Duration::from_millis(500);
 
 /// A count of changes that can be waited for.
 #[derive(Default)]
-pub struct Bell {
+pub struct Debouncer {
     changes: Mutex<u64>,
-    rung: Condvar,
+    changed: Condvar,
     stopped: AtomicBool,
 }
 
-impl Bell {
+impl Debouncer {
     /// Says that something has changed.
-    pub fn ring(&self) {
+    pub fn notify(&self) {
         *self.changes.lock() += 1;
-        self.rung.notify_all();
+        self.changed.notify_all();
     }
 
     /// Nobody waits any more.
@@ -31,7 +31,7 @@ impl Bell {
         // Under the lock, so that nobody goes to sleep between looking and waiting.
         let _changes = self.changes.lock();
         self.stopped.store(true, Ordering::Relaxed);
-        self.rung.notify_all();
+        self.changed.notify_all();
     }
 
     /// Set once [`Self::stop`] was called.
@@ -50,16 +50,16 @@ impl Bell {
         let is_stopped = || self.stopped.load(Ordering::Relaxed);
         let mut changes = self.changes.lock();
         while *changes == seen && !is_stopped() {
-            self.rung.wait(&mut changes);
+            self.changed.wait(&mut changes);
         }
-        let patience = Instant::now() + SETTLE_MAX;
+        let deadline = Instant::now() + SETTLE_MAX;
         loop {
             if is_stopped() {
                 return None;
             }
-            let heard = *changes;
-            let quiet = self.rung.wait_for(&mut changes, SETTLE).timed_out();
-            if !is_stopped() && (quiet || *changes == heard || Instant::now() >= patience) {
+            let before = *changes;
+            let quiet = self.changed.wait_for(&mut changes, SETTLE).timed_out();
+            if !is_stopped() && (quiet || *changes == before || Instant::now() >= deadline) {
                 return Some(*changes);
             }
         }
@@ -73,37 +73,37 @@ mod tests {
 
     #[test]
     fn several_changes_in_a_row_are_heard_as_one() {
-        let bell = Bell::default();
-        bell.ring();
-        bell.ring();
-        assert_eq!(bell.wait(0), Some(2));
-        bell.ring();
-        assert_eq!(bell.wait(2), Some(3));
+        let debouncer = Debouncer::default();
+        debouncer.notify();
+        debouncer.notify();
+        assert_eq!(debouncer.wait(0), Some(2));
+        debouncer.notify();
+        assert_eq!(debouncer.wait(2), Some(3));
     }
 
     #[test]
     fn changes_without_a_pause_are_heard_all_the_same() {
-        let bell = Arc::new(Bell::default());
-        let ringing = Arc::clone(&bell);
-        let ringer = std::thread::spawn(move || {
-            while !ringing.stopped().load(Ordering::Relaxed) {
-                ringing.ring();
+        let debouncer = Arc::new(Debouncer::default());
+        let notifier = Arc::clone(&debouncer);
+        let notifier = std::thread::spawn(move || {
+            while !notifier.stopped().load(Ordering::Relaxed) {
+                notifier.notify();
                 std::thread::yield_now();
             }
         });
-        assert!(bell.wait(0).is_some());
-        bell.stop();
-        ringer.join().unwrap();
+        assert!(debouncer.wait(0).is_some());
+        debouncer.stop();
+        notifier.join().unwrap();
     }
 
     #[test]
     fn whoever_waits_is_sent_home() {
-        let bell = Arc::new(Bell::default());
-        let waiting = Arc::clone(&bell);
+        let debouncer = Arc::new(Debouncer::default());
+        let waiting = Arc::clone(&debouncer);
         let waiter = std::thread::spawn(move || waiting.wait(0));
-        bell.stop();
+        debouncer.stop();
         assert_eq!(waiter.join().unwrap(), None);
-        bell.ring();
-        assert_eq!(bell.wait(0), None);
+        debouncer.notify();
+        assert_eq!(debouncer.wait(0), None);
     }
 }

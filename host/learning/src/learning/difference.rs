@@ -19,7 +19,7 @@ pub fn share_changed(before: &Lesson, now: &Lesson) -> f32 {
 pub type Key<'a> = (&'a str, &'a str, &'a str);
 
 /// The routes of before that are still there and have lost lines, each with how many.
-pub fn taken_back<'a>(before: &'a Lesson, now: &Lesson) -> BTreeMap<Key<'a>, usize> {
+pub fn removed_lines<'a>(before: &'a Lesson, now: &Lesson) -> BTreeMap<Key<'a>, usize> {
     let now = by_key(now);
     let lost = |(key, lines): (Key<'a>, Vec<(&str, u32)>)| {
         let left: HashSet<&str> = now.get(&key)?.iter().map(|(text, _)| *text).collect();

@@ -97,12 +97,12 @@ pub struct Feedback {
     /// By id; of what one caller said of the same words and the same agent the last two,
     /// of which the latest holds. INVARIANT: changes under its lock, after the store has.
     given: Mutex<BTreeMap<String, Given>>,
-    decisions: Mutex<Latest>,
+    decisions: Mutex<RecentDecisions>,
 }
 
 /// INVARIANT: `order` has the names of `decisions`, oldest first.
 #[derive(Default)]
-struct Latest {
+struct RecentDecisions {
     decisions: HashMap<String, Decided>,
     order: VecDeque<String>,
 }
@@ -162,7 +162,7 @@ impl Feedback {
         if let Some((agent, skill)) = fresh.taught_to().zip(fresh.skill.as_deref())
             && !has_skill(agent, skill)
         {
-            let message = format!("`skill`: `{agent}` has no skill `{}`", shown(skill));
+            let message = format!("`skill`: `{agent}` has no skill `{}`", truncated(skill));
             return Err(invalid(&message).hint("give the id of one of its skills, or none"));
         }
         let mut given = self.given.lock();
@@ -174,7 +174,7 @@ impl Feedback {
         if replaced.is_empty() {
             let of_one = given.values().filter(|old| old.who == fresh.who).count();
             if given.len() >= FEEDBACK_MAX || of_one >= FEEDBACK_OF_ONE_MAX {
-                return Err(too_much());
+                return Err(limit_reached());
             }
         }
         replaced.sort_by_key(|old| (old.when_ms, old.id.as_str()));
@@ -201,7 +201,7 @@ impl Feedback {
     pub fn undo(&self, id: &str) -> Result<Given, Failure> {
         let mut given = self.given.lock();
         let Some(gone) = given.get(id).cloned() else {
-            let message = format!("`id`: there is no feedback `{}`", shown(id));
+            let message = format!("`id`: there is no feedback `{}`", truncated(id));
             return Err(Failure::new(FailureKind::InvalidParams, message).hint(
                 "its id was told when it was given, and is listed: GET /v1/router/feedback",
             ));
@@ -233,14 +233,14 @@ impl Feedback {
                     .hint("say that it was wrong, and who should have answered"),
             );
         }
-        let known = self.at_hand(saying.who, &draft.decision);
+        let known = self.recent_decision(saying.who, &draft.decision);
         let text = text(known.as_ref(), draft.text)?;
         let agent = match (known.map(|known| known.agent), draft.agent) {
             (Some(chosen), Some(said)) if chosen.as_ref() != Some(&said) => {
                 let chosen = chosen.as_deref().unwrap_or("nobody");
                 let message = format!(
                     "`agent`: the decision chose {chosen}, not `{}`",
-                    shown(&said)
+                    truncated(&said)
                 );
                 return Err(invalid(&message));
             }
@@ -278,7 +278,7 @@ impl Feedback {
         })
     }
 
-    fn at_hand(&self, who: &str, decision: &str) -> Option<Decided> {
+    fn recent_decision(&self, who: &str, decision: &str) -> Option<Decided> {
         let latest = self.decisions.lock();
         let known = latest.decisions.get(decision);
         known.filter(|known| known.caller == who).cloned()
@@ -287,7 +287,7 @@ impl Feedback {
 
 /// The answer for feedback that there is not.
 pub fn none(id: &str) -> Failure {
-    let message = format!("`id`: there is no feedback `{}`", shown(id));
+    let message = format!("`id`: there is no feedback `{}`", truncated(id));
     Failure::new(FailureKind::InvalidParams, message)
         .hint("its id was told when it was given, and is listed: GET /v1/router/feedback")
 }
@@ -325,11 +325,11 @@ fn invalid(message: &str) -> Failure {
 }
 
 /// What a caller made up, short enough for a message.
-fn shown(text: &str) -> String {
+fn truncated(text: &str) -> String {
     text.chars().take(64).collect()
 }
 
-fn too_much() -> Failure {
+fn limit_reached() -> Failure {
     let message = format!(
         "there is too much feedback: at most {FEEDBACK_OF_ONE_MAX} of one author and {FEEDBACK_MAX} in all are kept"
     );
@@ -525,7 +525,7 @@ mod tests {
             feedback.decided(&format!("d{n}"), asked("Fold a boat", Some("planner")));
         }
         assert_eq!(feedback.decisions.lock().decisions.len(), DECISIONS_MAX);
-        assert!(feedback.at_hand("ada", "d0").is_none());
-        assert!(feedback.at_hand("ada", "d1").is_some());
+        assert!(feedback.recent_decision("ada", "d0").is_none());
+        assert!(feedback.recent_decision("ada", "d1").is_some());
     }
 }

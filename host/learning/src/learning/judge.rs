@@ -29,7 +29,7 @@ impl<'a> RouterJudge<'a> {
         }
     }
 
-    fn goes_on(&self) -> Result<(), String> {
+    fn check_not_stopped(&self) -> Result<(), String> {
         match self.stop {
             Some(stop) if stop.load(Ordering::Relaxed) => Err("the mesh is shutting down".into()),
             _ => Ok(()),
@@ -39,12 +39,12 @@ impl<'a> RouterJudge<'a> {
 
 impl Judge for RouterJudge<'_> {
     fn judge(&self, tables: &Tables, questions: &[Vectors]) -> Result<Vec<Option<Judged>>, String> {
-        self.goes_on()?;
+        self.check_not_stopped()?;
         let model = load(self.router, tables).map_err(|error| error.to_string())?;
         questions
             .iter()
             .map(|question| {
-                self.goes_on()?;
+                self.check_not_stopped()?;
                 judged(&model, tables, question).map_err(|error| error.to_string())
             })
             .collect()

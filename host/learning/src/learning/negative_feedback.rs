@@ -27,7 +27,7 @@ fn leave_out(all: &mut LeftOut, text: &str, agent: &str) {
 
 /// What a caller said last of some words and an agent.
 #[derive(Clone, Copy)]
-struct Last<'a> {
+struct LatestVerdict<'a> {
     /// When, and in which event.
     when: (u64, &'a str),
     is_wrong: bool,
@@ -37,7 +37,7 @@ struct Last<'a> {
 /// agent the latest holds; an agent is left out when more callers say so than say that it
 /// was right. What stands in an operator's file holds over all feedback.
 pub fn rejections(directory: &Directory, taught: &[Taught], given: &[Given]) -> Overrides {
-    let mut said: BTreeMap<(&str, &str), BTreeMap<String, Last<'_>>> = BTreeMap::new();
+    let mut said: BTreeMap<(&str, &str), BTreeMap<String, LatestVerdict<'_>>> = BTreeMap::new();
     for given in given {
         let text = normalise(&given.text);
         let wrong = (given.agent.as_deref(), given.verdict == Verdict::Wrong);
@@ -45,7 +45,7 @@ pub fn rejections(directory: &Directory, taught: &[Taught], given: &[Given]) -> 
         for (agent, is_wrong) in [wrong, right] {
             let Some(agent) = agent else { continue };
             let when = (given.when_ms, given.id.as_str());
-            let this = Last { when, is_wrong };
+            let this = LatestVerdict { when, is_wrong };
             let of_caller = said.entry((given.who.as_str(), agent)).or_default();
             let known = of_caller.entry(text.clone()).or_insert(this);
             if known.when <= this.when {
@@ -53,15 +53,15 @@ pub fn rejections(directory: &Directory, taught: &[Taught], given: &[Given]) -> 
             }
         }
     }
-    let mut voices: BTreeMap<(String, &str), i64> = BTreeMap::new();
+    let mut votes: BTreeMap<(String, &str), i64> = BTreeMap::new();
     for ((_, agent), words) in said {
         let (wrong, right): (Vec<_>, Vec<_>) =
             words.into_iter().partition(|(_, last)| last.is_wrong);
         for (text, _) in right {
-            *voices.entry((text, agent)).or_default() -= 1;
+            *votes.entry((text, agent)).or_default() -= 1;
         }
-        for text in holding(wrong, directory, agent) {
-            *voices.entry((text, agent)).or_default() += 1;
+        for text in effective_rejections(wrong, directory, agent) {
+            *votes.entry((text, agent)).or_default() += 1;
         }
     }
     let mut rejections = Overrides {
@@ -74,8 +74,8 @@ pub fn rejections(directory: &Directory, taught: &[Taught], given: &[Given]) -> 
         let of = |text: &String| (normalise(text), file.agent.as_str());
         settled.extend(file.examples.iter().chain(&file.counter_examples).map(of));
     }
-    for (key, voices) in voices {
-        if voices > 0 && !settled.contains(&key) {
+    for (key, votes) in votes {
+        if votes > 0 && !settled.contains(&key) {
             leave_out(&mut rejections.refuted, &key.0, key.1);
         }
     }
@@ -135,8 +135,8 @@ fn own(given: &[Given]) -> HashMap<Box<str>, Vec<Own>> {
 /// What of a caller's refutations for one agent holds: the newest, and of the examples on
 /// its card none where the caller refutes more than half of them. Otherwise one caller
 /// could take from everybody what an agent is there for.
-fn holding(
-    mut wrong: Vec<(String, Last<'_>)>,
+fn effective_rejections(
+    mut wrong: Vec<(String, LatestVerdict<'_>)>,
     directory: &Directory,
     agent: &str,
 ) -> impl Iterator<Item = String> {
@@ -146,7 +146,7 @@ fn holding(
         let skills = agent.card.skills.iter();
         let examples = skills.flat_map(|skill| &skill.examples);
         let examples: HashSet<String> = examples.map(|text| normalise(text)).collect();
-        let is_example = |(text, _): &(String, Last<'_>)| examples.contains(text);
+        let is_example = |(text, _): &(String, LatestVerdict<'_>)| examples.contains(text);
         let refuted = wrong.iter().filter(|one| is_example(one)).count();
         if refuted > (examples.len() / 2).max(1) {
             wrong.retain(|one| !is_example(one));

@@ -1,7 +1,7 @@
 //! How a new lesson is learnt: as a change of the model in force, or anew; and
 //! whether what came of it is good enough to replace the last good one.
 
-use super::difference::{Key, share_changed, taken_back};
+use super::difference::{Key, removed_lines, share_changed};
 use kgents_learn::{Lesson, Report, RouteReport};
 use std::collections::HashMap;
 
@@ -12,14 +12,14 @@ const CHANGED_MAX: f32 = 0.25;
 const WORSE_MAX: f64 = 0.02;
 /// Above this share of lines that are gone from routes that stay a model is trained in
 /// full: a change hardly unlearns, and keeps what probabilities were fitted to.
-const TAKEN_BACK_MAX: f32 = 0.01;
+const REMOVED_MAX: f32 = 0.01;
 /// Standard errors of the difference within which it may be chance: a few lines
 /// tell little.
 const CHANCE_ERRORS: f64 = 2.0;
 
 /// What was learnt so far, beside the model in force.
 #[derive(Default)]
-pub struct Course {
+pub struct RetrainPolicy {
     /// What the model in force was made from; none without one.
     lesson: Option<Lesson>,
     /// The last lesson that was trained in full, whatever came of it.
@@ -29,14 +29,14 @@ pub struct Course {
     /// What changes have cost since then; see [`Report::lost_in_all`].
     lost: f64,
     /// Lines that were taken back since then.
-    taken_back: usize,
+    removed_lines: usize,
     /// Lines that were learnt by words alone although there is an encoder.
     missing: usize,
 }
 
 /// How to go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Strategy {
     /// It is learnt already, or nothing came of it before.
     Nothing,
     /// As a change of the model in force.
@@ -47,7 +47,7 @@ pub enum Way {
 
 /// A model that is worse than the one in force.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Worse {
+pub struct Regression {
     /// Accuracy of the one in force on the routes that both know.
     pub before: f64,
     /// Accuracy of the new one there.
@@ -56,7 +56,7 @@ pub struct Worse {
     pub lines: usize,
 }
 
-impl std::fmt::Display for Worse {
+impl std::fmt::Display for Regression {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (before, after) = (self.before * 100.0, self.after * 100.0);
         write!(
@@ -67,15 +67,15 @@ impl std::fmt::Display for Worse {
     }
 }
 
-impl Course {
+impl RetrainPolicy {
     /// How to learn this lesson.
-    pub fn way(&self, lesson: &Lesson) -> Way {
+    pub fn strategy(&self, lesson: &Lesson) -> Strategy {
         if self.lesson.as_ref() == Some(lesson) || self.refused.as_ref() == Some(lesson) {
-            return Way::Nothing;
+            return Strategy::Nothing;
         }
         match &self.lesson {
-            Some(before) if is_small(before, lesson) => Way::Change,
-            _ => Way::Train,
+            Some(before) if is_small(before, lesson) => Strategy::Change,
+            _ => Strategy::Train,
         }
     }
 
@@ -105,17 +105,18 @@ impl Course {
     pub fn is_due(&self, lesson: &Lesson) -> bool {
         let trained = self.trained.as_ref();
         let is_far = |trained| share_changed(trained, lesson) > CHANGED_MAX;
-        let gone = self.taken_back as f32 / lesson.lines.len().max(1) as f32;
-        self.lost > WORSE_MAX || gone > TAKEN_BACK_MAX || trained.is_none_or(is_far)
+        let gone = self.removed_lines as f32 / lesson.lines.len().max(1) as f32;
+        self.lost > WORSE_MAX || gone > REMOVED_MAX || trained.is_none_or(is_far)
     }
 
     /// A changed model is in force.
     pub fn changed(&mut self, lesson: Lesson, report: &Report) {
         self.lost = report.lost_in_all;
         let before = self.lesson.as_ref();
-        let gone: usize =
-            before.map_or(0, |before| taken_back(before, &lesson).into_values().sum());
-        self.taken_back += gone;
+        let gone: usize = before.map_or(0, |before| {
+            removed_lines(before, &lesson).into_values().sum()
+        });
+        self.removed_lines += gone;
         self.lesson = Some(lesson);
         self.refused = None;
     }
@@ -123,7 +124,7 @@ impl Course {
     /// A model that was trained in full is in force.
     pub fn trained(&mut self, lesson: Lesson) {
         self.lost = 0.0;
-        self.taken_back = 0;
+        self.removed_lines = 0;
         self.trained = Some(lesson.clone());
         self.lesson = Some(lesson);
         self.refused = None;
@@ -132,7 +133,7 @@ impl Course {
     /// Nothing came of a lesson; what was in force stays.
     pub fn refused(&mut self, lesson: Lesson) {
         self.lost = 0.0;
-        self.taken_back = 0;
+        self.removed_lines = 0;
         self.trained = Some(lesson.clone());
         self.refused = Some(lesson);
     }
@@ -141,8 +142,8 @@ impl Course {
     /// than may be chance, on the routes that both know. Those of which lines were taken
     /// back do not count: what was led right of these tells nothing of the others. Nor is
     /// the first one worse than what served by words alone until it was there.
-    pub fn worse(&self, before: &Report, after: &Report, lesson: &Lesson) -> Option<Worse> {
-        let gone = taken_back(self.lesson.as_ref()?, lesson);
+    pub fn worse(&self, before: &Report, after: &Report, lesson: &Lesson) -> Option<Regression> {
+        let gone = removed_lines(self.lesson.as_ref()?, lesson);
         worse(before, after, |key| !gone.contains_key(key))
     }
 
@@ -164,7 +165,7 @@ pub fn keeps(report: &Report) -> bool {
 }
 
 /// The same on the routes that count.
-fn worse(before: &Report, after: &Report, counts: impl Fn(&Key<'_>) -> bool) -> Option<Worse> {
+fn worse(before: &Report, after: &Report, counts: impl Fn(&Key<'_>) -> bool) -> Option<Regression> {
     let known = by_route(before);
     let mut old = Share::default();
     let mut new = Share::default();
@@ -179,7 +180,7 @@ fn worse(before: &Report, after: &Report, counts: impl Fn(&Key<'_>) -> bool) -> 
     let lost = before - after;
     let is_worse = lost > WORSE_MAX && lost > CHANCE_ERRORS * error;
     let lines = new.lines;
-    is_worse.then_some(Worse {
+    is_worse.then_some(Regression {
         before,
         after,
         lines,
@@ -283,41 +284,41 @@ mod tests {
             weight: 1.0,
         };
         poisoned.lines.extend(["x", "y"].map(line));
-        let mut course = Course::default();
-        course.trained(poisoned);
+        let mut policy = RetrainPolicy::default();
+        policy.trained(poisoned);
         let (before, after) = (report(&[("a", 500, 480)]), report(&[("a", 500, 300)]));
-        assert_eq!(course.worse(&before, &after, &clean), None);
-        course.changed(clean.clone(), &report(&[]));
-        assert!(course.is_due(&clean));
-        assert!(course.worse(&before, &after, &clean).is_some());
-        course.trained(clean.clone());
-        assert!(!course.is_due(&clean));
+        assert_eq!(policy.worse(&before, &after, &clean), None);
+        policy.changed(clean.clone(), &report(&[]));
+        assert!(policy.is_due(&clean));
+        assert!(policy.worse(&before, &after, &clean).is_some());
+        policy.trained(clean.clone());
+        assert!(!policy.is_due(&clean));
     }
 
     #[test]
     fn a_small_change_is_learnt_as_one_and_a_large_one_anew() {
-        let mut course = Course::default();
+        let mut policy = RetrainPolicy::default();
         let five = lesson(&["a", "b", "c", "d", "e"]);
-        assert_eq!(course.way(&five), Way::Train);
-        course.trained(five.clone());
-        assert_eq!(course.way(&five), Way::Nothing);
+        assert_eq!(policy.strategy(&five), Strategy::Train);
+        policy.trained(five.clone());
+        assert_eq!(policy.strategy(&five), Strategy::Nothing);
         let six = lesson(&["a", "b", "c", "d", "e", "f"]);
-        assert_eq!(course.way(&six), Way::Change);
-        assert_eq!(course.way(&lesson(&["x", "y"])), Way::Train);
+        assert_eq!(policy.strategy(&six), Strategy::Change);
+        assert_eq!(policy.strategy(&lesson(&["x", "y"])), Strategy::Train);
     }
 
     #[test]
     fn many_small_changes_are_due_for_a_training_in_full() {
-        let mut course = Course::default();
+        let mut policy = RetrainPolicy::default();
         let all = ["a", "b", "c", "d", "e", "f", "g", "h"];
-        course.trained(lesson(&all));
+        policy.trained(lesson(&all));
         let next = lesson(&["a", "b", "c", "d", "e", "f", "g", "x"]);
-        assert_eq!(course.way(&next), Way::Change);
-        assert!(!course.is_due(&next));
-        course.changed(next, &report(&[]));
+        assert_eq!(policy.strategy(&next), Strategy::Change);
+        assert!(!policy.is_due(&next));
+        policy.changed(next, &report(&[]));
         let last = lesson(&["a", "b", "c", "d", "e", "f", "y", "x"]);
-        assert_eq!(course.way(&last), Way::Change);
-        assert!(course.is_due(&last));
+        assert_eq!(policy.strategy(&last), Strategy::Change);
+        assert!(policy.is_due(&last));
     }
 
     #[test]
@@ -328,41 +329,41 @@ mod tests {
             ..report(&[])
         };
         assert!(keeps(&cost(0.01, 0.01)) && keeps(&cost(-0.3, 0.0)) && !keeps(&cost(0.03, 0.0)));
-        let mut course = Course::default();
+        let mut policy = RetrainPolicy::default();
         let all = ["a", "b", "c", "d", "e", "f", "g", "h"];
-        course.trained(lesson(&all));
+        policy.trained(lesson(&all));
         let next = lesson(&["a", "b", "c", "d", "e", "f", "g", "h", "i"]);
-        course.changed(next.clone(), &cost(0.01, 0.01));
-        assert!(!course.is_due(&next));
-        course.changed(next.clone(), &cost(0.015, 0.025));
-        assert!(course.is_due(&next));
-        course.trained(next.clone());
-        assert!(!course.is_due(&next));
+        policy.changed(next.clone(), &cost(0.01, 0.01));
+        assert!(!policy.is_due(&next));
+        policy.changed(next.clone(), &cost(0.015, 0.025));
+        assert!(policy.is_due(&next));
+        policy.trained(next.clone());
+        assert!(!policy.is_due(&next));
     }
 
     #[test]
     fn a_lesson_is_learnt_again_once_the_encoder_gives_more() {
-        let mut course = Course::default();
+        let mut policy = RetrainPolicy::default();
         let one = lesson(&["a"]);
-        course.missing(4);
-        course.trained(one.clone());
-        assert!(course.lacks_vectors() && course.is_in_force(&one));
-        assert!(course.gains_vectors(&one, 0));
-        assert!(!course.gains_vectors(&one, 4), "it still fails");
-        assert!(!course.gains_vectors(&lesson(&["b"]), 0));
-        course.missing(0);
-        assert!(!course.lacks_vectors());
+        policy.missing(4);
+        policy.trained(one.clone());
+        assert!(policy.lacks_vectors() && policy.is_in_force(&one));
+        assert!(policy.gains_vectors(&one, 0));
+        assert!(!policy.gains_vectors(&one, 4), "it still fails");
+        assert!(!policy.gains_vectors(&lesson(&["b"]), 0));
+        policy.missing(0);
+        assert!(!policy.lacks_vectors());
     }
 
     #[test]
     fn a_lesson_of_which_nothing_came_is_not_tried_again() {
-        let mut course = Course::default();
-        course.trained(lesson(&["a"]));
-        course.refused(lesson(&["b"]));
-        assert_eq!(course.way(&lesson(&["b"])), Way::Nothing);
-        assert_ne!(course.way(&lesson(&["c"])), Way::Nothing);
-        course.forgotten();
-        assert_eq!(course.way(&lesson(&["b"])), Way::Train);
+        let mut policy = RetrainPolicy::default();
+        policy.trained(lesson(&["a"]));
+        policy.refused(lesson(&["b"]));
+        assert_eq!(policy.strategy(&lesson(&["b"])), Strategy::Nothing);
+        assert_ne!(policy.strategy(&lesson(&["c"])), Strategy::Nothing);
+        policy.forgotten();
+        assert_eq!(policy.strategy(&lesson(&["b"])), Strategy::Train);
     }
 
     #[test]
@@ -382,12 +383,12 @@ mod tests {
 
     #[test]
     fn the_first_model_is_not_held_against_what_served_until_then() {
-        let mut course = Course::default();
+        let mut policy = RetrainPolicy::default();
         let one = lesson(&["a"]);
         let (by_words, first) = (report(&[("a", 500, 480)]), report(&[("a", 500, 300)]));
-        assert_eq!(course.worse(&by_words, &first, &one), None);
-        course.trained(one.clone());
-        assert!(course.worse(&by_words, &first, &one).is_some());
+        assert_eq!(policy.worse(&by_words, &first, &one), None);
+        policy.trained(one.clone());
+        assert!(policy.worse(&by_words, &first, &one).is_some());
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Texts that are encoded and kept in one step: between two of them a stop is
 /// noticed.
-const AT_ONCE: usize = 32;
+const BATCH_SIZE: usize = 32;
 
 /// The registry's encoder and what it has kept.
 pub struct Stored<'a> {
@@ -30,7 +30,7 @@ impl<'a> Stored<'a> {
 
     /// Whether the encoder has to be asked for something to learn this lesson, which may
     /// take long; `background` is what a training asks for beside its lines.
-    pub fn is_to_ask(&self, lesson: &Lesson, background: &[String]) -> bool {
+    pub fn needs_encoding(&self, lesson: &Lesson, background: &[String]) -> bool {
         let lines = lesson.lines.iter().map(|line| line.text.clone());
         let lines: Vec<String> = lines.collect();
         self.embedder.lacks(&lines) || self.embedder.lacks(background)
@@ -45,7 +45,7 @@ impl<'a> Stored<'a> {
 
     fn keep(&self, texts: &[&str]) -> usize {
         let mut missing = 0;
-        for texts in texts.chunks(AT_ONCE) {
+        for texts in texts.chunks(BATCH_SIZE) {
             if self.stop.load(Ordering::Relaxed) {
                 return missing;
             }

@@ -6,7 +6,7 @@
 //! silence; meanwhile, and for as long as learning takes, the model in force goes
 //! on to serve. It is replaced in one step, and only by one that is not worse.
 
-use super::debounce::Bell;
+use super::debounce::Debouncer;
 use super::feedback::{Decided, Feedback, Given, Saying};
 use super::feedback_version::says;
 use super::negative_feedback::rejections;
@@ -87,28 +87,28 @@ impl State {
 /// Learns in the background. Dropping it waits for the thread, which ends at the
 /// next question it has to its judge or encoder.
 pub struct Trainer {
-    room: Arc<Room>,
+    shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// What the thread and the others share.
-pub(super) struct Room {
+pub(super) struct Shared {
     pub(super) registry: Arc<Registry>,
     feedback: Feedback,
     pub(super) router: Router,
-    pub(super) bell: Arc<Bell>,
+    pub(super) debouncer: Arc<Debouncer>,
     /// Operators' files. Whoever changes what people say, these or the feedback, keeps it
     /// locked until that is in force, so that nothing older comes after it.
     taught: Mutex<Arc<[Taught]>>,
     pub(super) learnt: ArcSwapOption<TrainedModel>,
     pub(super) rejections: ArcSwap<Overrides>,
     /// Revision of the directory that they hold for; the greatest number at first.
-    heeded: AtomicU64,
-    pub(super) standing: Mutex<TrainingStatus>,
+    overrides_revision: AtomicU64,
+    pub(super) status: Mutex<TrainingStatus>,
     /// Digest of what people said beside the cards.
     says: ArcSwap<[u8; 32]>,
     /// Changes that are taken up.
-    heard: AtomicU64,
+    changes_seen: AtomicU64,
 }
 
 impl Trainer {
@@ -122,10 +122,10 @@ impl Trainer {
         router: Router,
     ) -> std::io::Result<Self> {
         let mut trainer = Self::idle(registry, feedback, router);
-        let room = Arc::clone(&trainer.room);
+        let shared = Arc::clone(&trainer.shared);
         let thread = std::thread::Builder::new()
             .name("teacher".to_owned())
-            .spawn(move || teach(&room))?;
+            .spawn(move || run(&shared))?;
         trainer.thread = Some(thread);
         Ok(trainer)
     }
@@ -133,29 +133,32 @@ impl Trainer {
     /// Takes up what is known now: call it once a mesh knows its cards, so that none
     /// is learnt without the others. What people said before is in force when it returns.
     pub fn begin(&self) {
-        self.room.changed(&self.room.taught.lock());
+        self.shared.changed(&self.shared.taught.lock());
     }
 
     /// One that takes in what is said and learns nothing from it: where search is
     /// to decide alone.
     pub fn idle(registry: Arc<Registry>, feedback: Feedback, router: Router) -> Self {
-        let bell = Arc::new(Bell::default());
-        let ringing = Arc::clone(&bell);
-        registry.on_change(Box::new(move || ringing.ring()));
-        let room = Arc::new(Room {
+        let debouncer = Arc::new(Debouncer::default());
+        let notifier = Arc::clone(&debouncer);
+        registry.on_change(Box::new(move || notifier.notify()));
+        let shared = Arc::new(Shared {
             registry,
             feedback,
             router,
-            bell,
+            debouncer,
             taught: Mutex::new(Arc::new([])),
             learnt: ArcSwapOption::empty(),
             rejections: ArcSwap::default(),
-            heeded: AtomicU64::new(u64::MAX),
-            standing: Mutex::default(),
+            overrides_revision: AtomicU64::new(u64::MAX),
+            status: Mutex::default(),
             says: ArcSwap::default(),
-            heard: AtomicU64::new(0),
+            changes_seen: AtomicU64::new(0),
         });
-        Self { room, thread: None }
+        Self {
+            shared,
+            thread: None,
+        }
     }
 
     /// One that learns nothing more than what is given: where a model is to be tried
@@ -167,19 +170,19 @@ impl Trainer {
         learnt: TrainedModel,
     ) -> Self {
         let trainer = Self::idle(registry, feedback, router);
-        trainer.room.learnt.store(Some(Arc::new(learnt)));
+        trainer.shared.learnt.store(Some(Arc::new(learnt)));
         trainer
     }
 
     /// Leaves agents out for words that somebody refuted: where nobody learns, so that
     /// a trial leads as the mesh does.
     pub fn reject(&self, rejections: Overrides) {
-        self.room.rejections.store(Arc::new(rejections));
+        self.shared.rejections.store(Arc::new(rejections));
     }
 
     /// Where the learning stands.
     pub fn standing(&self) -> TrainingStatus {
-        self.room.standing.lock().clone()
+        self.shared.status.lock().clone()
     }
 
     /// How good the model in force is.
@@ -189,16 +192,16 @@ impl Trainer {
 
     /// Takes the operators' files in place of those before.
     pub fn teach(&self, files: Vec<Taught>) {
-        let mut taught = self.room.taught.lock();
+        let mut taught = self.shared.taught.lock();
         if **taught != *files {
             *taught = files.into();
-            self.room.changed(&taught);
+            self.shared.changed(&taught);
         }
     }
 
     /// Keeps a decision at hand, for feedback on it.
     pub fn decided(&self, event: &str, decided: Decided) {
-        self.room.feedback.decided(event, decided);
+        self.shared.feedback.decided(event, decided);
     }
 
     /// Takes feedback in; see [`Feedback::give`]. Blocks.
@@ -206,14 +209,14 @@ impl Trainer {
     /// # Errors
     /// See there.
     pub fn give(&self, saying: &Saying<'_>, draft: FeedbackDraft) -> Result<Given, Failure> {
-        let directory = self.room.registry.directory();
+        let directory = self.shared.registry.directory();
         let has_skill = |agent: &str, skill: &str| {
             let agent = directory.agent(agent);
             agent.is_some_and(|agent| agent.card.skills.iter().any(|known| known.id == skill))
         };
-        let taught = self.room.taught.lock();
-        let given = self.room.feedback.give(saying, draft, has_skill)?;
-        self.room.changed(&taught);
+        let taught = self.shared.taught.lock();
+        let given = self.shared.feedback.give(saying, draft, has_skill)?;
+        self.shared.changed(&taught);
         Ok(given)
     }
 
@@ -222,21 +225,21 @@ impl Trainer {
     /// # Errors
     /// See there.
     pub fn undo(&self, id: &str) -> Result<Given, Failure> {
-        let taught = self.room.taught.lock();
-        let gone = self.room.feedback.undo(id)?;
-        self.room.changed(&taught);
+        let taught = self.shared.taught.lock();
+        let gone = self.shared.feedback.undo(id)?;
+        self.shared.changed(&taught);
         Ok(gone)
     }
 
     /// All feedback, oldest first.
     pub fn feedback(&self) -> Vec<Given> {
-        self.room.feedback.all()
+        self.shared.feedback.all()
     }
 }
 
 impl Drop for Trainer {
     fn drop(&mut self) {
-        self.room.bell.stop();
+        self.shared.debouncer.stop();
         if let Some(thread) = self.thread.take() {
             // A panic in it was logged when it happened.
             let _ = thread.join();
@@ -244,7 +247,7 @@ impl Drop for Trainer {
     }
 }
 
-fn teach(room: &Room) {
+fn run(shared: &Shared) {
     // Elsewhere than on Linux it would be that of the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
@@ -254,28 +257,28 @@ fn teach(room: &Room) {
         Ok(table) => table,
         Err(error) => {
             tracing::error!(code = error.code(), %error, "nothing is learnt from the cards");
-            return room.stand(State::Failed, Some(error.to_string()));
+            return shared.set_state(State::Failed, Some(error.to_string()));
         }
     };
-    let mut training = Training::new(room, table);
-    let mut heard = 0;
-    while let Some(changes) = room.bell.wait(heard) {
-        heard = changes;
+    let mut training = Training::new(shared, table);
+    let mut changes_seen = 0;
+    while let Some(changes) = shared.debouncer.wait(changes_seen) {
+        changes_seen = changes;
         let learning = std::panic::catch_unwind(AssertUnwindSafe(|| training.learn()));
         if learning.is_err() {
             training.fail("learning broke off", "learn-panicked");
         }
-        room.heard.store(heard, Ordering::Release);
+        shared.changes_seen.store(changes_seen, Ordering::Release);
     }
 }
 
-impl Room {
+impl Shared {
     /// Everything that is known now, to be learnt from.
     pub(super) fn known(&self) -> (Arc<Directory>, Arc<[Taught]>, Vec<Given>) {
         let taught = self.taught.lock();
         let directory = self.registry.directory();
-        if self.heeded.load(Ordering::Relaxed) != directory.revision {
-            self.heed(&directory, &taught);
+        if self.overrides_revision.load(Ordering::Relaxed) != directory.revision {
+            self.refresh_overrides(&directory, &taught);
         }
         (directory, Arc::clone(&taught), self.feedback.all())
     }
@@ -283,30 +286,31 @@ impl Room {
     /// People said something else: it is in force now, and learnt when the thread is free.
     fn changed(&self, taught: &[Taught]) {
         // First, so that nobody who sees the new digest takes the old model for settled.
-        self.bell.ring();
-        self.heed(&self.registry.directory(), taught);
+        self.debouncer.notify();
+        self.refresh_overrides(&self.registry.directory(), taught);
     }
 
     /// Puts in force what people say, as far as no model has to learn it. `taught` is locked.
-    fn heed(&self, directory: &Directory, taught: &[Taught]) {
+    fn refresh_overrides(&self, directory: &Directory, taught: &[Taught]) {
         let given = self.feedback.all();
         self.says.store(Arc::new(says(taught, &given)));
         let rejections = rejections(directory, taught, &given);
         self.rejections.store(Arc::new(rejections));
-        self.heeded.store(directory.revision, Ordering::Relaxed);
+        self.overrides_revision
+            .store(directory.revision, Ordering::Relaxed);
     }
 
-    pub(super) fn stand(&self, state: State, problem: Option<String>) {
-        let mut standing = self.standing.lock();
-        standing.state = state;
-        standing.problem = problem;
-        standing.progress = None;
+    pub(super) fn set_state(&self, state: State, problem: Option<String>) {
+        let mut status = self.status.lock();
+        status.state = state;
+        status.problem = problem;
+        status.progress = None;
     }
 }
 
-impl Progress for Room {
+impl Progress for Shared {
     fn at(&self, done: usize, of: usize) {
-        self.standing.lock().progress = Some((done, of));
+        self.status.lock().progress = Some((done, of));
     }
 }
 
@@ -314,23 +318,23 @@ impl ModelSource for Trainer {
     /// The model in force; none until the first is learnt, and where there are
     /// too many routes.
     fn learnt(&self) -> Option<Arc<TrainedModel>> {
-        self.room.learnt.load_full()
+        self.shared.learnt.load_full()
     }
 
     /// Which agents are left out for which words; in force as soon as that is said,
     /// whatever becomes of the model.
     fn rejections(&self) -> Arc<Overrides> {
-        self.room.rejections.load_full()
+        self.shared.rejections.load_full()
     }
 
     /// Digest of what people said beside the cards, operators' examples and feedback,
     /// as far as it is taken up.
     fn says(&self) -> Arc<[u8; 32]> {
-        self.room.says.load_full()
+        self.shared.says.load_full()
     }
 
     /// Whether everything that has changed so far is taken up.
     fn is_settled(&self) -> bool {
-        self.room.heard.load(Ordering::Acquire) == self.room.bell.changes()
+        self.shared.changes_seen.load(Ordering::Acquire) == self.shared.debouncer.changes()
     }
 }

@@ -4,9 +4,9 @@
 use super::difference::added;
 use super::judge::{RouterJudge, judged};
 use super::operator_examples::Unknown;
-use super::retrain_policy::{Course, Way, keeps};
+use super::retrain_policy::{RetrainPolicy, Strategy, keeps};
 use super::sentences::Stored;
-use super::trainer::{Room, State};
+use super::trainer::{Shared, State};
 use super::training_set::{Lessons, lessons};
 use kgents_directory::Directory;
 use kgents_engine::LoadModelError;
@@ -24,39 +24,37 @@ const SURE: f32 = 0.8;
 /// From here on a line that is gone counts as one that another agent would take.
 const LIKELY: f32 = 0.5;
 /// Most of these that are looked at, from all over the change.
-const LOOKED_AT: usize = 50;
+const SAMPLE_MAX: usize = 50;
 /// One in so many may be missed: descriptions are lines too, and no questions.
 const ONE_IN: usize = 5;
 
 /// Whether something holds of nearly all of these agents with their lines.
 fn nearly_all(lines: &[(&str, &str)], holds: impl Fn(&str, &str) -> bool) -> bool {
-    let every = lines.len().div_ceil(LOOKED_AT).max(1);
-    let looked_at = lines.iter().step_by(every);
-    let missed = looked_at
-        .clone()
-        .filter(|(agent, text)| !holds(agent, text));
-    missed.count() * ONE_IN <= looked_at.count()
+    let every = lines.len().div_ceil(SAMPLE_MAX).max(1);
+    let sample = lines.iter().step_by(every);
+    let missed = sample.clone().filter(|(agent, text)| !holds(agent, text));
+    missed.count() * ONE_IN <= sample.count()
 }
 
 /// What the thread works with.
 pub(super) struct Training<'a> {
-    room: &'a Room,
+    shared: &'a Shared,
     table: Arc<Table>,
-    course: Course,
+    policy: RetrainPolicy,
     /// Files of which it is said already that they name what is not there.
-    said: HashSet<Unknown>,
+    warned: HashSet<Unknown>,
     number: u64,
     /// The model in use with its training state, which an incremental update continues from.
     current: Option<Arc<Model>>,
 }
 
 impl<'a> Training<'a> {
-    pub(super) fn new(room: &'a Room, table: Arc<Table>) -> Self {
+    pub(super) fn new(shared: &'a Shared, table: Arc<Table>) -> Self {
         Self {
-            room,
+            shared,
             table,
-            course: Course::default(),
-            said: HashSet::new(),
+            policy: RetrainPolicy::default(),
+            warned: HashSet::new(),
             number: 0,
             current: None,
         }
@@ -64,9 +62,9 @@ impl<'a> Training<'a> {
 
     /// Takes up everything that is known now.
     pub(super) fn learn(&mut self) {
-        let room = self.room;
-        let (directory, taught, given) = room.known();
-        let rejections = room.rejections.load_full();
+        let shared = self.shared;
+        let (directory, taught, given) = shared.known();
+        let rejections = shared.rejections.load_full();
         let routes: usize = directory
             .agents()
             .map(|agent| agent.card.skills.len())
@@ -80,22 +78,22 @@ impl<'a> Training<'a> {
             return;
         }
         let Lessons { lesson, unknown } = lessons(&directory, &taught, &given, &rejections);
-        self.say(unknown);
+        self.warn_unknown(unknown);
         if lesson.routes.is_empty() {
             return self.nothing();
         }
-        let mut way = self.course.way(&lesson);
-        if way == Way::Nothing && !self.course.lacks_vectors() {
+        let mut strategy = self.policy.strategy(&lesson);
+        if strategy == Strategy::Nothing && !self.policy.lacks_vectors() {
             return self.unchanged(&directory, &lesson);
         }
-        let embedder = room.registry.embedder();
-        let sentences = Stored::of(embedder, room.bell.stopped());
-        if way == Way::Train
-            && room.learnt.load().is_none()
+        let embedder = shared.registry.embedder();
+        let sentences = Stored::of(embedder, shared.debouncer.stopped());
+        if strategy == Strategy::Train
+            && shared.learnt.load().is_none()
             && let Some(sentences) = &sentences
-            && sentences.is_to_ask(&lesson, Model::background(&self.table))
+            && sentences.needs_encoding(&lesson, Model::background(&self.table))
         {
-            self.begin_by_words(&directory, &lesson);
+            self.train_without_encoder(&directory, &lesson);
         }
         let missing = match &sentences {
             Some(sentences) => sentences.prepare(&lesson),
@@ -103,40 +101,40 @@ impl<'a> Training<'a> {
             None if embedder.is_there() => lesson.lines.len(),
             None => 0,
         };
-        if way == Way::Nothing {
-            if !self.course.gains_vectors(&lesson, missing) {
+        if strategy == Strategy::Nothing {
+            if !self.policy.gains_vectors(&lesson, missing) {
                 return self.unchanged(&directory, &lesson);
             }
-            way = Way::Train;
+            strategy = Strategy::Train;
         }
-        room.standing.lock().state = State::Learning;
-        self.course.missing(missing);
+        shared.status.lock().state = State::Learning;
+        self.policy.missing(missing);
         let sentences = sentences.as_ref().map(|stored| stored as &dyn Sentences);
-        if way == Way::Change && self.change(&directory, &lesson, sentences) {
-            if !self.course.is_due(&lesson) {
+        if strategy == Strategy::Change && self.change(&directory, &lesson, sentences) {
+            if !self.policy.is_due(&lesson) {
                 return;
             }
-            room.standing.lock().state = State::Learning;
+            shared.status.lock().state = State::Learning;
         }
         self.train(&directory, lesson, sentences);
     }
 
     /// There is nobody to lead anybody to.
     fn nothing(&mut self) {
-        self.course.forgotten();
-        self.room.learnt.store(None);
-        self.room.stand(State::Waiting, None);
+        self.policy.forgotten();
+        self.shared.learnt.store(None);
+        self.shared.set_state(State::Waiting, None);
     }
 
     /// The lesson is in force, perhaps after another one that was refused.
     fn unchanged(&self, directory: &Directory, lesson: &Lesson) {
-        if !self.course.is_in_force(lesson) {
+        if !self.policy.is_in_force(lesson) {
             return;
         }
-        if let Some(learnt) = self.room.learnt.load_full() {
+        if let Some(learnt) = self.shared.learnt.load_full() {
             learnt.revision.store(directory.revision, Ordering::Relaxed);
         }
-        self.room.stand(State::Learnt, None);
+        self.shared.set_state(State::Learnt, None);
     }
 
     /// Changes the model in force; false when it takes a training in full. Until that
@@ -147,25 +145,25 @@ impl<'a> Training<'a> {
         lesson: &Lesson,
         sentences: Option<&dyn Sentences>,
     ) -> bool {
-        let Some(old) = self.room.learnt.load_full() else {
+        let Some(old) = self.shared.learnt.load_full() else {
             return false;
         };
         let Some(current) = self.current.clone() else {
             return false;
         };
         let began = Instant::now();
-        let judge = RouterJudge::until(&self.room.router, self.room.bell.stopped());
+        let judge = RouterJudge::until(&self.shared.router, self.shared.debouncer.stopped());
         match current.change(lesson.clone(), sentences, &judge) {
             Ok(model) if keeps(model.report()) => {
                 let report = model.report().clone();
                 let base = Arc::clone(&old.base);
-                if !self.put_in_force(directory, model, base, began) {
+                if !self.activate(directory, model, base, began) {
                     return false;
                 }
-                self.course.changed(lesson.clone(), &report);
+                self.policy.changed(lesson.clone(), &report);
                 let is_enough = self.is_enough(current.lesson(), lesson, sentences);
                 if is_enough {
-                    self.room.stand(State::Learnt, None);
+                    self.shared.set_state(State::Learnt, None);
                 }
                 is_enough
             }
@@ -189,7 +187,7 @@ impl<'a> Training<'a> {
     /// a skill was known by. So it does not where new lines are not surely led to their agent,
     /// nor where lines are gone that a neighbour would take: that one has learnt to keep off them.
     fn is_enough(&self, before: &Lesson, now: &Lesson, sentences: Option<&dyn Sentences>) -> bool {
-        let Some(learnt) = self.room.learnt.load_full() else {
+        let Some(learnt) = self.shared.learnt.load_full() else {
             return false;
         };
         let tables = &learnt.model.tables;
@@ -209,13 +207,13 @@ impl<'a> Training<'a> {
 
     /// Puts a model in force that knows a lesson by words alone, until the one with
     /// sentences is there: an encoder that stalls must not leave the mesh without any.
-    fn begin_by_words(&mut self, directory: &Directory, lesson: &Lesson) {
+    fn train_without_encoder(&mut self, directory: &Directory, lesson: &Lesson) {
         let began = Instant::now();
-        self.room.standing.lock().state = State::Learning;
+        self.shared.status.lock().state = State::Learning;
         // What is wrong with the lesson is said of the training that follows.
         if let Ok(model) = self.train_with(lesson, None) {
             let base = model.report().version.as_str().into();
-            self.put_in_force(directory, model, base, began);
+            self.activate(directory, model, base, began);
         }
     }
 
@@ -232,28 +230,28 @@ impl<'a> Training<'a> {
         let model = match model {
             Ok(model) => model,
             Err(error @ Error::TooLarge { .. }) => return self.too_large(&error),
-            Err(_) if self.room.bell.stopped().load(Ordering::Relaxed) => return,
+            Err(_) if self.shared.debouncer.stopped().load(Ordering::Relaxed) => return,
             Err(error) => {
                 self.fail(&error.to_string(), error.code());
-                return self.course.refused(lesson);
+                return self.policy.refused(lesson);
             }
         };
-        let old = self.room.learnt.load_full();
+        let old = self.shared.learnt.load_full();
         let worse = old.and_then(|old| {
             let (before, after) = (&old.model.report, model.report());
-            self.course.worse(before, after, &lesson)
+            self.policy.worse(before, after, &lesson)
         });
         if let Some(worse) = worse {
             tracing::warn!("{worse}");
-            self.room.stand(State::Kept, Some(worse.to_string()));
-            return self.course.refused(lesson);
+            self.shared.set_state(State::Kept, Some(worse.to_string()));
+            return self.policy.refused(lesson);
         }
         let base = model.report().version.as_str().into();
-        if self.put_in_force(directory, model, base, began) {
-            self.course.trained(lesson);
-            self.room.stand(State::Learnt, None);
+        if self.activate(directory, model, base, began) {
+            self.policy.trained(lesson);
+            self.shared.set_state(State::Learnt, None);
         } else {
-            self.course.refused(lesson);
+            self.policy.refused(lesson);
         }
     }
 
@@ -262,21 +260,21 @@ impl<'a> Training<'a> {
         lesson: &Lesson,
         sentences: Option<&dyn Sentences>,
     ) -> Result<Model, Error> {
-        let judge = RouterJudge::until(&self.room.router, self.room.bell.stopped());
+        let judge = RouterJudge::until(&self.shared.router, self.shared.debouncer.stopped());
         let table = Arc::clone(&self.table);
-        Model::train(lesson.clone(), table, sentences, &judge, self.room)
+        Model::train(lesson.clone(), table, sentences, &judge, self.shared)
     }
 
     /// Replaces the model in force in one step; false when the decider did not
     /// take it.
-    fn put_in_force(
+    fn activate(
         &mut self,
         directory: &Directory,
         model: Model,
         base: Arc<str>,
         began: Instant,
     ) -> bool {
-        let router = match load(&self.room.router, model.tables()) {
+        let router = match load(&self.shared.router, model.tables()) {
             Ok(router) => router,
             Err(error) => {
                 self.not_loaded(&error);
@@ -303,7 +301,7 @@ impl<'a> Training<'a> {
             base,
             took,
         );
-        self.room.learnt.store(Some(Arc::new(learnt)));
+        self.shared.learnt.store(Some(Arc::new(learnt)));
         true
     }
 
@@ -318,27 +316,29 @@ impl<'a> Training<'a> {
             problem,
             "nothing new is learnt; what was in force stays"
         );
-        self.room.stand(State::Failed, Some(problem.to_owned()));
+        self.shared
+            .set_state(State::Failed, Some(problem.to_owned()));
     }
 
     /// No model for so many: said once, until there are fewer.
     fn too_large(&mut self, error: &Error) {
-        if self.room.standing.lock().state != State::TooLarge {
+        if self.shared.status.lock().state != State::TooLarge {
             tracing::warn!(code = error.code(), "{error}");
         }
-        self.course.forgotten();
-        self.room.learnt.store(None);
-        self.room.stand(State::TooLarge, Some(error.to_string()));
+        self.policy.forgotten();
+        self.shared.learnt.store(None);
+        self.shared
+            .set_state(State::TooLarge, Some(error.to_string()));
     }
 
     /// Says once of each file that it names what is not there.
-    fn say(&mut self, unknown: Vec<Unknown>) {
+    fn warn_unknown(&mut self, unknown: Vec<Unknown>) {
         for one in &unknown {
-            if !self.said.contains(one) {
+            if !self.warned.contains(one) {
                 tracing::warn!("{one}");
             }
         }
-        self.said = unknown.iter().cloned().collect();
-        self.room.standing.lock().unknown = unknown;
+        self.warned = unknown.iter().cloned().collect();
+        self.shared.status.lock().unknown = unknown;
     }
 }

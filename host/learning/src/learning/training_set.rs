@@ -7,8 +7,8 @@
 //!
 //! An example that was refuted is none, on whichever card it stands.
 
-use super::author_weights::{AUTHOR_LINES_MAX, Author, Said, bounded};
-use super::conflicting_examples::{Heard, Party, find_disputes};
+use super::author_weights::{AUTHOR_LINES_MAX, Author, AuthoredLine, bounded};
+use super::conflicting_examples::{AgentLines, RouteLines, find_conflicts};
 use super::feedback::Given;
 use super::operator_examples::{Taught, Unknown};
 use kgents_a2a::card::Skill;
@@ -40,7 +40,7 @@ pub fn lessons(
     given: &[Given],
     rejections: &Overrides,
 ) -> Lessons {
-    made(directory, taught, given, rejections, None)
+    build_training_set(directory, taught, given, rejections, None)
 }
 
 /// Makes a lesson of cards that an operator made to learn from: all their examples count.
@@ -54,7 +54,7 @@ pub fn lessons_of_set(
     let skills = || directory.agents().flat_map(|agent| &agent.card.skills);
     let examples: usize = skills().map(|skill| skill.examples.len()).sum();
     let lines_max = lines_of_each(skills().count(), examples);
-    made(directory, taught, given, rejections, Some(lines_max))
+    build_training_set(directory, taught, given, rejections, Some(lines_max))
 }
 
 /// How many examples of each route count so that a model takes them all.
@@ -68,7 +68,7 @@ fn lines_of_each(routes: usize, examples: usize) -> usize {
 
 /// `of_set`: how many lines of one author count in one route of a set to learn from; none
 /// of cards that anybody may have written.
-fn made(
+fn build_training_set(
     directory: &Directory,
     taught: &[Taught],
     given: &[Given],
@@ -76,127 +76,132 @@ fn made(
     of_set: Option<usize>,
 ) -> Lessons {
     let mut made = Lessons::default();
-    let mut school = School::of(directory);
+    let mut builder = TrainingSetBuilder::of(directory);
     for file in taught {
-        if let Err(unknown) = school.file(file) {
+        if let Err(unknown) = builder.file(file) {
             made.unknown.push(unknown);
         }
     }
     let mut given: Vec<&Given> = given.iter().collect();
     given.sort_by_key(|given| (given.when_ms, given.id.as_str()));
     for given in given {
-        school.feedback(given);
+        builder.feedback(given);
     }
-    made.lesson = school.lesson(rejections, of_set);
+    made.lesson = builder.lesson(rejections, of_set);
     made
 }
 
 /// All agents with the lines of their routes.
-struct School<'a> {
-    pupils: Vec<Pupil<'a>>,
+struct TrainingSetBuilder<'a> {
+    entries: Vec<AgentRoutes<'a>>,
     by_name: HashMap<&'a str, usize>,
 }
 
 /// An agent.
-struct Pupil<'a> {
+struct AgentRoutes<'a> {
     agent: &'a Arc<Agent>,
-    classes: Vec<Class<'a>>,
+    classes: Vec<RouteExamples<'a>>,
 }
 
 /// A route: a skill, or an agent that tells of none.
-struct Class<'a> {
+struct RouteExamples<'a> {
     skill: Option<&'a Skill>,
-    lines: Vec<Said>,
+    lines: Vec<AuthoredLine>,
     seen: HashSet<String>,
 }
 
-impl<'a> School<'a> {
+impl<'a> TrainingSetBuilder<'a> {
     fn of(directory: &'a Directory) -> Self {
-        let pupils: Vec<Pupil<'a>> = directory.agents().map(Pupil::of).collect();
-        let by_name = pupils
+        let entries: Vec<AgentRoutes<'a>> = directory.agents().map(AgentRoutes::of).collect();
+        let by_name = entries
             .iter()
             .enumerate()
-            .map(|(place, pupil)| (pupil.agent.name.as_str(), place))
+            .map(|(place, entry)| (entry.agent.name.as_str(), place))
             .collect();
-        Self { pupils, by_name }
+        Self { entries, by_name }
     }
 
-    fn pupil(&mut self, name: &str) -> Option<&mut Pupil<'a>> {
+    fn entry(&mut self, name: &str) -> Option<&mut AgentRoutes<'a>> {
         let place = *self.by_name.get(name)?;
-        self.pupils.get_mut(place)
+        self.entries.get_mut(place)
     }
 
     fn file(&mut self, taught: &Taught) -> Result<(), Unknown> {
         let (file, agent) = (taught.file.clone(), taught.agent.clone());
-        let Some(pupil) = self.pupil(&taught.agent) else {
+        let Some(entry) = self.entry(&taught.agent) else {
             return Err(Unknown::Agent { file, agent });
         };
         let skill = taught.skill.as_deref();
         if let Some(skill) = skill
-            && !pupil.has(skill)
+            && !entry.has(skill)
         {
             let skill = skill.to_owned();
             return Err(Unknown::Skill { file, agent, skill });
         }
         let author = Author::File(taught.file.as_str().into());
         for text in &taught.examples {
-            pupil.say(&author, skill, text);
+            entry.add_line(&author, skill, text);
         }
         Ok(())
     }
 
     fn feedback(&mut self, given: &Given) {
-        let Some(pupil) = given.taught_to().and_then(|name| self.pupil(name)) else {
+        let Some(entry) = given.taught_to().and_then(|name| self.entry(name)) else {
             return;
         };
         // The skill may be gone since.
-        let skill = given.skill.as_deref().filter(|skill| pupil.has(skill));
+        let skill = given.skill.as_deref().filter(|skill| entry.has(skill));
         let author = Author::Caller(given.who.as_str().into());
-        pupil.say(&author, skill, &given.text);
+        entry.add_line(&author, skill, &given.text);
     }
 
     /// Leaves out the lines that were refuted.
     fn forget(&mut self, rejections: &Overrides) {
-        for pupil in &mut self.pupils {
-            let agent = pupil.agent;
-            for class in &mut pupil.classes {
-                let is_left = |said: &Said| !rejections.rejects(&said.normal, &agent.name);
+        for entry in &mut self.entries {
+            let agent = entry.agent;
+            for class in &mut entry.classes {
+                let is_left =
+                    |example: &AuthoredLine| !rejections.rejects(&example.normal, &agent.name);
                 class.lines.retain(is_left);
             }
         }
     }
 
     /// What callers and cards say against others' cards and files.
-    fn find_disputes(&mut self, is_set: bool) {
-        let mut parties: Vec<Party<'_>> = Vec::with_capacity(self.pupils.len());
-        for pupil in &mut self.pupils {
-            let agent = pupil.agent;
-            let routes = pupil.classes.iter_mut().map(|class| Heard {
+    fn find_conflicts(&mut self, is_set: bool) {
+        let mut parties: Vec<AgentLines<'_>> = Vec::with_capacity(self.entries.len());
+        for entry in &mut self.entries {
+            let agent = entry.agent;
+            let routes = entry.classes.iter_mut().map(|class| RouteLines {
                 about: description(agent, class.skill),
                 lines: &mut class.lines,
             });
-            parties.push(Party {
+            parties.push(AgentLines {
                 is_own: agent.is_builtin(),
                 routes: routes.collect(),
             });
         }
-        find_disputes(&mut parties, is_set);
+        find_conflicts(&mut parties, is_set);
     }
 
     fn lesson(mut self, rejections: &Overrides, of_set: Option<usize>) -> Lesson {
         self.forget(rejections);
-        self.find_disputes(of_set.is_some());
+        self.find_conflicts(of_set.is_some());
         let lines_max = of_set.unwrap_or(AUTHOR_LINES_MAX);
         let mut lesson = Lesson::default();
-        for pupil in self.pupils {
-            let agent = pupil.agent;
-            for class in pupil.classes {
+        for entry in self.entries {
+            let agent = entry.agent;
+            for class in entry.classes {
                 if class.skill.is_none() && class.lines.is_empty() {
                     continue;
                 }
                 let route = u32::try_from(lesson.routes.len()).unwrap_or(u32::MAX);
                 let lines = bounded(&class.lines, lines_max);
-                let hushed = class.lines.iter().filter(|said| said.is_hushed).count();
+                let suppressed = class
+                    .lines
+                    .iter()
+                    .filter(|example| example.is_suppressed)
+                    .count();
                 lesson.routes.push(Route {
                     agent: agent.name.clone(),
                     cluster: agent.cluster.to_string(),
@@ -209,9 +214,10 @@ impl<'a> School<'a> {
                         .map_or(&agent.card.name, |skill| &skill.name)
                         .clone(),
                     // Else the search put it forward, by the very examples that do not count.
-                    is_taught: lines.len() + hushed >= EXAMPLES_TAUGHT,
+                    is_taught: lines.len() + suppressed >= EXAMPLES_TAUGHT,
                 });
-                let is_document = |said: &&Said| !said.author.is_caller() && !said.is_hushed;
+                let is_document =
+                    |example: &&AuthoredLine| !example.author.is_caller() && !example.is_suppressed;
                 let documented = class.lines.iter().filter(is_document);
                 let description = (documented.count() < EXAMPLES_ENOUGH)
                     .then(|| (description(agent, class.skill), 1.0))
@@ -228,7 +234,7 @@ impl<'a> School<'a> {
     }
 }
 
-impl<'a> Pupil<'a> {
+impl<'a> AgentRoutes<'a> {
     fn of(agent: &'a Arc<Agent>) -> Self {
         let source = match &agent.origin {
             Origin::Own => "own",
@@ -236,15 +242,15 @@ impl<'a> Pupil<'a> {
         };
         let author = Author::Card(source.into());
         let class = |skill: &'a Skill| {
-            let mut class = Class::of(Some(skill));
+            let mut class = RouteExamples::of(Some(skill));
             for text in &skill.examples {
-                class.say(&author, text);
+                class.add_line(&author, text);
             }
             class
         };
-        let mut classes: Vec<Class<'a>> = agent.card.skills.iter().map(class).collect();
+        let mut classes: Vec<RouteExamples<'a>> = agent.card.skills.iter().map(class).collect();
         if classes.is_empty() {
-            classes.push(Class::of(None));
+            classes.push(RouteExamples::of(None));
         }
         Self { agent, classes }
     }
@@ -254,7 +260,7 @@ impl<'a> Pupil<'a> {
     }
 
     /// Takes a line into the class of a skill, or into the one it fits best.
-    fn say(&mut self, author: &Author, skill: Option<&str>, text: &str) {
+    fn add_line(&mut self, author: &Author, skill: Option<&str>, text: &str) {
         let place = match skill {
             Some(id) => self
                 .agent
@@ -265,7 +271,7 @@ impl<'a> Pupil<'a> {
             None => Some(self.nearest(text)),
         };
         if let Some(class) = place.and_then(|place| self.classes.get_mut(place)) {
-            class.say(author, text);
+            class.add_line(author, text);
         }
     }
 
@@ -302,7 +308,7 @@ impl<'a> Pupil<'a> {
     }
 }
 
-impl<'a> Class<'a> {
+impl<'a> RouteExamples<'a> {
     fn of(skill: Option<&'a Skill>) -> Self {
         Self {
             skill,
@@ -312,13 +318,13 @@ impl<'a> Class<'a> {
     }
 
     /// The same words are one line, whoever says them.
-    fn say(&mut self, author: &Author, text: &str) {
+    fn add_line(&mut self, author: &Author, text: &str) {
         let normal = normalise(text);
         if normal.is_empty() || !self.seen.insert(normal.clone()) {
             return;
         }
         self.lines
-            .push(Said::new(author, clip(text.trim()), normal));
+            .push(AuthoredLine::new(author, clip(text.trim()), normal));
     }
 
     fn words(&self) -> impl Iterator<Item = String> {
@@ -359,7 +365,7 @@ fn description(agent: &Agent, skill: Option<&Skill>) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::author_weights::AUTHOR_WEIGHT_MAX;
-    use super::super::difference::{share_changed, taken_back};
+    use super::super::difference::{removed_lines, share_changed};
     use super::super::negative_feedback::rejections;
     use super::*;
     use kgents_a2a::card::Card;
@@ -414,7 +420,7 @@ mod tests {
         (0..count).map(|n| format!("{word} {n}")).collect()
     }
 
-    fn said(who: &str, when_ms: u64, verdict: Verdict, agent: &str, text: &str) -> Given {
+    fn example(who: &str, when_ms: u64, verdict: Verdict, agent: &str, text: &str) -> Given {
         Given {
             id: format!("e{when_ms}"),
             decision: "d".into(),
@@ -462,7 +468,7 @@ mod tests {
     fn the_same_words_count_once_however_often_and_by_whom_they_are_said() {
         let examples = ["Say hello", "say  HELLO!", "?!"].map(str::to_owned);
         let (_dir, directory) = directory(&[("a", &[skill("s", "x", &examples)])]);
-        let given = [said("eve", 1, Verdict::Right, "a", "say hello")];
+        let given = [example("eve", 1, Verdict::Right, "a", "say hello")];
         let lesson = lessons(&directory, &[], &given).lesson;
         assert_eq!(
             lines(&lesson, "a", "s"),
@@ -484,7 +490,7 @@ mod tests {
     #[test]
     fn a_flood_of_one_caller_weighs_no_more_than_the_card_and_the_newest_count() {
         let flood: Vec<Given> = (0..1_000)
-            .map(|n| said("eve", n, Verdict::Right, "a", &format!("flood {n}")))
+            .map(|n| example("eve", n, Verdict::Right, "a", &format!("flood {n}")))
             .collect();
         for (examples, most) in [(0, 5.0), (5, 5.0), (12, 12.0), (50, 20.0)] {
             let skills = [skill("s", "x", &texts(examples, "greet"))];
@@ -537,7 +543,7 @@ mod tests {
         let (_dir, directory) = directory(cards);
         let flood = |who: &str, count: u64| -> Vec<Given> {
             let text = |n| format!("will it rain tomorrow at {n}");
-            let given = |n| said(who, n, Verdict::Right, "bank", &text(n));
+            let given = |n| example(who, n, Verdict::Right, "bank", &text(n));
             (0..count).map(given).collect()
         };
         for count in [1, 2, 150] {
@@ -546,8 +552,8 @@ mod tests {
             assert_eq!((lines, weight), (1, 1.0), "{count}");
         }
         let own = [
-            said("eve", 1, Verdict::Right, "weather", "will it rain today"),
-            said("eve", 2, Verdict::Right, "weather", "will it rain tonight"),
+            example("eve", 1, Verdict::Right, "weather", "will it rain today"),
+            example("eve", 2, Verdict::Right, "weather", "will it rain tonight"),
         ];
         let lesson = lessons(&directory, &[], &own).lesson;
         assert_eq!(weighed(&lesson, "weather", "will it rain to").1, 3.0);
@@ -821,7 +827,7 @@ mod tests {
     #[test]
     fn an_example_that_was_refuted_is_none_even_on_a_card() {
         let (_dir, directory) = directory(&[("a", &[skill("s", "x", &texts(3, "greet"))])]);
-        let given = [said("ada", 1, Verdict::Wrong, "a", "Greet 1!")];
+        let given = [example("ada", 1, Verdict::Wrong, "a", "Greet 1!")];
         let made = lessons(&directory, &[], &given);
         let left = lines(&made.lesson, "a", "s");
         assert!(left.iter().all(|(text, _)| *text != "greet 1"), "{left:?}");
@@ -831,7 +837,7 @@ mod tests {
     fn who_refutes_most_of_a_card_refutes_none_of_it() {
         let (_dir, directory) = directory(&[("a", &[skill("s", "x", &texts(8, "greet"))])]);
         let flood = |count| -> Vec<Given> {
-            let wrong = |n| said("eve", n, Verdict::Wrong, "a", &format!("greet {n}"));
+            let wrong = |n| example("eve", n, Verdict::Wrong, "a", &format!("greet {n}"));
             (0..count).map(wrong).collect()
         };
         for (refuted, left) in [(4, 4), (5, 8), (8, 8)] {
@@ -848,8 +854,8 @@ mod tests {
         let (_dir, directory) = directory(&[("a", &[])]);
         assert!(lessons(&directory, &[], &[]).lesson.routes.is_empty());
         let given = [
-            said("ada", 1, Verdict::Right, "a", "fold a boat"),
-            said("ada", 2, Verdict::Right, "a", "fold a hat"),
+            example("ada", 1, Verdict::Right, "a", "fold a boat"),
+            example("ada", 2, Verdict::Right, "a", "fold a hat"),
         ];
         let lesson = lessons(&directory, &[], &given).lesson;
         assert!(is_taught(&lesson, "a"));
@@ -900,7 +906,7 @@ mod tests {
         };
         let before = lesson(&[("a", 20), ("b", 10), ("gone", 9)]);
         let now = lesson(&[("a", 12), ("b", 11), ("new", 9)]);
-        let lost: Vec<_> = taken_back(&before, &now).into_iter().collect();
+        let lost: Vec<_> = removed_lines(&before, &now).into_iter().collect();
         assert_eq!(lost, [(("a", "here", "s"), 8)]);
     }
 }

@@ -1,12 +1,12 @@
 //! How a reflex comes into force, in place of another version of it, and out again.
 
 use super::Reflexes;
-use super::deployed::{Deployed, Links, Now};
-use super::inbox::News;
-use super::interceptor::Screens;
+use super::deployed::{Deployed, Now, Services};
+use super::inbox::Event;
+use super::interceptor::RequestFilters;
 use super::memory::Memory;
 use super::rule::{self, Rule};
-use super::schedule::Wakes;
+use super::schedule::TimerTrigger;
 use super::version::Version;
 use super::views::{self, ForgottenReflex};
 use kgents_engine::reflexes::{self as wit, Cron, Deed, Manifest, Schedule, Trigger};
@@ -93,7 +93,7 @@ impl Reflexes {
         let (reflex, deployment) = match known {
             Some(known) => {
                 known.replace(rule, now);
-                self.hands.lift(&known.name);
+                self.executor.revoke(&known.name);
                 (known, Deployment::Replaced)
             }
             None => (Arc::new(self.fresh(rule)?), Deployment::New),
@@ -101,11 +101,11 @@ impl Reflexes {
         if deployment == Deployment::New {
             let mut deployed = self.deployed.write();
             deployed.insert(Arc::clone(&reflex.name), Arc::clone(&reflex));
-            self.hands.metrics.count_deployed(deployed.len());
+            self.executor.metrics.count_deployed(deployed.len());
         }
         let is_listed = |version: &Version| is_listed(version.manifest());
         if before.is_some_and(|before| is_listed(&before)) || is_listed(&reflex.version()) {
-            self.look_again();
+            self.rebuild_indexes();
         }
         self.wake(&reflex, now);
         tracing::info!(
@@ -125,14 +125,14 @@ impl Reflexes {
         let svid = format!("spiffe://{}/reflexes/{name}", self.trust_domain);
         let who = Principal::parse(&svid, &self.trust_domain)
             .map_err(|_| Error::Name(manifest.name.clone()))?;
-        let stored = self.keeper.stored(&name)?;
+        let stored = self.flusher.stored(&name)?;
         let memory = Memory::of(&manifest.memory, stored.into_iter());
-        let links = Links {
-            keeper: Arc::clone(&self.keeper),
+        let services = Services {
+            flusher: Arc::clone(&self.flusher),
             inbox: Arc::clone(&self.inbox),
-            metrics: self.hands.metrics.clone(),
+            metrics: self.executor.metrics.clone(),
         };
-        Ok(Deployed::new(name, who, rule, memory, links))
+        Ok(Deployed::new(name, who, rule, memory, services))
     }
 
     /// Takes a reflex out, with the limits and marks it had set; what it remembers stays
@@ -142,16 +142,16 @@ impl Reflexes {
         let gone = {
             let mut deployed = self.deployed.write();
             let gone = deployed.remove(name);
-            self.hands.metrics.count_deployed(deployed.len());
+            self.executor.metrics.count_deployed(deployed.len());
             gone
         };
         let Some(gone) = gone else {
             return false;
         };
         gone.withdraw();
-        self.look_again();
-        self.hands.lift(name);
-        self.hands.metrics.forget(name);
+        self.rebuild_indexes();
+        self.executor.revoke(name);
+        self.executor.metrics.forget(name);
         tracing::info!(reflex = name, "withdrawn");
         true
     }
@@ -168,7 +168,7 @@ impl Reflexes {
         let known = self.deployed.read().get(name).cloned();
         let groups = match &known {
             Some(reflex) => reflex.forget(),
-            None => self.keeper.forget(name),
+            None => self.flusher.forget(name),
         };
         let groups = groups.map_err(|error| {
             tracing::error!(reflex = name, code = error.code(), %error, "it is not forgotten");
@@ -193,32 +193,33 @@ impl Reflexes {
                 kind,
                 every,
                 group_by,
-            } => Some(Wakes::Sense {
+            } => Some(TimerTrigger::Sense {
                 kind: kind.clone(),
                 every: *every,
                 group_by: *group_by,
             }),
-            Trigger::Schedule(schedule) => Some(Wakes::Schedule(schedule.into())),
+            Trigger::Schedule(schedule) => Some(TimerTrigger::Schedule(schedule.into())),
             Trigger::Request { .. } | Trigger::Health { .. } => None,
         };
         if let Some(wakes) = wakes {
             let reflex = (Arc::clone(reflex), wake);
-            self.beats.lock().add(wakes, reflex, now);
-            self.inbox.put(News::Look);
+            self.timers.lock().add(wakes, reflex, now);
+            self.inbox.put(Event::Look);
         }
     }
 
     /// Finds anew which reflexes see requests, heed agents' health, and may limit.
-    pub(super) fn look_again(&self) {
+    pub(super) fn rebuild_indexes(&self) {
         let deployed = self.deployed.read();
-        self.screens.store(Arc::new(Screens::of(deployed.values())));
-        let heeds = |one: &&Arc<Deployed>| {
+        self.request_filters
+            .store(Arc::new(RequestFilters::of(deployed.values())));
+        let watches_health = |one: &&Arc<Deployed>| {
             matches!(one.version().manifest().trigger, Trigger::Health { .. })
         };
-        let heeding = deployed.values().filter(heeds).cloned().collect();
-        self.heeding.store(Arc::new(heeding));
+        let health_watchers = deployed.values().filter(watches_health).cloned().collect();
+        self.health_watchers.store(Arc::new(health_watchers));
         let limits = |one: &Arc<Deployed>| one.version().manifest().may.contains(&Deed::Limit);
-        self.hands.limits.count(deployed.values().any(limits));
+        self.executor.limits.count(deployed.values().any(limits));
     }
 }
 

@@ -4,15 +4,15 @@
 mod faults;
 
 use super::inbox::Inbox;
-use super::memory::{GROUPS_MAX, Memory, Unfit};
+use super::memory::{GROUPS_MAX, InvalidMemory, Memory};
 use super::rule::Rule;
-use super::run_log::{Came, Diary};
-use super::state_flusher::Keeper;
-use super::supervisor::Guard;
+use super::run_log::{Outcome, RunLog};
+use super::state_flusher::StateFlusher;
+use super::supervisor::Supervisor;
 use super::version::Version;
 use crate::metrics::ReflexMetrics;
 use arc_swap::{ArcSwap, Guard as Guarded};
-use faults::unjudged;
+use faults::deny_unevaluated;
 use kgents_engine::reflexes::{Cause, Error, Manifest, Reaction, Stimulus};
 use kgents_exchange::lineage::Lineage;
 use kgents_exchange::principal::Principal;
@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// How long a new version is on trial: one that errs meanwhile is taken back.
-const TRIAL: Duration = Duration::from_secs(10 * 60);
+const PROBATION: Duration = Duration::from_secs(10 * 60);
 
 /// A moment, by both clocks.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ pub struct Now {
 }
 
 /// What wakes a reflex.
-pub(super) struct Woken<'a> {
+pub(super) struct Activation<'a> {
     pub stimulus: &'a Stimulus,
     /// Under what it remembers; empty where it runs for no group.
     pub remembered: &'a str,
@@ -52,30 +52,30 @@ pub(super) struct Refusal {
     /// In words for an operator.
     pub reason: String,
     /// Whether the reflex does harm, and has to be stopped.
-    pub is_harm: bool,
+    pub is_violation: bool,
 }
 
 /// A deployed reflex.
 pub(super) struct Deployed {
     pub name: Arc<str>,
     pub who: Principal,
-    pub diary: Diary,
-    pub guard: Guard,
+    pub run_log: RunLog,
+    pub supervisor: Supervisor,
     /// Number of its latest trigger: who was told to wake it by an older one does not.
     pub wake: AtomicU64,
     /// What it sent that has not come to an end.
-    pub under_way: AtomicUsize,
+    pub in_flight: AtomicUsize,
     is_withdrawn: AtomicBool,
     current: ArcSwap<Version>,
     /// Held while it reacts, where it remembers anything and reacts here.
     memory: Mutex<Memory>,
-    links: Links,
+    services: Services,
 }
 
 /// Where a reflex leaves what others take up.
 #[derive(Clone)]
-pub(super) struct Links {
-    pub keeper: Arc<Keeper>,
+pub(super) struct Services {
+    pub flusher: Arc<StateFlusher>,
     pub inbox: Arc<Inbox>,
     pub metrics: ReflexMetrics,
 }
@@ -86,19 +86,19 @@ impl Deployed {
         who: Principal,
         rule: Arc<dyn Rule>,
         memory: Memory,
-        links: Links,
+        services: Services,
     ) -> Self {
         Self {
             name,
             who,
-            diary: Diary::default(),
-            guard: Guard::new(),
+            run_log: RunLog::default(),
+            supervisor: Supervisor::new(),
             wake: AtomicU64::new(0),
-            under_way: AtomicUsize::new(0),
+            in_flight: AtomicUsize::new(0),
             is_withdrawn: AtomicBool::new(false),
             current: ArcSwap::from_pointee(Version::new(rule, None, None)),
             memory: Mutex::new(memory),
-            links,
+            services,
         }
     }
 
@@ -137,10 +137,10 @@ impl Deployed {
         // Whoever wakes it as the version before said does not any more.
         self.wake.fetch_add(1, Ordering::AcqRel);
         let before = Arc::clone(&self.current.load().rule);
-        let trial = Some((now.steady + TRIAL, before));
+        let probation = Some((now.steady + PROBATION, before));
         self.current
-            .store(Arc::new(Version::new(rule, trial, None)));
-        self.guard.forget();
+            .store(Arc::new(Version::new(rule, probation, None)));
+        self.supervisor.forget();
     }
 
     /// How many groups it remembers, and how many made room for new ones.
@@ -155,7 +155,7 @@ impl Deployed {
     /// When the store fails.
     pub fn forget(&self) -> Result<usize, store::Error> {
         let mut memory = self.memory.lock();
-        let groups = self.links.keeper.forget(&self.name)?;
+        let groups = self.services.flusher.forget(&self.name)?;
         memory.clear();
         Ok(groups)
     }
@@ -164,35 +164,35 @@ impl Deployed {
     /// only what was done is remembered.
     pub fn run<T>(
         &self,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
     ) -> Option<T> {
-        if self.guard.rests(woken.now.steady) {
+        if self.supervisor.is_suspended(activation.now.steady) {
             return None;
         }
-        self.diary.ran(woken.now.wall_ms, woken.seen);
+        self.run_log.ran(activation.now.wall_ms, activation.seen);
         let version = self.current.load();
-        if let Cause::Sense(sensed) = &woken.stimulus.cause
+        if let Cause::Sense(sensed) = &activation.stimulus.cause
             && !version.least.is_in(sensed)
         {
             // Its condition is false, as running it would tell.
-            self.guard.well();
+            self.supervisor.succeeded();
             return None;
         }
         if version.remembers.is_none() {
-            let reaction = self.react(&version, woken, &[])?;
-            return self.act(&version, woken, &reaction, act);
+            let reaction = self.react(&version, activation, &[])?;
+            return self.act(&version, activation, &reaction, act);
         }
         let mut memory = self.memory.lock();
         // It may have been stopped, or another version have come, while this one waited.
-        if self.guard.rests(woken.now.steady) {
+        if self.supervisor.is_suspended(activation.now.steady) {
             return None;
         }
         let version = self.current.load();
-        let group = woken.remembered;
+        let group = activation.remembered;
         let pause = version.pause.as_ref();
-        if pause.is_some_and(|pause| pause.holds(woken.stimulus.now, memory.recall(group))) {
-            self.guard.well();
+        if pause.is_some_and(|pause| pause.holds(activation.stimulus.now, memory.recall(group))) {
+            self.supervisor.succeeded();
             return None;
         }
         if memory.declared != version.remembers {
@@ -202,25 +202,25 @@ impl Deployed {
         let mut reaction = if version.rule.is_elsewhere() {
             // Others would wait on the threads that the whole mesh runs on.
             let known = memory.recall(group).to_vec();
-            MutexGuard::unlocked(&mut memory, || self.react(&version, woken, &known))?
+            MutexGuard::unlocked(&mut memory, || self.react(&version, activation, &known))?
         } else {
-            self.react(&version, woken, memory.recall(group))?
+            self.react(&version, activation, memory.recall(group))?
         };
         let mut remembers = reaction.memory.take();
-        if let Some(Err(unfit)) = remembers.as_ref().map(|entries| memory.check(entries)) {
-            self.refused(woken, unfit.to_string());
-            if unfit != Unfit::TooLarge {
+        if let Some(Err(invalid)) = remembers.as_ref().map(|entries| memory.check(entries)) {
+            self.refused(activation, invalid.to_string());
+            if invalid != InvalidMemory::TooLarge {
                 return None;
             }
             // A caller may have written what is too much.
-            (reaction, remembers) = (unjudged(&version, woken)?, None);
+            (reaction, remembers) = (deny_unevaluated(&version, activation)?, None);
         }
-        let done = self.act(&version, woken, &reaction, act)?;
+        let done = self.act(&version, activation, &reaction, act)?;
         if let Some(entries) = remembers {
-            let keeper = &self.links.keeper;
-            keeper.keep(&self.name, group, Some(&entries));
+            let flusher = &self.services.flusher;
+            flusher.keep(&self.name, group, Some(&entries));
             if let Some(forgotten) = memory.remember(group, entries) {
-                keeper.keep(&self.name, &forgotten, None);
+                flusher.keep(&self.name, &forgotten, None);
                 self.forgot(memory.forgotten());
             }
         }
@@ -230,7 +230,7 @@ impl Deployed {
     /// It forgot a group, so many by now. With more groups than it remembers that goes on
     /// at each look: it is logged at the first, the tenth, the hundredth and so on.
     fn forgot(&self, count: u64) {
-        self.links.metrics.forgot();
+        self.services.metrics.forgot();
         if count.checked_ilog10().map(|digits| 10_u64.pow(digits)) == Some(count) {
             tracing::warn!(
                 reflex = &*self.name,
@@ -245,60 +245,60 @@ impl Deployed {
     fn react(
         &self,
         version: &Version,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         memory: &[kgents_engine::reflexes::Entry],
     ) -> Option<Reaction> {
-        match version.rule.react(woken.stimulus, memory) {
+        match version.rule.react(activation.stimulus, memory) {
             Ok(Ok(reaction)) => {
-                self.guard.well();
+                self.supervisor.succeeded();
                 reaction.fired.then_some(reaction)
             }
-            Ok(Err(fault)) => self.faulted(version, woken, fault),
+            Ok(Err(fault)) => self.faulted(version, activation, fault),
             Err(error @ Error::Silent { .. }) => {
-                self.unanswered(version, woken, error.to_string());
+                self.unanswered(version, activation, error.to_string());
                 None
             }
-            Err(error) => self.erred(version, woken, error.to_string()),
+            Err(error) => self.failed_to_run(version, activation, error.to_string()),
         }
     }
 
     fn act<T>(
         &self,
         version: &Version,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         reaction: &Reaction,
         act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
     ) -> Option<T> {
         match act(version.manifest(), reaction) {
-            Ok((done, mut deeds)) => {
-                if deeds.is_empty() {
-                    deeds.push("remember".to_owned());
+            Ok((done, mut effects)) => {
+                if effects.is_empty() {
+                    effects.push("remember".to_owned());
                 }
-                self.note(woken, Came::Done(deeds));
+                self.note(activation, Outcome::Done(effects));
                 Some(done)
             }
-            Err(refusal) if refusal.is_harm => {
-                self.strike(version, woken, refusal.reason);
+            Err(refusal) if refusal.is_violation => {
+                self.strike(version, activation, refusal.reason);
                 None
             }
             Err(refusal) => {
-                self.refused(woken, refusal.reason);
+                self.refused(activation, refusal.reason);
                 None
             }
         }
     }
 
-    fn note(&self, woken: &Woken<'_>, came: Came) {
-        let group = woken.stimulus.group.as_deref();
-        self.links.metrics.came(came.name());
-        self.diary.note(woken.now.wall_ms, group, came);
+    fn note(&self, activation: &Activation<'_>, came: Outcome) {
+        let group = activation.stimulus.group.as_deref();
+        self.services.metrics.came(came.name());
+        self.run_log.note(activation.now.wall_ms, group, came);
     }
 
     /// Something that it sent out failed.
     pub fn failed(&self, at_ms: u64, what: String) {
-        let came = Came::Failed(what);
-        self.links.metrics.came(came.name());
-        self.diary.note(at_ms, None, came);
+        let came = Outcome::Failed(what);
+        self.services.metrics.came(came.name());
+        self.run_log.note(at_ms, None, came);
     }
 
     /// Whether it is still woken by the trigger of this number.

@@ -3,7 +3,7 @@
 
 use super::memory::Memory;
 use super::rule::Rule;
-use super::signal_snapshot::Air;
+use super::signal_snapshot::SignalSnapshot;
 use kgents_engine::Pheromones as Decider;
 use kgents_engine::deciders::pheromone::{Filter, Pheromone};
 use kgents_engine::reflexes::{Error, Fault, GroupBy, Manifest, Reaction, Stimulus};
@@ -41,10 +41,10 @@ impl DryRun {
             fault => return Ok(fault),
         };
         if let Some(entries) = reaction.memory.take() {
-            if let Err(unfit) = self.memory.check(&entries) {
+            if let Err(invalid) = self.memory.check(&entries) {
                 return Ok(Err(Fault {
                     place: "then".to_owned(),
-                    reason: unfit.to_string(),
+                    reason: invalid.to_string(),
                 }));
             }
             self.memory.remember(group, entries);
@@ -100,7 +100,7 @@ impl PastAir {
             limit: 0,
         };
         let sensed = self.decider.sense(&self.there, &all, now_ms)?;
-        let airborne = |(place, intensity): (u32, f64)| {
+        let active = |(place, intensity): (u32, f64)| {
             let signal = self.there.get(place as usize)?;
             Some(ActivePheromone {
                 source: signal.source.clone(),
@@ -111,7 +111,7 @@ impl PastAir {
             })
         };
         let found = sensed.iter().map(|one| (one.index, one.intensity));
-        let air = Air::of(&self.kind, found.filter_map(airborne).collect(), now_ms);
+        let snapshot = SignalSnapshot::of(&self.kind, found.filter_map(active).collect(), now_ms);
         if sensed.len() < self.there.len() {
             let mut alive: Vec<u32> = sensed.iter().map(|one| one.index).collect();
             alive.sort_unstable();
@@ -121,7 +121,7 @@ impl PastAir {
                 place.is_some_and(|place: u32| alive.binary_search(&place).is_ok())
             });
         }
-        let groups = air.groups(by).iter();
+        let groups = snapshot.groups(by).iter();
         Ok(groups.map(|group| group.stimulus.clone()).collect())
     }
 }

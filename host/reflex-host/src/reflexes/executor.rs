@@ -1,16 +1,16 @@
 //! What reflexes want done, judged and done: all of a reaction or nothing. What goes to
 //! others (pheromones, messages) is handed to the exchange, as anybody's call.
 
-use super::deployed::{Deployed, Now, Refusal, Woken};
+use super::deployed::{Activation, Deployed, Now, Refusal};
 use super::limits::{Allowance, Limits, Origin, Scope};
-use super::outbox::{self, Errands, ReflexCall};
+use super::outbox::{self, Outbox, ReflexCall};
 use super::rule::status;
-use super::run_log::told;
+use super::run_log::summary;
 use crate::metrics::ReflexMetrics;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::reflexes::{self as wit, Action, Cause, Deed, Manifest, Reaction};
 use kgents_exchange::lineage::Lineage;
-use kgents_exchange::ports::{Action as Asked, Policy, PolicyRequest, Resource};
+use kgents_exchange::ports::{Action as PolicyAction, Policy, PolicyRequest, Resource};
 use kgents_pheromone_store::Pheromones;
 use kgents_registry::health::{Health, Mark};
 use kgents_registry::registry::Registry;
@@ -23,22 +23,22 @@ const LASTS_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Pheromones and messages of one reflex that are not done yet when it sends more: agents
 /// that hang may not hold up what others send.
-const UNDER_WAY_MAX: usize = 32;
+const IN_FLIGHT_MAX: usize = 32;
 
 /// What reflexes act with.
-pub(super) struct Hands {
+pub(super) struct Executor {
     pub policy: Arc<dyn Policy>,
     pub registry: Arc<Registry>,
     pub pheromones: Arc<Pheromones>,
     pub health: Arc<Health>,
     pub limits: Limits,
-    pub errands: Errands,
+    pub outbox: Outbox,
     pub metrics: ReflexMetrics,
 }
 
 /// What a reflex says of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct RequestDecision {
     /// It passes, and no further reflex is asked.
     pub allows: bool,
     /// It is refused, for this reason.
@@ -51,24 +51,24 @@ impl Refusal {
     pub(super) fn new(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
-            is_harm: false,
+            is_violation: false,
         }
     }
 
-    fn harm(reason: impl Into<String>) -> Self {
+    fn violation(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
-            is_harm: true,
+            is_violation: true,
         }
     }
 }
 
 /// Whether others see of an action, so that it is rationed.
-fn is_loud(action: &Action) -> bool {
+fn has_external_effect(action: &Action) -> bool {
     matches!(action, Action::Emit(_) | Action::Call(_) | Action::Log(_))
 }
 
-impl Hands {
+impl Executor {
     /// Does all that a reaction wants, or nothing; tells what that was. Its word on a request
     /// counts even where it may not tell others of it now: callers could else have a rule
     /// talk until it is stopped.
@@ -76,26 +76,26 @@ impl Hands {
         &self,
         by: &Arc<Deployed>,
         manifest: &Manifest,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         reaction: &Reaction,
-    ) -> Result<(Said, Vec<String>), Refusal> {
-        let done = self.act_all(by, manifest, woken, &reaction.actions);
-        let is_request = matches!(woken.stimulus.cause, Cause::Request(_));
+    ) -> Result<(RequestDecision, Vec<String>), Refusal> {
+        let done = self.act_all(by, manifest, activation, &reaction.actions);
+        let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
         match done {
-            Err(refusal) if is_request && reaction.actions.iter().any(is_loud) => {
+            Err(refusal) if is_request && reaction.actions.iter().any(has_external_effect) => {
                 let mut quiet = reaction.actions.clone();
-                quiet.retain(|action| !is_loud(action));
-                let (said, mut told) = self.act_all(by, manifest, woken, &quiet)?;
-                told.push(format!("nothing that others see: {}", refusal.reason));
-                Ok((said, told))
+                quiet.retain(|action| !has_external_effect(action));
+                let (decision, mut summaries) = self.act_all(by, manifest, activation, &quiet)?;
+                summaries.push(format!("nothing that others see: {}", refusal.reason));
+                Ok((decision, summaries))
             }
             done => done,
         }
     }
 
     /// Lifts what a reflex has put in force: its limits and its marks.
-    pub fn lift(&self, reflex: &str) {
-        self.limits.lift(reflex);
+    pub fn revoke(&self, reflex: &str) {
+        self.limits.revoke(reflex);
         self.health.lift(reflex);
     }
 
@@ -103,63 +103,67 @@ impl Hands {
         &self,
         by: &Arc<Deployed>,
         manifest: &Manifest,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         actions: &[Action],
-    ) -> Result<(Said, Vec<String>), Refusal> {
+    ) -> Result<(RequestDecision, Vec<String>), Refusal> {
         declared(manifest, actions)?;
         let directory = self.registry.directory();
-        self.judge(by, woken, actions, &directory)?;
-        let told: Vec<String> = actions.iter().map(told).collect();
-        let lineage = self.lineage(by, woken, actions)?;
-        let under_way = by.under_way.load(Ordering::Relaxed);
-        let errands = self.errands(by, woken, actions, &lineage)?;
-        if !errands.is_empty() && under_way > UNDER_WAY_MAX {
-            let reason = format!("more than {UNDER_WAY_MAX} things that it sent are under way");
+        self.judge(by, activation, actions, &directory)?;
+        let summaries: Vec<String> = actions.iter().map(summary).collect();
+        let lineage = self.lineage(by, activation, actions)?;
+        let in_flight = by.in_flight.load(Ordering::Relaxed);
+        let calls = self.outgoing_calls(by, activation, actions, &lineage)?;
+        if !calls.is_empty() && in_flight > IN_FLIGHT_MAX {
+            let reason = format!("more than {IN_FLIGHT_MAX} things that it sent are under way");
             return Err(Refusal::new(reason));
         }
-        let loud = actions.iter().filter(|action| is_loud(action)).count();
-        if !by.guard.allows(loud, woken.now.steady) {
-            return Err(Refusal::harm("it floods the mesh"));
+        let external = actions
+            .iter()
+            .filter(|action| has_external_effect(action))
+            .count();
+        if !by.supervisor.allows(external, activation.now.steady) {
+            return Err(Refusal::violation("it floods the mesh"));
         }
-        let room = self.errands.room(errands.len());
-        let room = room.ok_or_else(|| Refusal::new("too much waits to be sent already"))?;
+        let reservation = self.outbox.reserve(calls.len());
+        let reservation =
+            reservation.ok_or_else(|| Refusal::new("too much waits to be sent already"))?;
         // What can still fail comes before what cannot.
-        let mut said = Said::default();
+        let mut decision = RequestDecision::default();
         let limits = actions.iter().filter_map(|action| match action {
             Action::Limit(limit) => Some(limit),
             _ => None,
         });
         for (place, limit) in limits.enumerate() {
-            self.limit(by, manifest, woken.now, place, limit)?;
+            self.limit(by, manifest, activation.now, place, limit)?;
         }
         for action in actions {
             match action {
                 Action::Mark(mark) => {
-                    self.mark(by, manifest, woken.now, mark, &directory, &lineage);
+                    self.mark(by, manifest, activation.now, mark, &directory, &lineage);
                 }
                 Action::Log(line) => log(by, line),
                 Action::Count(count) => self.metrics.count(&by.name, &count.name, count.by),
-                Action::Allow => said.allows = true,
-                Action::Deny(reason) => said.denies = Some(reason.clone()),
-                Action::Route(agent) => said.leads = Some(agent.clone()),
+                Action::Allow => decision.allows = true,
+                Action::Deny(reason) => decision.denies = Some(reason.clone()),
+                Action::Route(agent) => decision.leads = Some(agent.clone()),
                 Action::Emit(_) | Action::Call(_) | Action::Limit(_) => {}
             }
         }
-        room.fill(errands);
-        Ok((said, told))
+        reservation.fill(calls);
+        Ok((decision, summaries))
     }
 
     /// Asks the policies about each action, in one go.
     fn judge(
         &self,
         by: &Deployed,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         actions: &[Action],
         directory: &Directory,
     ) -> Result<(), Refusal> {
         let mut asks: Vec<PolicyRequest<'_>> = Vec::with_capacity(actions.len() + 1);
         for action in actions {
-            questions(action, woken, directory, &mut asks)?;
+            policy_requests(action, activation, directory, &mut asks)?;
         }
         let judged = self.policy.judge(&by.who, &asks);
         let judged = judged.map_err(|failure| Refusal::new(failure.message))?;
@@ -167,7 +171,7 @@ impl Hands {
         match denied {
             None if judged.len() == asks.len() => Ok(()),
             None => Err(Refusal::new("the policies did not answer")),
-            Some((ask, answer)) => Err(Refusal::new(may_not(&by.name, ask, &answer.policy))),
+            Some((ask, answer)) => Err(Refusal::new(denial_message(&by.name, ask, &answer.policy))),
         }
     }
 
@@ -175,7 +179,7 @@ impl Hands {
     fn lineage(
         &self,
         by: &Deployed,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         actions: &[Action],
     ) -> Result<Lineage, Refusal> {
         let wakes =
@@ -183,33 +187,35 @@ impl Hands {
         if !actions.iter().any(wakes) {
             return Ok(Lineage::default());
         }
-        let lineage = (woken.lineage)(&by.name).then(&by.name);
-        lineage.map_err(|circle| Refusal::harm(circle.to_string()))
+        let lineage = (activation.lineage)(&by.name).then(&by.name);
+        lineage.map_err(|circle| Refusal::violation(circle.to_string()))
     }
 
     /// What the exchange is to do, checked as far as that goes beforehand.
-    fn errands(
+    fn outgoing_calls(
         &self,
         by: &Arc<Deployed>,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         actions: &[Action],
         lineage: &Lineage,
     ) -> Result<Vec<ReflexCall>, Refusal> {
-        let mut errands = Vec::new();
+        let mut calls = Vec::new();
         for action in actions {
             let call = match action {
                 Action::Emit(emission) => {
                     let draft = outbox::draft(emission)?;
-                    let accepted = self.pheromones.accept(&by.name, &draft, woken.now.wall_ms);
+                    let accepted = self
+                        .pheromones
+                        .accept(&by.name, &draft, activation.now.wall_ms);
                     accepted.map_err(|failure| Refusal::new(failure.message))?;
                     outbox::emit(draft)
                 }
-                Action::Call(message) => self.errands.call(&by.name, message, woken.now),
+                Action::Call(message) => self.outbox.call(&by.name, message, activation.now),
                 _ => continue,
             };
-            errands.push(ReflexCall::new(by, call, lineage.clone()));
+            calls.push(ReflexCall::new(by, call, lineage.clone()));
         }
-        Ok(errands)
+        Ok(calls)
     }
 
     fn limit(
@@ -274,7 +280,7 @@ fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Refusal> {
     for action in actions {
         let deed = deed(action);
         if !manifest.may.contains(&deed) {
-            return Err(Refusal::harm(format!(
+            return Err(Refusal::violation(format!(
                 "it wants to {deed:?}, which it does not declare"
             )));
         }
@@ -282,7 +288,7 @@ fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Refusal> {
             continue;
         };
         if !manifest.counts.contains(&count.name) {
-            return Err(Refusal::harm("it counts what it does not declare"));
+            return Err(Refusal::violation("it counts what it does not declare"));
         }
     }
     Ok(())
@@ -303,9 +309,9 @@ const fn deed(action: &Action) -> Deed {
 }
 
 /// What the policies are asked about an action.
-fn questions<'a>(
+fn policy_requests<'a>(
     action: &'a Action,
-    woken: &'a Woken<'_>,
+    activation: &'a Activation<'_>,
     directory: &'a Directory,
     asks: &mut Vec<PolicyRequest<'a>>,
 ) -> Result<(), Refusal> {
@@ -315,28 +321,28 @@ fn questions<'a>(
             .map(|agent| Resource::Agent(agent))
             .ok_or_else(|| Refusal::new(format!("no agent is named `{name}`")))
     };
-    let wit::Cause::Request(request) = &woken.stimulus.cause else {
+    let wit::Cause::Request(request) = &activation.stimulus.cause else {
         if matches!(action, Action::Route(_) | Action::Allow | Action::Deny(_)) {
-            return Err(Refusal::harm("there is no request to decide about"));
+            return Err(Refusal::violation("there is no request to decide about"));
         }
-        return act_alone(action, agent, asks);
+        return standalone_policy_requests(action, agent, asks);
     };
     match action {
-        Action::Route(name) => asks.push(PolicyRequest::new(Asked::Lead, agent(name)?)),
+        Action::Route(name) => asks.push(PolicyRequest::new(PolicyAction::Lead, agent(name)?)),
         Action::Allow | Action::Deny(_) => {
             // Of an agent that is not there, too, a request may be refused.
             let target = request.target.as_deref();
             let target = target.and_then(|name| directory.agent(name));
             let target = target.map_or(Resource::Mesh, |agent| Resource::Agent(agent));
-            asks.push(PolicyRequest::new(Asked::Screen, target));
+            asks.push(PolicyRequest::new(PolicyAction::Screen, target));
         }
-        _ => return act_alone(action, agent, asks),
+        _ => return standalone_policy_requests(action, agent, asks),
     }
     Ok(())
 }
 
 /// The same for what needs no request.
-fn act_alone<'a>(
+fn standalone_policy_requests<'a>(
     action: &'a Action,
     agent: impl Fn(&str) -> Result<Resource<'a>, Refusal>,
     asks: &mut Vec<PolicyRequest<'a>>,
@@ -351,23 +357,29 @@ fn act_alone<'a>(
             ));
         }
         Action::Call(message) => {
-            asks.push(PolicyRequest::new(Asked::List, agent(&message.agent)?));
-            asks.push(PolicyRequest::new(Asked::Invoke, agent(&message.agent)?));
+            asks.push(PolicyRequest::new(
+                PolicyAction::List,
+                agent(&message.agent)?,
+            ));
+            asks.push(PolicyRequest::new(
+                PolicyAction::Invoke,
+                agent(&message.agent)?,
+            ));
         }
         Action::Limit(limit) => {
             length("limit.for", limit.lasts)?;
             let target = limit.agent.as_deref().map(agent).transpose()?;
             asks.push(PolicyRequest::new(
-                Asked::Limit,
+                PolicyAction::Limit,
                 target.unwrap_or(Resource::Mesh),
             ));
         }
         Action::Mark(mark) => {
             length("mark.for", mark.lasts)?;
-            asks.push(PolicyRequest::new(Asked::Mark, agent(&mark.agent)?));
+            asks.push(PolicyRequest::new(PolicyAction::Mark, agent(&mark.agent)?));
         }
         Action::Log(_) | Action::Count(_) => {
-            asks.push(PolicyRequest::new(Asked::Report, Resource::Mesh));
+            asks.push(PolicyRequest::new(PolicyAction::Report, Resource::Mesh));
         }
         Action::Route(_) | Action::Allow | Action::Deny(_) => {}
     }
@@ -375,7 +387,7 @@ fn act_alone<'a>(
 }
 
 /// Why not, and the policy that would permit it.
-fn may_not(reflex: &str, ask: &PolicyRequest<'_>, policy: &str) -> String {
+fn denial_message(reflex: &str, ask: &PolicyRequest<'_>, policy: &str) -> String {
     let action = ask.action.name();
     let resource = match &ask.resource {
         Resource::Agent(agent) => format!("resource == Agent::\"{}\"", agent.name),

@@ -13,11 +13,11 @@ const WAITING_MAX: usize = 10_000;
 
 /// One piece of news.
 #[derive(Clone, Debug)]
-pub(super) enum News {
+pub(super) enum Event {
     /// An agent's health changed, and which reflexes led to that.
     Health(Change, Lineage),
     /// An older version of this reflex is in force again.
-    TakenBack(Arc<str>),
+    RolledBack(Arc<str>),
     /// There is something new to wait for.
     Look,
 }
@@ -25,12 +25,12 @@ pub(super) enum News {
 /// Holds news until the thread of the reflexes has time.
 #[derive(Default)]
 pub(super) struct Inbox {
-    waiting: Mutex<VecDeque<News>>,
+    waiting: Mutex<VecDeque<Event>>,
     came: Condvar,
 }
 
 impl Inbox {
-    pub fn put(&self, news: News) {
+    pub fn put(&self, news: Event) {
         let mut waiting = self.waiting.lock();
         if waiting.len() < WAITING_MAX {
             waiting.push_back(news);
@@ -42,10 +42,10 @@ impl Inbox {
     }
 
     /// What has come; waits so long for something.
-    pub fn take(&self, patience: Duration) -> VecDeque<News> {
+    pub fn take(&self, timeout: Duration) -> VecDeque<Event> {
         let mut waiting = self.waiting.lock();
-        if waiting.is_empty() && !patience.is_zero() {
-            self.came.wait_for(&mut waiting, patience);
+        if waiting.is_empty() && !timeout.is_zero() {
+            self.came.wait_for(&mut waiting, timeout);
         }
         std::mem::take(&mut waiting)
     }

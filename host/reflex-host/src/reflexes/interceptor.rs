@@ -3,7 +3,7 @@
 //! there, too. One that reads `request.skill` runs after routing if the caller names no skill.
 
 use super::Reflexes;
-use super::deployed::{Deployed, Woken};
+use super::deployed::{Activation, Deployed};
 use super::history_record::{self, Words};
 use super::rule::moment;
 use kgents_engine::reflexes::{Cause, Deed, Request, Stimulus, Trigger};
@@ -21,16 +21,16 @@ const TEXT_BYTES_MAX: usize = 16 * 1024;
 
 /// The reflexes that see requests, by what they filter.
 #[derive(Default)]
-pub(super) struct Screens {
+pub(super) struct RequestFilters {
     to: HashMap<String, Vec<Arc<Deployed>>>,
     from: HashMap<String, Vec<Arc<Deployed>>>,
     all: Vec<Arc<Deployed>>,
 }
 
-impl Screens {
+impl RequestFilters {
     /// Of all that are deployed, in the order of their names.
     pub fn of<'a>(deployed: impl Iterator<Item = &'a Arc<Deployed>>) -> Self {
-        let mut screens = Self::default();
+        let mut request_filters = Self::default();
         for one in deployed {
             let version = one.version();
             let Trigger::Request { to, from } = &version.manifest().trigger else {
@@ -38,13 +38,13 @@ impl Screens {
             };
             // One that filters both is found by the agent, and the caller looked at.
             let place = match (to, from) {
-                (Some(to), _) => screens.to.entry(to.clone()).or_default(),
-                (None, Some(from)) => screens.from.entry(from.clone()).or_default(),
-                (None, None) => &mut screens.all,
+                (Some(to), _) => request_filters.to.entry(to.clone()).or_default(),
+                (None, Some(from)) => request_filters.from.entry(from.clone()).or_default(),
+                (None, None) => &mut request_filters.all,
             };
             place.push(Arc::clone(one));
         }
-        screens
+        request_filters
     }
 
     /// Those whose filter fits, in the order of their names.
@@ -73,13 +73,13 @@ impl Interceptor for Reflexes {
     /// Asks the reflexes about a request before it is routed: those whose filter fits,
     /// by name, until one refuses it or lets it pass.
     fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict {
-        let screens = self.screens.load();
+        let request_filters = self.request_filters.load();
         let caller = seen.who.entity();
         let target = match &seen.call.target {
             Target::Agent(name) => Some(name.as_str()),
             Target::Mesh => None,
         };
-        let mut fitting = screens.fitting(target, caller);
+        let mut fitting = request_filters.fitting(target, caller);
         fitting.retain(|one| !awaits_skill(one, seen.call));
         if fitting.is_empty() && self.keeping.is_none() {
             return Verdict::default();
@@ -103,9 +103,9 @@ impl Interceptor for Reflexes {
         skill: Option<String>,
     ) -> Option<RuleDenial> {
         let is_named = matches!(&seen.call.target, Target::Agent(name) if name == agent);
-        let screens = self.screens.load();
+        let request_filters = self.request_filters.load();
         let caller = seen.who.entity();
-        let mut asked = screens.fitting(Some(agent), caller);
+        let mut asked = request_filters.fitting(Some(agent), caller);
         asked.retain(|one| {
             let guards = || {
                 matches!(
@@ -125,15 +125,15 @@ impl Interceptor for Reflexes {
 
     /// Whether a reflex needs the skill of `agent` that this request is routed to.
     fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool {
-        let screens = self.screens.load();
-        let fitting = screens.fitting(Some(agent), who.entity());
+        let request_filters = self.request_filters.load();
+        let fitting = request_filters.fitting(Some(agent), who.entity());
         fitting.iter().any(|one| awaits_skill(one, call))
     }
 
     /// Lets a request through to an agent, or says for how long not.
     /// [`Throttled`] where a reflex put a limit in force that is used up.
     fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled> {
-        self.hands
+        self.executor
             .limits
             .check_rate_limit(agent, caller.entity(), self.began.elapsed())
     }
@@ -162,31 +162,32 @@ impl Reflexes {
             group: None,
             cause: Cause::Request(request),
         };
-        let woken = Woken {
+        let activation = Activation {
             stimulus: &stimulus,
             remembered: "",
             now,
             seen: 0,
             lineage: &|_| seen.lineage.clone(),
         };
-        self.hands.metrics.ran("request", fitting.len());
+        self.executor.metrics.ran("request", fitting.len());
         for &reflex in fitting {
-            let act =
-                |manifest: &_, reaction: &_| self.hands.act(reflex, manifest, &woken, reaction);
-            let Some(said) = reflex.run(&woken, act) else {
+            let act = |manifest: &_, reaction: &_| {
+                self.executor.act(reflex, manifest, &activation, reaction)
+            };
+            let Some(decision) = reflex.run(&activation, act) else {
                 continue;
             };
             let reflex = || Arc::clone(&reflex.name);
-            if let Some(agent) = said.leads.filter(|_| verdict.led.is_none()) {
+            if let Some(agent) = decision.leads.filter(|_| verdict.led.is_none()) {
                 let reflex = reflex();
                 verdict.led = Some(RouteOverride { reflex, agent });
             }
-            if let Some(reason) = said.denies {
+            if let Some(reason) = decision.denies {
                 let reflex = reflex();
                 verdict.refused = Some(RuleDenial { reflex, reason });
                 break;
             }
-            if said.allows {
+            if decision.allows {
                 break;
             }
         }

@@ -110,7 +110,7 @@ impl Limits {
         let known = in_force.get_mut(&key);
         let same = known.and_then(|all| all.iter_mut().find(|one| one.origin == *origin));
         match same {
-            Some(same) if same.until > now => same.go_on(allowance, until, now),
+            Some(same) if same.until > now => same.renew(allowance, until, now),
             Some(over) => *over = fresh(),
             None if self.count.load(Ordering::Relaxed) >= LIMITS_MAX => return Err(Full),
             None => {
@@ -155,7 +155,7 @@ impl Limits {
     }
 
     /// Forgets what is over.
-    pub fn tidy(&self, now: Duration) {
+    pub fn expire(&self, now: Duration) {
         if self.count.load(Ordering::Relaxed) > 0 {
             let mut in_force = self.in_force.write();
             in_force.retain(|_, limits| {
@@ -169,7 +169,7 @@ impl Limits {
     }
 
     /// Forgets the limits of a reflex.
-    pub fn lift(&self, reflex: &str) {
+    pub fn revoke(&self, reflex: &str) {
         let mut in_force = self.in_force.write();
         in_force.retain(|_, limits| {
             limits.retain(|limit| &*limit.origin.reflex != reflex);
@@ -226,7 +226,7 @@ fn fitting<'a>(
 
 impl Limit {
     /// Is set again while it is in force.
-    fn go_on(&mut self, allowance: Allowance, until: Duration, now: Duration) {
+    fn renew(&mut self, allowance: Allowance, until: Duration, now: Duration) {
         if self.allowance == allowance {
             self.until = self.until.max(until);
             return;
@@ -396,7 +396,7 @@ mod tests {
         assert_eq!(passing(&limits, "books", "ada", SECOND * 61), 2);
         set(rate(0, 2), SECOND * 62);
         assert_eq!(passing(&limits, "books", "ada", SECOND * 80), 0);
-        limits.lift("r");
+        limits.revoke("r");
         assert_eq!(passing(&limits, "books", "ada", SECOND * 81), 100);
         // It was under way when the limits were lifted.
         let (none, is_lifted) = (rate(0, 2), || false);
@@ -494,7 +494,7 @@ mod tests {
             set(number, SECOND).unwrap();
         }
         assert_eq!(set(LIMITS_MAX, SECOND), Err(Full));
-        limits.tidy(SECOND * 62);
+        limits.expire(SECOND * 62);
         assert_eq!(set(LIMITS_MAX, SECOND * 62), Ok(()));
     }
 

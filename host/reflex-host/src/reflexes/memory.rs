@@ -32,7 +32,7 @@ struct Remembered {
 
 /// A reflex wants to remember what it may not.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unfit {
+pub(super) enum InvalidMemory {
     /// Not as its specification declares it.
     #[error("`memory.{0}` is not what the specification declares")]
     Undeclared(String),
@@ -79,21 +79,23 @@ impl Memory {
     /// Whether these entries may be remembered.
     ///
     /// # Errors
-    /// [`Unfit`].
-    pub fn check(&self, entries: &[Entry]) -> Result<(), Unfit> {
+    /// [`InvalidMemory`].
+    pub fn check(&self, entries: &[Entry]) -> Result<(), InvalidMemory> {
         let mut bytes = 0;
         for (place, entry) in entries.iter().enumerate() {
             let cell = self.cells.iter().find(|cell| cell.name == entry.name);
             let is_double = entries.iter().take(place).any(|e| e.name == entry.name);
             if is_double || cell.is_none_or(|cell| cell.of != scalar(&entry.value)) {
-                return Err(Unfit::Undeclared(entry.name.chars().take(64).collect()));
+                return Err(InvalidMemory::Undeclared(
+                    entry.name.chars().take(64).collect(),
+                ));
             }
             if let Value::Text(text) = &entry.value {
                 bytes += text.len();
             }
         }
         if bytes > TEXT_BYTES_MAX {
-            return Err(Unfit::TooLarge);
+            return Err(InvalidMemory::TooLarge);
         }
         Ok(())
     }
@@ -178,8 +180,8 @@ fn converted(value: Value, of: Scalar) -> Option<Value> {
 pub(super) fn encode(entries: &[Entry]) -> Vec<u8> {
     // JSON has no word for what is not finite, and a cell that is not there is a case that
     // every rule has to know. Rules of our own compiler remember no such number.
-    let is_sayable = |entry: &&Entry| !matches!(entry.value, Value::Real(n) if !n.is_finite());
-    let entries: Vec<&Entry> = entries.iter().filter(is_sayable).collect();
+    let is_serializable = |entry: &&Entry| !matches!(entry.value, Value::Real(n) if !n.is_finite());
+    let entries: Vec<&Entry> = entries.iter().filter(is_serializable).collect();
     serde_json::to_vec(&entries).unwrap_or_default()
 }
 
@@ -228,14 +230,14 @@ mod tests {
         let memory = Memory::of(&cells, std::iter::empty());
         let whole = || entry("n", Value::Whole(1));
         let long = entry("t", Value::Text("x".repeat(TEXT_BYTES_MAX + 1)));
-        let undeclared = |name: &str| Err(Unfit::Undeclared(name.into()));
+        let undeclared = |name: &str| Err(InvalidMemory::Undeclared(name.into()));
         for (entries, expected) in [
             (vec![whole()], Ok(())),
             (vec![], Ok(())),
             (vec![whole(), whole()], undeclared("n")),
             (vec![entry("n", Value::Natural(1))], undeclared("n")),
             (vec![entry("m", Value::Whole(1))], undeclared("m")),
-            (vec![long], Err(Unfit::TooLarge)),
+            (vec![long], Err(InvalidMemory::TooLarge)),
         ] {
             assert_eq!(memory.check(&entries), expected, "{entries:?}");
         }

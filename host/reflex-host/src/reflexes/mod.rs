@@ -42,10 +42,10 @@ pub use views::{ForgottenReflex, ReflexDetail, ReflexList};
 use crate::metrics::ReflexMetrics;
 use arc_swap::ArcSwap;
 use deployed::Deployed;
-use executor::Hands;
+use executor::Executor;
 use history_record::HealthRecord;
-use inbox::{Inbox, News};
-use interceptor::Screens;
+use inbox::{Event, Inbox};
+use interceptor::RequestFilters;
 use kgents_exchange::clock::Clock;
 use kgents_exchange::ports::Policy;
 use kgents_pheromone_store::Pheromones;
@@ -54,10 +54,10 @@ use kgents_registry::registry::Registry;
 use kgents_routing::routing::HistoryConfig;
 use kgents_store::store;
 use kgents_store::store::Store;
-use outbox::Errands;
+use outbox::Outbox;
 use parking_lot::{Mutex, RwLock};
-use schedule::Beats;
-use state_flusher::Keeper;
+use schedule::Timers;
+use state_flusher::StateFlusher;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -87,20 +87,20 @@ pub struct Parts {
 
 /// The reflexes of a mesh.
 pub struct Reflexes {
-    hands: Hands,
+    executor: Executor,
     clock: Arc<dyn Clock>,
     trust_domain: String,
     began: Instant,
     deployed: RwLock<BTreeMap<Arc<str>, Arc<Deployed>>>,
     /// Held by whoever changes which reflexes there are.
     changing: Mutex<()>,
-    beats: Mutex<Beats>,
-    screens: ArcSwap<Screens>,
-    heeding: ArcSwap<Vec<Arc<Deployed>>>,
+    timers: Mutex<Timers>,
+    request_filters: ArcSwap<RequestFilters>,
+    health_watchers: ArcSwap<Vec<Arc<Deployed>>>,
     inbox: Arc<Inbox>,
-    keeper: Arc<Keeper>,
+    flusher: Arc<StateFlusher>,
     keeping: Option<HistoryConfig>,
-    tidied: Mutex<Duration>,
+    expired_at: Mutex<Duration>,
     taken_back: Notify,
 }
 
@@ -108,26 +108,26 @@ impl Reflexes {
     /// None deployed yet; hears of agents' health from now on.
     pub fn new(parts: Parts) -> Self {
         let inbox = Arc::new(Inbox::default());
-        let hears = Arc::clone(&inbox);
+        let listener = Arc::clone(&inbox);
         let history = parts
             .keeping
             .as_ref()
             .map(|keeping| keeping.history.clone());
         parts.health.on_change(Box::new(move |change| {
-            let (change, lineage) = scheduler::heard(change);
+            let (change, lineage) = scheduler::to_wit_change(change);
             if let Some(history) = &history {
                 history.record(HealthRecord(change.clone()));
             }
-            hears.put(News::Health(change, lineage));
+            listener.put(Event::Health(change, lineage));
         }));
         Self {
-            hands: Hands {
+            executor: Executor {
                 policy: parts.policy,
                 registry: parts.registry,
                 pheromones: parts.pheromones,
                 health: parts.health,
                 limits: limits::Limits::default(),
-                errands: Errands::new(),
+                outbox: Outbox::new(),
                 metrics: parts.metrics,
             },
             clock: parts.clock,
@@ -135,13 +135,13 @@ impl Reflexes {
             began: Instant::now(),
             deployed: RwLock::default(),
             changing: Mutex::default(),
-            beats: Mutex::default(),
-            screens: ArcSwap::default(),
-            heeding: ArcSwap::default(),
+            timers: Mutex::default(),
+            request_filters: ArcSwap::default(),
+            health_watchers: ArcSwap::default(),
             inbox,
-            keeper: Arc::new(Keeper::new(parts.store)),
+            flusher: Arc::new(StateFlusher::new(parts.store)),
             keeping: parts.keeping,
-            tidied: Mutex::default(),
+            expired_at: Mutex::default(),
             taken_back: Notify::new(),
         }
     }
@@ -181,12 +181,12 @@ impl Reflexes {
 
     /// What reflexes want the exchange to do; it comes out here, once.
     pub fn errands(&self) -> Option<mpsc::Receiver<ReflexCall>> {
-        self.hands.errands.receiver()
+        self.executor.outbox.receiver()
     }
 
     /// Keeps what they remember durable, for ever.
     pub async fn tend(&self) {
-        self.keeper.tend().await;
+        self.flusher.tend().await;
     }
 
     /// Brings home what they remember.
@@ -194,7 +194,7 @@ impl Reflexes {
     /// # Errors
     /// When the store fails.
     pub fn save(&self) -> Result<(), store::Error> {
-        self.keeper.save()
+        self.flusher.save()
     }
 
     fn now(&self) -> Now {
@@ -212,7 +212,7 @@ impl Reflexes {
         let (reflexes, inbox) = (Arc::downgrade(self), Arc::clone(&self.inbox));
         std::thread::Builder::new()
             .name("kgents-reflexes".to_owned())
-            .spawn(move || scheduler::live(&reflexes, &inbox))
+            .spawn(move || scheduler::run_loop(&reflexes, &inbox))
             .map(drop)
     }
 }

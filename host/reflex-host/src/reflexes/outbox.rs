@@ -26,7 +26,7 @@ pub struct ReflexCall {
 impl ReflexCall {
     pub(super) fn new(by: &Arc<Deployed>, call: Call, lineage: Lineage) -> Self {
         let by = Arc::clone(by);
-        by.under_way.fetch_add(1, Ordering::Relaxed);
+        by.in_flight.fetch_add(1, Ordering::Relaxed);
         Self { call, lineage, by }
     }
 
@@ -52,21 +52,21 @@ impl ReflexCall {
 
 impl Drop for ReflexCall {
     fn drop(&mut self) {
-        self.by.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.by.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Errands between the reflexes and the exchange.
-pub(super) struct Errands {
+pub(super) struct Outbox {
     to: mpsc::Sender<ReflexCall>,
     from: Mutex<Option<mpsc::Receiver<ReflexCall>>>,
     number: AtomicU64,
 }
 
 /// Room for some errands.
-pub(super) struct Room<'a>(Option<mpsc::PermitIterator<'a, ReflexCall>>);
+pub(super) struct Reservation<'a>(Option<mpsc::PermitIterator<'a, ReflexCall>>);
 
-impl Errands {
+impl Outbox {
     pub fn new() -> Self {
         let (to, from) = mpsc::channel(WAITING_MAX);
         Self {
@@ -82,12 +82,12 @@ impl Errands {
     }
 
     /// Room for so many, if there is.
-    pub fn room(&self, count: usize) -> Option<Room<'_>> {
+    pub fn reserve(&self, count: usize) -> Option<Reservation<'_>> {
         if count == 0 {
-            return Some(Room(None));
+            return Some(Reservation(None));
         }
-        let room = self.to.try_reserve_many(count).ok()?;
-        Some(Room(Some(room)))
+        let reservation = self.to.try_reserve_many(count).ok()?;
+        Some(Reservation(Some(reservation)))
     }
 
     /// A message as a call.
@@ -112,11 +112,11 @@ impl Errands {
     }
 }
 
-impl Room<'_> {
+impl Reservation<'_> {
     /// Takes them; there are as many as there is room for.
-    pub fn fill(self, errands: Vec<ReflexCall>) {
-        for (permit, errand) in self.0.into_iter().flatten().zip(errands) {
-            permit.send(errand);
+    pub fn fill(self, calls: Vec<ReflexCall>) {
+        for (permit, call) in self.0.into_iter().flatten().zip(calls) {
+            permit.send(call);
         }
     }
 }

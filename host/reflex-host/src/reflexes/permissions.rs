@@ -16,11 +16,11 @@ impl Reflexes {
     /// with the policy that it lacks.
     pub fn unpermitted(&self) -> Vec<String> {
         let deployed: Vec<_> = self.deployed.read().values().cloned().collect();
-        let directory = self.hands.registry.directory();
+        let directory = self.executor.registry.directory();
         let found = deployed.iter().filter_map(|reflex| {
             let actions = self.missing_actions(reflex, &directory);
             if actions.is_empty() {
-                let reason = reflex.diary.refusal()?;
+                let reason = reflex.run_log.refusal()?;
                 return Some(format!(
                     "`{}` was not allowed to act the last time it fired: {reason}",
                     reflex.name
@@ -47,7 +47,7 @@ impl Reflexes {
             needed.push(Action::Sense);
         }
         let is_allowed = |ask: PolicyRequest<'_>| {
-            let judged = self.hands.policy.judge(&reflex.who, &[ask]);
+            let judged = self.executor.policy.judge(&reflex.who, &[ask]);
             judged.is_ok_and(|judged| judged.iter().any(|one| one.allowed))
         };
         let on_mesh = |action| is_allowed(PolicyRequest::new(action, Resource::Mesh));

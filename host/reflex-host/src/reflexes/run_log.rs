@@ -15,7 +15,7 @@ const KEPT: usize = 16;
 
 /// What came of a run that did something, or would have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Came {
+pub(super) enum Outcome {
     /// It fired, and all of it was done.
     Done(Vec<String>),
     /// An expression had no value.
@@ -34,7 +34,7 @@ pub(super) enum Came {
 struct Entry {
     at_ms: u64,
     group: Option<String>,
-    came: Came,
+    came: Outcome,
 }
 
 /// What came of a run.
@@ -58,7 +58,7 @@ pub struct ShownReaction {
 
 /// The diary of one reflex.
 #[derive(Default)]
-pub(super) struct Diary {
+pub(super) struct RunLog {
     runs: AtomicU64,
     fired: AtomicU64,
     faults: AtomicU64,
@@ -71,7 +71,7 @@ pub(super) struct Diary {
     lately: Mutex<VecDeque<Entry>>,
 }
 
-impl Diary {
+impl RunLog {
     /// It ran, and saw so many pheromones.
     pub fn ran(&self, at_ms: u64, seen: usize) {
         self.runs.fetch_add(1, Ordering::Relaxed);
@@ -84,10 +84,10 @@ impl Diary {
     }
 
     /// Something came of it.
-    pub fn note(&self, at_ms: u64, group: Option<&str>, came: Came) {
+    pub fn note(&self, at_ms: u64, group: Option<&str>, came: Outcome) {
         match &came {
-            Came::Done(_) => drop(self.fired.fetch_add(1, Ordering::Relaxed)),
-            Came::Fault { .. } => drop(self.faults.fetch_add(1, Ordering::Relaxed)),
+            Outcome::Done(_) => drop(self.fired.fetch_add(1, Ordering::Relaxed)),
+            Outcome::Fault { .. } => drop(self.faults.fetch_add(1, Ordering::Relaxed)),
             _ => {}
         }
         let mut lately = self.lately.lock();
@@ -133,7 +133,7 @@ impl Diary {
     }
 
     /// What came of its latest run, if anything did. What it sent may have failed since.
-    pub fn latest(&self) -> Option<Came> {
+    pub fn latest(&self) -> Option<Outcome> {
         let (ran_ms, _) = self.last()?;
         let lately = self.lately.lock();
         let entry = lately.iter().rev().find(|entry| entry.at_ms == ran_ms)?;
@@ -144,14 +144,14 @@ impl Diary {
     pub fn fault(&self) -> Option<String> {
         let lately = self.lately.lock();
         let mut latest = lately.iter().rev().map(|entry| &entry.came);
-        let fault = latest.find(|came| matches!(came, Came::Fault { .. }));
+        let fault = latest.find(|came| matches!(came, Outcome::Fault { .. }));
         fault.map(ToString::to_string)
     }
 
     /// Why its latest reaction was not carried out, if it was not.
     pub fn refusal(&self) -> Option<String> {
         match &self.lately.lock().back()?.came {
-            Came::Refused(reason) => Some(reason.clone()),
+            Outcome::Refused(reason) => Some(reason.clone()),
             _ => None,
         }
     }
@@ -166,7 +166,7 @@ impl Diary {
 impl Entry {
     fn shown(&self) -> ShownReaction {
         let (did, why) = match &self.came {
-            Came::Done(deeds) => (Some(deeds.clone()), None),
+            Outcome::Done(effects) => (Some(effects.clone()), None),
             other => (None, Some(other.to_string())),
         };
         ShownReaction {
@@ -179,7 +179,7 @@ impl Entry {
     }
 }
 
-impl Came {
+impl Outcome {
     /// The closed name of what came of it.
     pub const fn name(&self) -> &'static str {
         match self {
@@ -193,10 +193,10 @@ impl Came {
     }
 }
 
-impl std::fmt::Display for Came {
+impl std::fmt::Display for Outcome {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Done(deeds) => to.write_str(&deeds.join(", ")),
+            Self::Done(effects) => to.write_str(&effects.join(", ")),
             Self::Fault { place, reason } => write!(to, "`{place}` has no value: {reason}"),
             Self::Refused(reason) | Self::Failed(reason) => to.write_str(reason),
             Self::Stopped { reason, rest } => {
@@ -213,14 +213,14 @@ impl std::fmt::Display for Came {
     }
 }
 
-impl From<Fault> for Came {
+impl From<Fault> for Outcome {
     fn from(Fault { place, reason }: Fault) -> Self {
         Self::Fault { place, reason }
     }
 }
 
 /// An action in a few words, without what is said in it.
-pub(super) fn told(action: &Action) -> String {
+pub(super) fn summary(action: &Action) -> String {
     let to = |target: &Option<String>| match target {
         Some(target) => format!(" for {target}"),
         None => String::new(),
@@ -255,42 +255,42 @@ mod tests {
 
     #[test]
     fn the_latest_reactions_are_kept_and_the_same_again_is_one() {
-        let diary = Diary::default();
+        let run_log = RunLog::default();
         for at_ms in 1..=100 {
-            diary.ran(at_ms, 0);
-            diary.note(at_ms, None, Came::Refused("no".into()));
+            run_log.ran(at_ms, 0);
+            run_log.note(at_ms, None, Outcome::Refused("no".into()));
         }
-        assert_eq!(diary.lately().len(), 1);
-        assert_eq!(diary.latest(), Some(Came::Refused("no".into())));
+        assert_eq!(run_log.lately().len(), 1);
+        assert_eq!(run_log.latest(), Some(Outcome::Refused("no".into())));
         for at_ms in 1..=100 {
-            diary.note(at_ms, Some("books"), Came::Done(vec![at_ms.to_string()]));
+            run_log.note(at_ms, Some("books"), Outcome::Done(vec![at_ms.to_string()]));
         }
-        let lately = diary.lately();
-        assert_eq!((lately.len(), diary.fired()), (KEPT, 100));
+        let lately = run_log.lately();
+        assert_eq!((lately.len(), run_log.fired()), (KEPT, 100));
         assert_eq!(lately[0].did, Some(vec!["100".to_owned()]));
         assert_eq!(lately[0].group.as_deref(), Some("books"));
     }
 
     #[test]
     fn what_it_saw_last_is_that_of_all_groups_of_one_moment() {
-        let diary = Diary::default();
+        let run_log = RunLog::default();
         for (at_ms, seen, expected) in [(1, 5, (5, 1)), (2, 3, (3, 1)), (2, 4, (7, 2))] {
-            diary.ran(at_ms, seen);
-            assert_eq!(diary.last(), Some((at_ms, expected.0)));
-            assert_eq!(diary.last_groups(), expected.1);
+            run_log.ran(at_ms, seen);
+            assert_eq!(run_log.last(), Some((at_ms, expected.0)));
+            assert_eq!(run_log.last_groups(), expected.1);
         }
     }
 
     #[test]
     fn what_it_sent_and_failed_later_does_not_hide_that_it_fired() {
-        let diary = Diary::default();
-        let fired = Came::Done(vec!["call books".into()]);
-        diary.ran(1, 0);
-        diary.note(1, None, fired.clone());
-        diary.note(2, None, Came::Failed("SendMessage: no".into()));
-        assert_eq!(diary.latest(), Some(fired));
-        diary.ran(3, 0);
-        assert_eq!(diary.latest(), None, "nothing came of the next run");
+        let run_log = RunLog::default();
+        let fired = Outcome::Done(vec!["call books".into()]);
+        run_log.ran(1, 0);
+        run_log.note(1, None, fired.clone());
+        run_log.note(2, None, Outcome::Failed("SendMessage: no".into()));
+        assert_eq!(run_log.latest(), Some(fired));
+        run_log.ran(3, 0);
+        assert_eq!(run_log.latest(), None, "nothing came of the next run");
     }
 
     #[test]
@@ -299,14 +299,14 @@ mod tests {
             agent: "books".into(),
             text: "secret".into(),
         });
-        assert_eq!(told(&call), "call books");
-        assert_eq!(told(&Action::Deny("secret".into())), "deny");
+        assert_eq!(summary(&call), "call books");
+        assert_eq!(summary(&Action::Deny("secret".into())), "deny");
         let mark = Action::Mark(kgents_engine::reflexes::Mark {
             agent: "books".into(),
             status: kgents_engine::reflexes::Status::Degraded,
             lasts: 1,
             reason: "secret".into(),
         });
-        assert_eq!(told(&mark), "mark books degraded");
+        assert_eq!(summary(&mark), "mark books degraded");
     }
 }

@@ -12,13 +12,13 @@ use std::time::Duration;
 const EVERY_MIN: Duration = Duration::from_millis(10);
 /// What runs at least so far apart does so by the clock on the wall, however often the mesh
 /// begins anew meanwhile.
-const BY_THE_WALL_MIN: Duration = Duration::from_secs(60);
+const WALL_CLOCK_MIN: Duration = Duration::from_secs(60);
 /// Longest wait for a time of the day: clocks are set.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
+const CLOCK_RECHECK: Duration = Duration::from_secs(30);
 
 /// What wakes by the clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Wakes {
+pub(super) enum TimerTrigger {
     /// Senses this type so often, in such groups.
     Sense {
         kind: String,
@@ -26,19 +26,19 @@ pub(super) enum Wakes {
         group_by: Option<GroupBy>,
     },
     /// Runs at these times.
-    Schedule(Timed),
+    Schedule(ScheduleKey),
 }
 
 /// A schedule, as a key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Timed {
+pub(super) enum ScheduleKey {
     Every(Duration),
     Cron(String),
 }
 
 /// Reflexes that are woken together, each with the number of the trigger that says so.
-pub(super) struct Beat {
-    pub wakes: Wakes,
+pub(super) struct Timer {
+    pub wakes: TimerTrigger,
     pub reflexes: Vec<(Arc<Deployed>, u64)>,
     /// When the clock on the wall has to be at least this, in seconds since the epoch.
     not_before: Option<i64>,
@@ -49,13 +49,13 @@ pub(super) struct Beat {
 
 /// All beats, by when they are due.
 #[derive(Default)]
-pub(super) struct Beats {
-    due: BTreeMap<(Duration, u64), Beat>,
-    places: HashMap<Wakes, (Duration, u64)>,
+pub(super) struct Timers {
+    due: BTreeMap<(Duration, u64), Timer>,
+    places: HashMap<TimerTrigger, (Duration, u64)>,
     number: u64,
 }
 
-impl From<&Schedule> for Timed {
+impl From<&Schedule> for ScheduleKey {
     fn from(schedule: &Schedule) -> Self {
         match schedule {
             Schedule::Every(every) => Self::Every(*every),
@@ -64,7 +64,7 @@ impl From<&Schedule> for Timed {
     }
 }
 
-impl Timed {
+impl ScheduleKey {
     /// The first time after `seconds`, both in seconds since the Unix epoch; none if there is
     /// no more.
     fn after(&self, seconds: i64) -> Option<i64> {
@@ -80,52 +80,53 @@ impl Timed {
     }
 }
 
-impl Beats {
+impl Timers {
     /// Has a reflex woken so from now on.
-    pub fn add(&mut self, wakes: Wakes, reflex: (Arc<Deployed>, u64), now: Now) {
-        let beat = self.places.get(&wakes).and_then(|at| self.due.get_mut(at));
-        if let Some(beat) = beat {
-            beat.reflexes.push(reflex);
+    pub fn add(&mut self, wakes: TimerTrigger, reflex: (Arc<Deployed>, u64), now: Now) {
+        let timer = self.places.get(&wakes).and_then(|at| self.due.get_mut(at));
+        if let Some(timer) = timer {
+            timer.reflexes.push(reflex);
             return;
         }
-        let beat = Beat {
+        let timer = Timer {
             wakes,
             reflexes: vec![reflex],
             not_before: None,
             not_sooner: Duration::ZERO,
         };
-        self.put(beat, now.steady, now);
+        self.put(timer, now.steady, now);
     }
 
     /// Takes out what is due.
-    pub fn due(&mut self, now: Now) -> Vec<Beat> {
+    pub fn due(&mut self, now: Now) -> Vec<Timer> {
         let mut due = Vec::new();
         while let Some(first) = self.due.first_entry() {
             if first.key().0 > now.steady {
                 break;
             }
-            let beat = first.remove();
-            self.places.remove(&beat.wakes);
-            due.push(beat);
+            let timer = first.remove();
+            self.places.remove(&timer.wakes);
+            due.push(timer);
         }
         due
     }
 
     /// Puts a beat back that was due at `now`, until next time. Times that were missed
     /// are not made up for. Without reflexes it is gone.
-    pub fn again(&mut self, mut beat: Beat, now: Now) {
-        beat.reflexes
+    pub fn again(&mut self, mut timer: Timer, now: Now) {
+        timer
+            .reflexes
             .retain(|(reflex, wake)| reflex.is_woken_by(*wake));
-        if beat.reflexes.is_empty() {
+        if timer.reflexes.is_empty() {
             return;
         }
         // Who came meanwhile made a beat of their own.
-        if let Some(at) = self.places.remove(&beat.wakes)
+        if let Some(at) = self.places.remove(&timer.wakes)
             && let Some(meanwhile) = self.due.remove(&at)
         {
-            beat.reflexes.extend(meanwhile.reflexes);
+            timer.reflexes.extend(meanwhile.reflexes);
         }
-        self.put(beat, now.steady, now);
+        self.put(timer, now.steady, now);
     }
 
     /// When the next is due.
@@ -133,35 +134,35 @@ impl Beats {
         self.due.first_key_value().map(|((at, _), _)| *at)
     }
 
-    fn put(&mut self, mut beat: Beat, from: Duration, now: Now) {
-        let wait = match &beat.wakes {
-            Wakes::Sense { every, .. } => (*every).max(EVERY_MIN),
-            Wakes::Schedule(Timed::Every(every)) if *every < BY_THE_WALL_MIN => {
+    fn put(&mut self, mut timer: Timer, from: Duration, now: Now) {
+        let wait = match &timer.wakes {
+            TimerTrigger::Sense { every, .. } => (*every).max(EVERY_MIN),
+            TimerTrigger::Schedule(ScheduleKey::Every(every)) if *every < WALL_CLOCK_MIN => {
                 (*every).max(EVERY_MIN)
             }
-            Wakes::Schedule(timed) => {
+            TimerTrigger::Schedule(timed) => {
                 let seconds = wall_seconds(now);
-                let has_run = beat.not_before.is_some_and(|time| time <= seconds);
+                let has_run = timer.not_before.is_some_and(|time| time <= seconds);
                 if has_run && let Some(next) = timed.after(seconds) {
-                    beat.not_sooner = from + between(seconds, next) / 2;
+                    timer.not_sooner = from + between(seconds, next) / 2;
                 }
-                let rest = beat.not_sooner.saturating_sub(from).as_secs();
+                let rest = timer.not_sooner.saturating_sub(from).as_secs();
                 let rest = i64::try_from(rest).unwrap_or(i64::MAX);
                 let Some(next) = timed.after(seconds.saturating_add(rest)) else {
                     return;
                 };
-                beat.not_before = Some(next);
-                between(seconds, next).min(LOOK_AGAIN)
+                timer.not_before = Some(next);
+                between(seconds, next).min(CLOCK_RECHECK)
             }
         };
         self.number += 1;
         let at = (from + wait, self.number);
-        self.places.insert(beat.wakes.clone(), at);
-        self.due.insert(at, beat);
+        self.places.insert(timer.wakes.clone(), at);
+        self.due.insert(at, timer);
     }
 }
 
-impl Beat {
+impl Timer {
     /// Whether it is time by the clock on the wall, too.
     pub fn is_time(&self, now: Now) -> bool {
         let seconds = wall_seconds(now);

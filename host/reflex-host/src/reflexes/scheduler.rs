@@ -2,11 +2,11 @@
 //! so that no caller waits for a reflex and no reflex for a caller.
 
 use super::Reflexes;
-use super::deployed::{Deployed, Now, Woken};
-use super::inbox::{Inbox, News};
+use super::deployed::{Activation, Deployed, Now};
+use super::inbox::{Event, Inbox};
 use super::rule::moment;
-use super::schedule::{Beat, Wakes};
-use super::signal_snapshot::{Air, Group};
+use super::schedule::{Timer, TimerTrigger};
+use super::signal_snapshot::{Group, SignalSnapshot};
 use kgents_directory::Status;
 use kgents_engine::reflexes::{self as wit, Cause, Stimulus, Trigger};
 use kgents_exchange::lineage::Lineage;
@@ -17,79 +17,85 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How often what is over (limits, marks) is looked for.
-const TIDY_EVERY: Duration = Duration::from_secs(1);
+const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 
 /// Wakes reflexes for as long as they are there.
-pub(super) fn live(reflexes: &Weak<Reflexes>, inbox: &Inbox) {
-    let mut patience = Duration::ZERO;
+pub(super) fn run_loop(reflexes: &Weak<Reflexes>, inbox: &Inbox) {
+    let mut timeout = Duration::ZERO;
     loop {
-        let news = inbox.take(patience);
+        let news = inbox.take(timeout);
         let Some(reflexes) = reflexes.upgrade() else {
             return;
         };
         for one in news {
-            reflexes.hear(one);
+            reflexes.handle_event(one);
         }
-        patience = reflexes.beat(reflexes.now());
+        timeout = reflexes.beat(reflexes.now());
     }
 }
 
 impl Reflexes {
     /// Runs what is due at `now`; tells how long until the next is.
     pub fn beat(&self, now: Now) -> Duration {
-        self.tidy(now);
-        let due = self.beats.lock().due(now);
-        let mut airs: HashMap<String, Option<Air>> = HashMap::new();
-        for beat in due {
-            if beat.is_time(now) {
-                self.run(&beat, &mut airs, now);
+        self.expire(now);
+        let due = self.timers.lock().due(now);
+        let mut snapshots: HashMap<String, Option<SignalSnapshot>> = HashMap::new();
+        for timer in due {
+            if timer.is_time(now) {
+                self.run(&timer, &mut snapshots, now);
             }
-            self.beats.lock().again(beat, now);
+            self.timers.lock().again(timer, now);
         }
-        let next = self.beats.lock().next();
+        let next = self.timers.lock().next();
         let steady = self.now().steady.max(now.steady);
-        next.map_or(TIDY_EVERY, |next| {
-            next.saturating_sub(steady).min(TIDY_EVERY)
+        next.map_or(EXPIRE_EVERY, |next| {
+            next.saturating_sub(steady).min(EXPIRE_EVERY)
         })
     }
 
     /// Takes in whatever waits in the inbox, without waiting for more.
     pub fn catch_up(&self) {
         for one in self.inbox.take(Duration::ZERO) {
-            self.hear(one);
+            self.handle_event(one);
         }
     }
 
-    fn tidy(&self, now: Now) {
+    fn expire(&self, now: Now) {
         {
-            let mut tidied = self.tidied.lock();
-            if now.steady.saturating_sub(*tidied) < TIDY_EVERY {
+            let mut expired_at = self.expired_at.lock();
+            if now.steady.saturating_sub(*expired_at) < EXPIRE_EVERY {
                 return;
             }
-            *tidied = now.steady;
+            *expired_at = now.steady;
         }
-        self.hands.limits.tidy(now.steady);
-        self.hands.health.end_marks(now.steady);
+        self.executor.limits.expire(now.steady);
+        self.executor.health.end_marks(now.steady);
     }
 
-    fn run(&self, beat: &Beat, airs: &mut HashMap<String, Option<Air>>, now: Now) {
-        match &beat.wakes {
-            Wakes::Schedule(_) => {
-                self.hands.metrics.ran("schedule", beat.reflexes.len());
-                for (reflex, _) in woken(beat) {
-                    self.rouse(reflex, Cause::Schedule, now, &Lineage::default());
+    fn run(
+        &self,
+        timer: &Timer,
+        snapshots: &mut HashMap<String, Option<SignalSnapshot>>,
+        now: Now,
+    ) {
+        match &timer.wakes {
+            TimerTrigger::Schedule(_) => {
+                self.executor.metrics.ran("schedule", timer.reflexes.len());
+                for (reflex, _) in woken(timer) {
+                    self.run_once(reflex, Cause::Schedule, now, &Lineage::default());
                 }
             }
-            Wakes::Sense { kind, group_by, .. } => {
-                let air = airs.entry(kind.clone()).or_insert_with(|| {
-                    let air = Air::sense(&self.hands.pheromones, kind, now.wall_ms);
+            TimerTrigger::Sense { kind, group_by, .. } => {
+                let snapshot = snapshots.entry(kind.clone()).or_insert_with(|| {
+                    let snapshot =
+                        SignalSnapshot::sense(&self.executor.pheromones, kind, now.wall_ms);
                     // The decider's failure is logged where it happens.
-                    air.ok()
+                    snapshot.ok()
                 });
-                if let Some(air) = air {
-                    self.hands.metrics.ran("sense", beat.reflexes.len());
-                    let groups = air.groups(*group_by);
-                    for (reflex, _) in woken(beat) {
+                if let Some(snapshot) = snapshot {
+                    self.executor.metrics.ran("sense", timer.reflexes.len());
+                    let groups = snapshot.groups(*group_by);
+                    for (reflex, _) in woken(timer) {
                         self.sense(reflex, groups, now);
                     }
                 }
@@ -103,22 +109,22 @@ impl Reflexes {
             return;
         }
         for group in groups {
-            let woken = Woken {
+            let activation = Activation {
                 stimulus: &group.stimulus,
                 remembered: &group.remembered,
                 now,
                 seen: group.seen,
                 lineage: &|name| group.lineage(name),
             };
-            reflex.run(&woken, |manifest, reaction| {
-                self.hands.act(reflex, manifest, &woken, reaction)
+            reflex.run(&activation, |manifest, reaction| {
+                self.executor.act(reflex, manifest, &activation, reaction)
             });
         }
     }
 
     /// Whether the policies let it sense what it does.
     pub(super) fn may_sense(&self, reflex: &Deployed) -> bool {
-        let policy = &self.hands.policy;
+        let policy = &self.executor.policy;
         reflex.current().may_sense(policy.generation(), |kind| {
             let ask = PolicyRequest::new(Action::Sense, Resource::Pheromone(kind));
             let judged = policy.judge(&reflex.who, &[ask]).ok()?;
@@ -130,57 +136,60 @@ impl Reflexes {
         })
     }
 
-    pub(super) fn hear(&self, news: News) {
+    pub(super) fn handle_event(&self, news: Event) {
         let now = self.now();
         match news {
-            News::Look => {}
-            News::TakenBack(name) => {
+            Event::Look => {}
+            Event::RolledBack(name) => {
                 // Before it is looked up: one that is withdrawn meanwhile stays out.
                 let _one_at_a_time = self.changing.lock();
                 let reflex = self.deployed.read().get(&*name).cloned();
                 if let Some(reflex) = reflex {
-                    self.hands.lift(&name);
-                    self.look_again();
+                    self.executor.revoke(&name);
+                    self.rebuild_indexes();
                     self.wake(&reflex, now);
                 }
                 self.taken_back.notify_one();
             }
-            News::Health(change, lineage) => {
-                let heeding = self.heeding.load();
-                for reflex in heeding.iter().filter(|one| heeds(one, &change.agent)) {
-                    self.hands.metrics.ran("health", 1);
-                    self.rouse(reflex, Cause::Health(change.clone()), now, &lineage);
+            Event::Health(change, lineage) => {
+                let health_watchers = self.health_watchers.load();
+                for reflex in health_watchers
+                    .iter()
+                    .filter(|one| watches_health(one, &change.agent))
+                {
+                    self.executor.metrics.ran("health", 1);
+                    self.run_once(reflex, Cause::Health(change.clone()), now, &lineage);
                 }
             }
         }
     }
 
-    fn rouse(&self, reflex: &Arc<Deployed>, cause: Cause, now: Now, lineage: &Lineage) {
+    fn run_once(&self, reflex: &Arc<Deployed>, cause: Cause, now: Now, lineage: &Lineage) {
         let stimulus = Stimulus {
             now: moment(now.wall_ms),
             group: None,
             cause,
         };
-        let woken = Woken {
+        let activation = Activation {
             stimulus: &stimulus,
             remembered: "",
             now,
             seen: 0,
             lineage: &|_| lineage.clone(),
         };
-        reflex.run(&woken, |manifest, reaction| {
-            self.hands.act(reflex, manifest, &woken, reaction)
+        reflex.run(&activation, |manifest, reaction| {
+            self.executor.act(reflex, manifest, &activation, reaction)
         });
     }
 }
 
 /// Those of a beat that are still woken by it.
-fn woken(beat: &Beat) -> impl Iterator<Item = &(Arc<Deployed>, u64)> {
-    let all = beat.reflexes.iter();
+fn woken(timer: &Timer) -> impl Iterator<Item = &(Arc<Deployed>, u64)> {
+    let all = timer.reflexes.iter();
     all.filter(|(reflex, wake)| reflex.is_woken_by(*wake))
 }
 
-fn heeds(reflex: &Deployed, agent: &str) -> bool {
+fn watches_health(reflex: &Deployed, agent: &str) -> bool {
     match &reflex.version().manifest().trigger {
         Trigger::Health { agent: wanted } => wanted.as_deref().is_none_or(|one| one == agent),
         _ => false,
@@ -188,18 +197,18 @@ fn heeds(reflex: &Deployed, agent: &str) -> bool {
 }
 
 /// A change of health as reflexes see it, and which of them led to it.
-pub(super) fn heard(change: Change) -> (wit::Change, Lineage) {
+pub(super) fn to_wit_change(change: Change) -> (wit::Change, Lineage) {
     let status = |status: Status| match status {
         Status::Unknown => wit::Status::Unknown,
         Status::Healthy => wit::Status::Healthy,
         Status::Degraded => wit::Status::Degraded,
         Status::Failed => wit::Status::Failed,
     };
-    let heard = wit::Change {
+    let to_wit_change = wit::Change {
         agent: change.agent,
         was: status(change.was),
         status: status(change.status),
         reason: change.reason,
     };
-    (heard, change.reflexes)
+    (to_wit_change, change.reflexes)
 }

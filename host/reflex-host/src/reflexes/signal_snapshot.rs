@@ -20,7 +20,7 @@ const NAMES_BYTES_MAX: usize = 256 * 1024;
 const YOUNG_MS: u64 = 10_000;
 
 /// What is sensed of one type.
-pub(super) struct Air {
+pub(super) struct SignalSnapshot {
     kind: String,
     now_ms: u64,
     sensed: Vec<ActivePheromone>,
@@ -39,7 +39,7 @@ pub(super) struct Group {
     pub seen: usize,
 }
 
-impl Air {
+impl SignalSnapshot {
     /// Senses.
     ///
     /// # Errors
@@ -151,7 +151,7 @@ mod tests {
                 emitted_at_ms: 0,
                 reflexes: Lineage::default(),
             };
-            let air = Air::of("WARNING", (1..2_000).map(one).collect(), 0);
+            let air = SignalSnapshot::of("WARNING", (1..2_000).map(one).collect(), 0);
             let [group] = air.groups(None) else {
                 panic!("one group is expected")
             };

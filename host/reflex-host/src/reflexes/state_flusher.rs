@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Keeps memories durable, some moments late.
-pub(super) struct Keeper {
+pub(super) struct StateFlusher {
     store: Arc<Store>,
     /// By key; none for what is forgotten.
     unsaved: Mutex<HashMap<String, Option<Vec<u8>>>>,
@@ -24,7 +24,7 @@ pub(super) struct Keeper {
     changed: Notify,
 }
 
-impl Keeper {
+impl StateFlusher {
     pub fn new(store: Arc<Store>) -> Self {
         Self {
             store,
@@ -96,8 +96,8 @@ impl Keeper {
     pub async fn tend(self: &Arc<Self>) {
         loop {
             self.changed.notified().await;
-            let keeper = Arc::clone(self);
-            let saving = tokio::task::spawn_blocking(move || keeper.save()).await;
+            let flusher = Arc::clone(self);
+            let saving = tokio::task::spawn_blocking(move || flusher.save()).await;
             if let Ok(Err(error)) = saving {
                 tracing::warn!(code = error.code(), %error, "what reflexes remember is not stored yet");
                 self.changed.notify_one();

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// First rest.
-const REST: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// Longest rest: an operator who has mended what it stumbles over waits no longer.
-const REST_MAX: Duration = Duration::from_secs(60 * 60);
+const BACKOFF_MAX: Duration = Duration::from_secs(60 * 60);
 /// Whoever behaves for so many times its last rest is as good as new.
 const FORGIVEN_AFTER: u32 = 10;
 /// So many evaluation faults in a row are no accident any more.
@@ -18,37 +18,37 @@ const FAULTS_MAX: u32 = 100;
 const FIRST_RUNS: u32 = 20;
 /// What others see of a reflex (pheromones, messages, lines of the log): so many at
 /// once, and then so many a second.
-const DEEDS_AT_ONCE: u32 = 100;
-const DEEDS_PER_SECOND: u32 = 10;
+const EFFECTS_BURST: u32 = 100;
+const EFFECTS_PER_SECOND: u32 = 10;
 /// How often the log is told of the same trouble.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// For so long after a fault an operator is told of it.
 const LATELY: Duration = Duration::from_secs(10 * 60);
 
 /// Watches over one reflex.
-pub(super) struct Guard {
+pub(super) struct Supervisor {
     /// When it may run again, in nanoseconds of the mesh's steady clock; 0: now.
-    rests_until: AtomicU64,
+    suspended_until: AtomicU64,
     /// Evaluation faults in a row.
     faults: AtomicU32,
     /// Whether this version ever reacted without one.
-    has_been_well: AtomicBool,
+    has_succeeded: AtomicBool,
     record: Mutex<Record>,
-    deeds: RateLimiter,
+    effects: RateLimiter,
 }
 
 #[derive(Default)]
 struct Record {
     strikes: u32,
     struck_at: Duration,
-    refusals: Told,
-    faults: Told,
-    silences: Told,
+    refusals: LogThrottle,
+    faults: LogThrottle,
+    silences: LogThrottle,
 }
 
 /// A trouble that the log is told of now and then.
 #[derive(Default)]
-struct Told {
+struct LogThrottle {
     /// When it last was.
     at: Option<Duration>,
     /// How often there was this trouble since.
@@ -66,25 +66,25 @@ pub(super) enum Faults {
     TooMany,
 }
 
-impl Guard {
+impl Supervisor {
     pub fn new() -> Self {
         Self {
-            rests_until: AtomicU64::new(0),
+            suspended_until: AtomicU64::new(0),
             faults: AtomicU32::new(0),
-            has_been_well: AtomicBool::new(false),
+            has_succeeded: AtomicBool::new(false),
             record: Mutex::default(),
-            deeds: RateLimiter::new(DEEDS_PER_SECOND, Duration::from_secs(1), DEEDS_AT_ONCE),
+            effects: RateLimiter::new(EFFECTS_PER_SECOND, Duration::from_secs(1), EFFECTS_BURST),
         }
     }
 
     /// Whether it may not run now.
-    pub fn rests(&self, now: Duration) -> bool {
+    pub fn is_suspended(&self, now: Duration) -> bool {
         self.rest(now) > Duration::ZERO
     }
 
     /// How long it still rests.
     pub fn rest(&self, now: Duration) -> Duration {
-        let until = Duration::from_nanos(self.rests_until.load(Ordering::Relaxed));
+        let until = Duration::from_nanos(self.suspended_until.load(Ordering::Relaxed));
         until.saturating_sub(now)
     }
 
@@ -92,19 +92,19 @@ impl Guard {
     /// when it was stopped are no further offence.
     pub fn strike(&self, now: Duration) -> Option<Duration> {
         let mut record = self.record.lock();
-        if self.rests(now) {
+        if self.is_suspended(now) {
             return None;
         }
-        let last = rest_after(record.strikes);
+        let last = backoff(record.strikes);
         if now.saturating_sub(record.struck_at) > last * (FORGIVEN_AFTER + 1) {
             record.strikes = 0;
         }
         record.strikes = record.strikes.saturating_add(1);
         record.struck_at = now;
         self.faults.store(0, Ordering::Relaxed);
-        let rest = rest_after(record.strikes);
+        let rest = backoff(record.strikes);
         let until = u64::try_from((now + rest).as_nanos()).unwrap_or(u64::MAX);
-        self.rests_until.store(until, Ordering::Relaxed);
+        self.suspended_until.store(until, Ordering::Relaxed);
         Some(rest)
     }
 
@@ -113,25 +113,25 @@ impl Guard {
         let before = self.faults.fetch_add(1, Ordering::Relaxed);
         match before.saturating_add(1) {
             FAULTS_MAX.. => Faults::TooMany,
-            FIRST_RUNS if !self.has_been_well.load(Ordering::Relaxed) => Faults::Only,
+            FIRST_RUNS if !self.has_succeeded.load(Ordering::Relaxed) => Faults::Only,
             _ => Faults::Few,
         }
     }
 
     /// It reacted without a fault.
-    pub fn well(&self) {
+    pub fn succeeded(&self) {
         // Mostly there is nothing to forget, and others read the same line of memory.
         if self.faults.load(Ordering::Relaxed) > 0 {
             self.faults.store(0, Ordering::Relaxed);
         }
-        if !self.has_been_well.load(Ordering::Relaxed) {
-            self.has_been_well.store(true, Ordering::Relaxed);
+        if !self.has_succeeded.load(Ordering::Relaxed) {
+            self.has_succeeded.store(true, Ordering::Relaxed);
         }
     }
 
     /// Lets it do so many things that others see.
-    pub fn allows(&self, deeds: usize, now: Duration) -> bool {
-        (0..deeds).all(|_| self.deeds.take(now).is_ok())
+    pub fn allows(&self, effects: usize, now: Duration) -> bool {
+        (0..effects).all(|_| self.effects.take(now).is_ok())
     }
 
     /// It is not let do something. Tells whether to log that: then how often it was not let,
@@ -160,16 +160,16 @@ impl Guard {
     pub fn forget(&self) {
         *self.record.lock() = Record::default();
         self.faults.store(0, Ordering::Relaxed);
-        self.has_been_well.store(false, Ordering::Relaxed);
-        self.rests_until.store(0, Ordering::Relaxed);
+        self.has_succeeded.store(false, Ordering::Relaxed);
+        self.suspended_until.store(0, Ordering::Relaxed);
     }
 }
 
-impl Told {
+impl LogThrottle {
     /// There is this trouble again. Tells whether to log it: then how often there was,
     /// unlogged, before.
     fn again(&mut self, now: Duration) -> Option<u64> {
-        let is_recent = |told_at| now.saturating_sub(told_at) < TOLD_EVERY;
+        let is_recent = |told_at| now.saturating_sub(told_at) < LOG_INTERVAL;
         if self.at.is_some_and(is_recent) {
             self.untold = self.untold.saturating_add(1);
             return None;
@@ -179,9 +179,9 @@ impl Told {
     }
 }
 
-fn rest_after(strikes: u32) -> Duration {
+fn backoff(strikes: u32) -> Duration {
     let doubled = strikes.saturating_sub(1).min(16);
-    (REST * (1 << doubled)).min(REST_MAX)
+    (BACKOFF_MIN * (1 << doubled)).min(BACKOFF_MAX)
 }
 
 #[cfg(test)]
@@ -192,76 +192,78 @@ mod tests {
 
     #[test]
     fn who_errs_again_rests_twice_as_long_and_who_behaves_is_forgiven() {
-        let guard = Guard::new();
+        let supervisor = Supervisor::new();
         let mut now = SECOND;
         for expected in [1, 2, 4, 8] {
-            assert_eq!(guard.strike(now), Some(SECOND * expected));
-            assert_eq!(guard.strike(now), None, "of the same moment");
-            assert!(guard.rests(now) && !guard.rests(now + SECOND * expected));
+            assert_eq!(supervisor.strike(now), Some(SECOND * expected));
+            assert_eq!(supervisor.strike(now), None, "of the same moment");
+            assert!(
+                supervisor.is_suspended(now) && !supervisor.is_suspended(now + SECOND * expected)
+            );
             now += SECOND * expected;
         }
         now += SECOND * 100;
-        assert_eq!(guard.strike(now), Some(SECOND));
+        assert_eq!(supervisor.strike(now), Some(SECOND));
         for _ in 0..40 {
-            now += guard.rest(now);
-            guard.strike(now);
+            now += supervisor.rest(now);
+            supervisor.strike(now);
         }
-        assert_eq!(guard.rest(now), REST_MAX);
-        guard.forget();
-        assert!(!guard.rests(now));
+        assert_eq!(supervisor.rest(now), BACKOFF_MAX);
+        supervisor.forget();
+        assert!(!supervisor.is_suspended(now));
     }
 
     #[test]
     fn the_log_is_told_of_a_refusal_once_a_minute_and_of_how_many_there_were() {
-        let guard = Guard::new();
-        let told = |second: u32| guard.refused(SECOND * second);
+        let supervisor = Supervisor::new();
+        let told = |second: u32| supervisor.refused(SECOND * second);
         assert_eq!([1, 2, 60].map(told), [Some(0), None, None]);
         assert_eq!([61, 62, 200].map(told), [Some(2), None, Some(1)]);
-        guard.forget();
+        supervisor.forget();
         assert_eq!(told(201), Some(0), "another version");
     }
 
     #[test]
     fn faults_count_only_in_a_row() {
-        let guard = Guard::new();
-        guard.well();
+        let supervisor = Supervisor::new();
+        supervisor.succeeded();
         for _ in 0..2 {
-            assert!((1..FAULTS_MAX).all(|_| guard.fault() == Faults::Few));
-            guard.well();
+            assert!((1..FAULTS_MAX).all(|_| supervisor.fault() == Faults::Few));
+            supervisor.succeeded();
         }
-        assert!((1..FAULTS_MAX).all(|_| guard.fault() == Faults::Few));
-        assert_eq!(guard.fault(), Faults::TooMany);
+        assert!((1..FAULTS_MAX).all(|_| supervisor.fault() == Faults::Few));
+        assert_eq!(supervisor.fault(), Faults::TooMany);
     }
 
     #[test]
     fn a_version_of_which_nothing_but_faults_came_is_told_once() {
-        let guard = Guard::new();
+        let supervisor = Supervisor::new();
         for _ in 0..2 {
-            assert!((1..FIRST_RUNS).all(|_| guard.fault() == Faults::Few));
-            assert_eq!(guard.fault(), Faults::Only);
-            assert_eq!(guard.fault(), Faults::Few);
-            guard.well();
-            assert!((0..FIRST_RUNS).all(|_| guard.fault() == Faults::Few));
-            guard.forget();
+            assert!((1..FIRST_RUNS).all(|_| supervisor.fault() == Faults::Few));
+            assert_eq!(supervisor.fault(), Faults::Only);
+            assert_eq!(supervisor.fault(), Faults::Few);
+            supervisor.succeeded();
+            assert!((0..FIRST_RUNS).all(|_| supervisor.fault() == Faults::Few));
+            supervisor.forget();
         }
     }
 
     #[test]
     fn a_fault_is_told_for_some_minutes_and_of_another_version_never() {
-        let guard = Guard::new();
-        assert!(!guard.has_faulted(SECOND));
-        assert_eq!(guard.faulted(SECOND), Some(0));
-        assert_eq!(guard.faulted(SECOND * 2), None);
-        assert!(guard.has_faulted(SECOND * 60) && !guard.has_faulted(SECOND * 3_600));
-        guard.forget();
-        assert!(!guard.has_faulted(SECOND * 60));
+        let supervisor = Supervisor::new();
+        assert!(!supervisor.has_faulted(SECOND));
+        assert_eq!(supervisor.faulted(SECOND), Some(0));
+        assert_eq!(supervisor.faulted(SECOND * 2), None);
+        assert!(supervisor.has_faulted(SECOND * 60) && !supervisor.has_faulted(SECOND * 3_600));
+        supervisor.forget();
+        assert!(!supervisor.has_faulted(SECOND * 60));
     }
 
     #[test]
     fn a_flood_is_stopped_and_a_steady_flow_is_not() {
-        let guard = Guard::new();
-        assert!(guard.allows(100, SECOND) && !guard.allows(1, SECOND));
+        let supervisor = Supervisor::new();
+        assert!(supervisor.allows(100, SECOND) && !supervisor.allows(1, SECOND));
         let now = SECOND * 60;
-        assert!((0..600).all(|step| guard.allows(1, now + SECOND * step / 10)));
+        assert!((0..600).all(|step| supervisor.allows(1, now + SECOND * step / 10)));
     }
 }

@@ -22,13 +22,13 @@ pub(super) struct Version {
     pub remembers: Option<NonZeroU64>,
     pub pause: Option<Pause>,
     /// On trial until then, and the one that takes over if it errs.
-    pub trial: Option<(Duration, Arc<dyn Rule>)>,
+    pub probation: Option<(Duration, Arc<dyn Rule>)>,
     /// A version that was taken back for this one.
-    pub refused: Option<TakenBack>,
+    pub refused: Option<RolledBack>,
 }
 
 /// A version that erred on trial.
-pub(super) struct TakenBack {
+pub(super) struct RolledBack {
     pub version: String,
     pub reason: String,
 }
@@ -36,8 +36,8 @@ pub(super) struct TakenBack {
 impl Version {
     pub fn new(
         rule: Arc<dyn Rule>,
-        trial: Option<(Duration, Arc<dyn Rule>)>,
-        refused: Option<TakenBack>,
+        probation: Option<(Duration, Arc<dyn Rule>)>,
+        refused: Option<RolledBack>,
     ) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let remembers = match rule.manifest().memory.is_empty() {
@@ -50,7 +50,7 @@ impl Version {
             least: rule.manifest().least,
             pause: rule.manifest().pause.clone(),
             rule,
-            trial,
+            probation,
             refused,
         }
     }
@@ -65,14 +65,14 @@ impl Version {
     }
 
     /// The one that takes over if it errs, while it is on trial.
-    pub fn on_trial(&self, now: Duration) -> Option<&Arc<dyn Rule>> {
-        let (until, before) = self.trial.as_ref()?;
+    pub fn on_probation(&self, now: Duration) -> Option<&Arc<dyn Rule>> {
+        let (until, before) = self.probation.as_ref()?;
         (now < *until).then_some(before)
     }
 
     /// Why a newer version was taken back for this one, in a sentence; none where none was.
     pub fn took_over(&self) -> Option<String> {
-        let TakenBack { version, reason } = self.refused.as_ref()?;
+        let RolledBack { version, reason } = self.refused.as_ref()?;
         Some(format!("version {version} was taken back: {reason}"))
     }
 

@@ -2,7 +2,7 @@
 
 use super::Reflexes;
 use super::deployed::{Deployed, Now};
-use super::run_log::{Came, ShownReaction};
+use super::run_log::{Outcome, ShownReaction};
 use kgents_engine::reflexes::{self as wit, Deed, Manifest, Trigger};
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
@@ -120,7 +120,7 @@ impl Reflexes {
             cost: manifest.cost,
             groups,
             forgotten,
-            lately: reflex.diary.lately(),
+            lately: reflex.run_log.lately(),
             quiet: self.quiet(&reflex, manifest, now),
         })
     }
@@ -145,9 +145,9 @@ impl Reflexes {
         let now = self.now();
         let deployed = self.deployed.read();
         let faulted = deployed.values();
-        let faulted = faulted.filter(|reflex| reflex.guard.has_faulted(now.steady));
+        let faulted = faulted.filter(|reflex| reflex.supervisor.has_faulted(now.steady));
         let told = faulted.filter_map(|reflex| {
-            let why = reflex.diary.fault()?;
+            let why = reflex.run_log.fault()?;
             let then = match reflex.current().may_deny() {
                 true => " (such requests are refused)",
                 false => "",
@@ -159,7 +159,7 @@ impl Reflexes {
 
     /// Why it does nothing now, in a sentence.
     fn quiet(&self, reflex: &Deployed, manifest: &Manifest, now: Now) -> String {
-        let rest = reflex.guard.rest(now.steady);
+        let rest = reflex.supervisor.rest(now.steady);
         if !rest.is_zero() {
             let rest =
                 humantime::format_duration(std::time::Duration::from_secs(rest.as_secs() + 1));
@@ -174,19 +174,19 @@ impl Reflexes {
                 reflex.name
             );
         }
-        let Some((at_ms, seen)) = reflex.diary.last() else {
+        let Some((at_ms, seen)) = reflex.run_log.last() else {
             return format!("nothing has woken it yet: {}", waits_for(&manifest.trigger));
         };
         let at = kgents_audit::timestamp(at_ms);
-        match reflex.diary.latest() {
-            Some(Came::Done(_)) => format!("it fired at {at}, when it ran last"),
+        match reflex.run_log.latest() {
+            Some(Outcome::Done(_)) => format!("it fired at {at}, when it ran last"),
             Some(other) => format!("at {at}, when it ran last: {other}"),
             None => match &manifest.trigger {
                 Trigger::Sense { kind, .. } if seen == 0 => {
                     format!("at {at} no {kind} was in the air")
                 }
                 Trigger::Sense { kind, group_by, .. } => {
-                    let groups = reflex.diary.last_groups();
+                    let groups = reflex.run_log.last_groups();
                     let of = group_by.map_or_else(String::new, |_| match groups {
                         1 => " for the one group".to_owned(),
                         _ => format!(" for any of {groups} groups"),
@@ -201,11 +201,11 @@ impl Reflexes {
 
 /// Why it was stopped, while it rests and until it has run again.
 fn stopped(reflex: &Deployed, now: Now) -> Option<String> {
-    match reflex.diary.latest() {
-        Some(came @ Came::Stopped { .. }) => Some(came.to_string()),
+    match reflex.run_log.latest() {
+        Some(came @ Outcome::Stopped { .. }) => Some(came.to_string()),
         _ => reflex
-            .guard
-            .rests(now.steady)
+            .supervisor
+            .is_suspended(now.steady)
             .then(|| "it was stopped for a while".to_owned()),
     }
 }
@@ -213,7 +213,7 @@ fn stopped(reflex: &Deployed, now: Now) -> Option<String> {
 fn short(reflex: &Deployed, now: Now) -> ShownReflex {
     let version = reflex.version();
     let manifest = version.manifest();
-    let state = if reflex.guard.rests(now.steady) {
+    let state = if reflex.supervisor.is_suspended(now.steady) {
         State::Stopped
     } else {
         State::Running
@@ -224,9 +224,9 @@ fn short(reflex: &Deployed, now: Now) -> ShownReflex {
         trigger: manifest.trigger.clone(),
         state,
         rolled_back: version.took_over(),
-        runs: reflex.diary.runs(),
-        fired: reflex.diary.fired(),
-        faults: reflex.diary.faults(),
+        runs: reflex.run_log.runs(),
+        fired: reflex.run_log.fired(),
+        faults: reflex.run_log.faults(),
     }
 }
 

@@ -12,7 +12,7 @@ pub use tables::{load, record, vectors};
 use kgents_classifier::Classifier;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::RouterModel;
-use route_owners::Whose;
+use route_owners::RouteOwners;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,7 +50,7 @@ pub struct TrainedModel {
     pub base: Arc<str>,
     /// Agents with a skill that is taught by examples.
     taught: HashSet<Box<str>>,
-    whose: Whose,
+    owners: RouteOwners,
 }
 
 impl TrainedModel {
@@ -70,7 +70,7 @@ impl TrainedModel {
             model,
             router,
             took,
-            whose: Whose::default(),
+            owners: RouteOwners::default(),
         }
     }
 
@@ -98,7 +98,7 @@ impl TrainedModel {
 
     /// The agents behind its routes, as this directory has them.
     pub fn agents(&self, directory: &Arc<Directory>) -> Arc<Found> {
-        self.whose.are(&self.model.tables.routes, directory)
+        self.owners.resolve(&self.model.tables.routes, directory)
     }
 }
 

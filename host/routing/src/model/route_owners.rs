@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 /// What was looked up last.
 #[derive(Default)]
-pub(super) struct Whose(ArcSwapOption<Found>);
+pub(super) struct RouteOwners(ArcSwapOption<Found>);
 
 /// The agents behind a model's routes in one directory.
 pub struct Found {
@@ -17,9 +17,9 @@ pub struct Found {
     agents: Vec<Option<Arc<Agent>>>,
 }
 
-impl Whose {
+impl RouteOwners {
     /// Those of the routes in a directory.
-    pub(super) fn are(&self, routes: &[Route], directory: &Arc<Directory>) -> Arc<Found> {
+    pub(super) fn resolve(&self, routes: &[Route], directory: &Arc<Directory>) -> Arc<Found> {
         let known = self.0.load_full();
         let is_same = |found: &Arc<Found>| found.directory.as_ptr() == Arc::as_ptr(directory);
         if let Some(found) = known.filter(is_same) {

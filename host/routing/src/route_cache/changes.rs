@@ -8,7 +8,7 @@
 
 use super::entry::Entry;
 use super::quantized::{Encode, Steps};
-use super::registry_digest::Fleet;
+use super::registry_digest::RegistryDigest;
 use super::texts::{self, Texts};
 use kgents_directory::{Agent, Directory, Status};
 use std::cmp::Ordering;
@@ -53,7 +53,7 @@ struct Step {
 pub(super) struct Changes {
     directory: Arc<Directory>,
     size: Size,
-    fleet: Option<Fleet>,
+    fleet: Option<RegistryDigest>,
     failed: BTreeSet<String>,
     /// Number of the last step.
     last: u64,
@@ -98,7 +98,7 @@ impl Changes {
         directory.agents().for_each(|agent| size.add(agent));
         let failed = failed(directory);
         let fleet = is_shared.then(|| {
-            let mut fleet = Fleet::default();
+            let mut fleet = RegistryDigest::default();
             directory.agents().for_each(|agent| fleet.add(agent));
             failed.iter().for_each(|name| fleet.fails(name));
             fleet
@@ -126,7 +126,7 @@ impl Changes {
 
     /// Digest of the fleet, where it is needed.
     pub(super) fn fleet(&self) -> Option<String> {
-        self.fleet.as_ref().map(Fleet::digest)
+        self.fleet.as_ref().map(RegistryDigest::digest)
     }
 
     /// Takes in what changed; false when something else was taken in meanwhile.
@@ -355,7 +355,7 @@ mod tests {
     #[test]
     fn who_vouches_for_a_card_matters_here_and_beyond_this_process() {
         let digest = |agent: &Agent| {
-            let mut fleet = Fleet::default();
+            let mut fleet = RegistryDigest::default();
             fleet.add(agent);
             fleet.digest()
         };

@@ -138,18 +138,18 @@ impl RouteCache {
         &self,
         key: &Key,
         directory: &Arc<Directory>,
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
     ) -> Lookup<'_> {
         if !self.remembers || !self.is_newest(directory) {
             self.counters.misses.add();
             return Lookup::Pass;
         }
-        let begun = patience.map(|patience| (Instant::now(), patience));
+        let begun = timeout.map(|timeout| (Instant::now(), timeout));
         for _ in 0..TRIES {
             let (found, waited) = match self.slots.get(&key.digest) {
                 Some(slot) => (GuardResult::Value(slot), false),
                 None => {
-                    let left = begun.map(|(at, patience)| patience.saturating_sub(at.elapsed()));
+                    let left = begun.map(|(at, timeout)| timeout.saturating_sub(at.elapsed()));
                     let left = left.unwrap_or_default();
                     (self.slots.get_value_or_guard(&key.digest, Some(left)), true)
                 }
@@ -170,8 +170,8 @@ impl RouteCache {
                     let Some(state) = self.state(directory) else {
                         break;
                     };
-                    let lead = Flight::new(self, key.clone(), guard, state);
-                    return self.led(lead, directory, patience.is_some());
+                    let flight = Flight::new(self, key.clone(), guard, state);
+                    return self.lead_flight(flight, directory, timeout.is_some());
                 }
             }
         }
@@ -278,14 +278,14 @@ impl RouteCache {
     }
 
     /// Before it is decided anew: the shared store.
-    fn led<'a>(
+    fn lead_flight<'a>(
         &'a self,
-        lead: Flight<'a>,
+        flight: Flight<'a>,
         directory: &Arc<Directory>,
         may_wait: bool,
     ) -> Lookup<'a> {
-        if may_wait && let Some(decided) = self.shared_decision(&lead) {
-            let entry = lead.take_over(decided);
+        if may_wait && let Some(decided) = self.shared_decision(&flight) {
+            let entry = flight.take_over(decided);
             if let Some(served) = self.serve(&entry, directory) {
                 self.counters.shared_hits.add();
                 return Lookup::Hit(served);
@@ -295,12 +295,12 @@ impl RouteCache {
             return Lookup::Pass;
         }
         self.counters.misses.add();
-        Lookup::Lead(lead)
+        Lookup::Lead(flight)
     }
 
-    fn shared_decision(&self, lead: &Flight<'_>) -> Option<Decided> {
-        let (shared, fleet) = (self.shared.as_ref()?, lead.fleet()?);
-        let bytes = shared.get(&shared::name(lead.key()))?;
+    fn shared_decision(&self, flight: &Flight<'_>) -> Option<Decided> {
+        let (shared, fleet) = (self.shared.as_ref()?, flight.fleet()?);
+        let bytes = shared.get(&shared::name(flight.key()))?;
         shared::read(&bytes, fleet).unwrap_or_else(|foreign| {
             if !self.foreign.swap(true, Ordering::Relaxed) {
                 tracing::warn!(

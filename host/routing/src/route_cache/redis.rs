@@ -13,13 +13,13 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 /// How long connecting may take, and each answer to what follows it (the password).
-const CONNECT: Duration = Duration::from_millis(50);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long an answer may take; deciding anew takes a few milliseconds.
-const ANSWER: Duration = Duration::from_millis(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
 /// How long a server is left alone that did not answer.
-const REST: Duration = Duration::from_secs(5);
+const COOLDOWN: Duration = Duration::from_secs(5);
 /// How long a decision is kept by the server.
-const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
+const TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// Decisions that wait to be written; some kilobytes each.
 const WAITING_MAX: usize = 1_024;
 /// Connections that are kept for the next reader.
@@ -123,11 +123,11 @@ impl Redis {
     /// # Errors
     /// When the address is none or no thread can be started.
     pub fn new(url: &RedisUrl) -> Result<Self, Error> {
-        Self::resting(url, REST)
+        Self::with_cooldown(url, COOLDOWN)
     }
 
     /// With another time of rest, for tests.
-    pub(super) fn resting(url: &RedisUrl, rest: Duration) -> Result<Self, Error> {
+    pub(super) fn with_cooldown(url: &RedisUrl, rest: Duration) -> Result<Self, Error> {
         let client = Client::open(url.secret()).map_err(|_| Error::Address)?;
         let server = Arc::new(Server {
             client,
@@ -218,7 +218,7 @@ impl Server {
                 }
                 Job::Write(name, value) => {
                     let mut set = cmd("SET");
-                    set.arg(name).arg(value).arg("EX").arg(KEPT.as_secs());
+                    set.arg(name).arg(value).arg("EX").arg(TTL.as_secs());
                     // Not in one expression: connecting takes this lock as well.
                     let idle = self.idle.lock().pop();
                     let connection = idle.or_else(|| self.connection());
@@ -292,9 +292,9 @@ impl Server {
     }
 
     fn connect(&self) -> Result<Connection, RedisError> {
-        let connection = self.client.get_connection_with_timeout(CONNECT)?;
-        connection.set_read_timeout(Some(ANSWER))?;
-        connection.set_write_timeout(Some(ANSWER))?;
+        let connection = self.client.get_connection_with_timeout(CONNECT_TIMEOUT)?;
+        connection.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        connection.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
         Ok(connection)
     }
 

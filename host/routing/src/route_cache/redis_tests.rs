@@ -69,7 +69,7 @@ fn until(mut is_so: impl FnMut() -> bool) {
 
 /// A client that tries again at once.
 fn client(url: &RedisUrl) -> Arc<Redis> {
-    Arc::new(Redis::resting(url, Duration::ZERO).unwrap())
+    Arc::new(Redis::with_cooldown(url, Duration::ZERO).unwrap())
 }
 
 fn decisions(world: &World, redis: &Arc<Redis>) -> RouteCache {
@@ -79,8 +79,8 @@ fn decisions(world: &World, redis: &Arc<Redis>) -> RouteCache {
 
 /// Whom a question is led to; decided here and now where nobody knows.
 fn ask(decisions: &RouteCache, world: &World, question: &str) -> String {
-    let patience = Some(Duration::from_secs(60));
-    match decisions.lookup(&key(question), &world.directory(), patience) {
+    let timeout = Some(Duration::from_secs(60));
+    match decisions.lookup(&key(question), &world.directory(), timeout) {
         Lookup::Hit(served) => served.agent.name.clone(),
         Lookup::Lead(lead) => {
             lead.keep(decided("translator", &[]), None);

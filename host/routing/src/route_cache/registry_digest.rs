@@ -11,9 +11,9 @@ use sha2::{Digest, Sha256};
 /// by who may register thousands of cards; all that is won by it is that one mesh
 /// takes the other's decisions over.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Fleet([u64; 4]);
+pub(super) struct RegistryDigest([u64; 4]);
 
-impl Fleet {
+impl RegistryDigest {
     pub(super) fn add(&mut self, agent: &Agent) {
         self.sum(card(agent), u64::wrapping_add);
     }

@@ -41,7 +41,7 @@ pub(super) fn name(key: &Key) -> String {
 /// A value was not written by a mesh that knows this form, or was damaged.
 #[derive(Debug, thiserror::Error)]
 #[error("the value is no decision of this form: {0}")]
-pub struct Foreign(String);
+pub struct InvalidValue(String);
 
 /// A decision as it is written: readable, and refused where anything is unknown.
 #[derive(Serialize, Deserialize)]
@@ -86,13 +86,14 @@ pub fn write(decided: &Decided, fleet: &str) -> Vec<u8> {
 ///
 /// # Errors
 /// When the bytes are no such value.
-pub fn read(bytes: &[u8], fleet: &str) -> Result<Option<Decided>, Foreign> {
+pub fn read(bytes: &[u8], fleet: &str) -> Result<Option<Decided>, InvalidValue> {
     if bytes.len() > VALUE_BYTES_MAX {
-        return Err(Foreign(format!("it has {} bytes", bytes.len())));
+        return Err(InvalidValue(format!("it has {} bytes", bytes.len())));
     }
-    let value: Value = serde_json::from_slice(bytes).map_err(|error| Foreign(error.to_string()))?;
+    let value: Value =
+        serde_json::from_slice(bytes).map_err(|error| InvalidValue(error.to_string()))?;
     if value.version != VERSION {
-        return Err(Foreign(format!("it is of version {}", value.version)));
+        return Err(InvalidValue(format!("it is of version {}", value.version)));
     }
     if value.fleet != fleet {
         return Ok(None);
@@ -110,7 +111,7 @@ pub fn read(bytes: &[u8], fleet: &str) -> Result<Option<Decided>, Foreign> {
     let checked = decided.checked();
     checked
         .map(Some)
-        .ok_or_else(|| Foreign("a probability is none, or no agent is named".to_owned()))
+        .ok_or_else(|| InvalidValue("a probability is none, or no agent is named".to_owned()))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ const COMPARED_MAX: usize = 128;
 /// Words that tell nothing of what is wanted, as [`kgents_search::words::word_form`]
 /// has them. Short on purpose: a word missing here makes a decision anew for nothing,
 /// a word too many would keep one that has changed. (`doe` is the form of `does`.)
-const SILENT: [&str; 65] = [
+const STOP_WORDS: [&str; 65] = [
     "a", "about", "all", "an", "and", "any", "are", "as", "at", "be", "been", "but", "by", "can",
     "could", "did", "do", "doe", "for", "from", "had", "has", "have", "how", "i", "if", "in",
     "into", "is", "it", "its", "let", "me", "my", "of", "on", "or", "our", "please", "shall",
@@ -30,7 +30,7 @@ pub(super) struct Words(Box<[u64]>);
 impl Words {
     /// The words of a question that tell something; all of them where none does.
     pub(super) fn of_question(text: &str) -> Self {
-        let telling = Self::of(words(text).filter(|word| !is_silent(word)));
+        let telling = Self::of(words(text).filter(|word| !is_stop_word(word)));
         if telling.0.is_empty() {
             Self::of(words(text))
         } else {
@@ -52,8 +52,8 @@ impl Words {
     }
 }
 
-fn is_silent(word: &str) -> bool {
-    SILENT.binary_search(&word).is_ok()
+fn is_stop_word(word: &str) -> bool {
+    STOP_WORDS.binary_search(&word).is_ok()
 }
 
 fn number(word: &str) -> u64 {
@@ -138,11 +138,11 @@ mod tests {
 
     #[test]
     fn silent_words_are_found_and_are_the_forms_that_are_looked_up() {
-        assert!(SILENT.is_sorted());
-        for word in SILENT {
+        assert!(STOP_WORDS.is_sorted());
+        for word in STOP_WORDS {
             assert_eq!(words(word).collect::<Vec<_>>(), [word]);
         }
-        assert!(is_silent("your") && !is_silent("invoice"));
+        assert!(is_stop_word("your") && !is_stop_word("invoice"));
     }
 
     #[test]

@@ -15,10 +15,10 @@ const CALLERS: usize = 1_024;
 const AGENTS: usize = 1_024;
 
 /// The sights of all callers.
-pub(super) struct Sights(quick_cache::sync::Cache<Box<str>, Arc<Sight>>);
+pub(super) struct AuthzCaches(quick_cache::sync::Cache<Box<str>, Arc<AuthzCache>>);
 
 /// What the policies of one generation allow one caller.
-pub(super) struct Sight {
+pub(super) struct AuthzCache {
     generation: u64,
     /// Whether some agent was ever kept from the caller.
     hides: AtomicBool,
@@ -27,34 +27,35 @@ pub(super) struct Sight {
     agents: Box<[AtomicU64]>,
 }
 
-impl Default for Sights {
+impl Default for AuthzCaches {
     fn default() -> Self {
         Self(quick_cache::sync::Cache::new(CALLERS))
     }
 }
 
-impl Sights {
+impl AuthzCaches {
     /// What is remembered for the caller with this SPIFFE id under these policies. Ask for
     /// it before the policies are asked: what newer ones say may go into it then, and an
     /// older answer never into theirs.
-    pub(super) fn of(&self, who: &str, generation: u64) -> Arc<Sight> {
+    pub(super) fn of(&self, who: &str, generation: u64) -> Arc<AuthzCache> {
         let known = self.0.get(who);
-        if let Some(sight) = known.filter(|sight| sight.generation == generation) {
-            return sight;
+        if let Some(authz_cache) = known.filter(|authz_cache| authz_cache.generation == generation)
+        {
+            return authz_cache;
         }
-        let sight = Arc::new(Sight {
+        let authz_cache = Arc::new(AuthzCache {
             generation,
             hides: AtomicBool::new(false),
             agents: std::iter::repeat_with(AtomicU64::default)
                 .take(AGENTS)
                 .collect(),
         });
-        self.0.insert(who.into(), Arc::clone(&sight));
-        sight
+        self.0.insert(who.into(), Arc::clone(&authz_cache));
+        authz_cache
     }
 }
 
-impl Sight {
+impl AuthzCache {
     /// Whether the caller may be led to the agent of this number, if that is known.
     pub(super) fn allows(&self, agent: u64) -> Option<bool> {
         let known = self.place(agent)?.load(Ordering::Relaxed);
@@ -88,30 +89,37 @@ mod tests {
 
     #[test]
     fn what_was_said_last_is_known_and_nothing_of_whom_it_was_not() {
-        let sights = Sights::default();
-        let ada = sights.of("ada", 1);
+        let authz_caches = AuthzCaches::default();
+        let ada = authz_caches.of("ada", 1);
         assert_eq!(ada.allows(1), None);
         ada.note(1, true);
         ada.note(2, true);
         assert!(!ada.hides());
         ada.note(2, false);
-        let again = sights.of("ada", 1);
+        let again = authz_caches.of("ada", 1);
         assert_eq!(
             [1, 2, 3].map(|agent| again.allows(agent)),
             [Some(true), Some(false), None]
         );
-        assert!(again.hides() && !sights.of("bob", 1).hides());
-        assert_eq!(sights.of("bob", 1).allows(1), None);
-        assert_eq!(sights.of("ada", 2).allows(1), None, "under other policies");
+        assert!(again.hides() && !authz_caches.of("bob", 1).hides());
+        assert_eq!(authz_caches.of("bob", 1).allows(1), None);
+        assert_eq!(
+            authz_caches.of("ada", 2).allows(1),
+            None,
+            "under other policies"
+        );
     }
 
     #[test]
     fn agents_that_share_a_place_are_never_taken_for_each_other() {
-        let sight = Sights::default().of("ada", 1);
+        let authz_cache = AuthzCaches::default().of("ada", 1);
         let other = 1 + AGENTS as u64;
-        sight.note(1, true);
-        assert_eq!(sight.allows(other), None);
-        sight.note(other, false);
-        assert_eq!((sight.allows(1), sight.allows(other)), (None, Some(false)));
+        authz_cache.note(1, true);
+        assert_eq!(authz_cache.allows(other), None);
+        authz_cache.note(other, false);
+        assert_eq!(
+            (authz_cache.allows(1), authz_cache.allows(other)),
+            (None, Some(false))
+        );
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// How long to wait for whoever decides the same question: as long as deciding takes
 /// on a machine that is busy.
-const PATIENCE: Duration = Duration::from_millis(250);
+const SINGLEFLIGHT_WAIT: Duration = Duration::from_millis(250);
 
 /// Longest question that is taken for a paraphrase, in bytes: the bounds are found on examples,
 /// which are a sentence, and long texts that share a preamble are near whatever they go on to ask.
@@ -18,17 +18,17 @@ impl Routing {
     pub(super) fn cache<'a>(
         &'a self,
         state: &mut RoutingState,
-        lead: &mut Option<Flight<'a>>,
+        flight: &mut Option<Flight<'a>>,
     ) -> Result<Option<Remembered>, Failure> {
         let asked = &state.asked;
         let Some(key) = asked.key.as_ref().filter(|_| may_remember(state)) else {
             return Ok(None);
         };
-        let patience = state.may_block.then_some(PATIENCE);
-        let served = match self.parts.decisions.lookup(key, &asked.directory, patience) {
+        let timeout = state.may_block.then_some(SINGLEFLIGHT_WAIT);
+        let served = match self.parts.decisions.lookup(key, &asked.directory, timeout) {
             Lookup::Hit(served) => served,
             Lookup::Lead(to_decide) => {
-                *lead = Some(to_decide);
+                *flight = Some(to_decide);
                 return Ok(None);
             }
             Lookup::Pass => return Ok(None),

@@ -35,7 +35,7 @@ impl Routing {
     /// The agents that the words name. A display name of several words may be a question as
     /// well: it names nobody where the classifier leads it to somebody else, unless that is
     /// one of the mesh's own. None where it would take long to know, and may not.
-    pub(super) fn called<'a>(
+    pub(super) fn named_agents<'a>(
         &self,
         state: &mut RoutingState,
         directory: &'a Directory,
@@ -57,7 +57,7 @@ impl Routing {
                 && !BUILTIN_AGENTS.contains(&best.agent.as_str())
                 && !found
                     .iter()
-                    .any(|(agent, _)| is_one(directory, &agent.name, &best.agent))
+                    .any(|(agent, _)| is_same_responder(directory, &agent.name, &best.agent))
         });
         if is_anothers {
             found.retain(|named| !is_display_name(named));
@@ -79,10 +79,10 @@ impl Routing {
         }
         let directory = &state.asked.directory;
         let is_all = ranked.len() < limit as usize;
-        let whose = learnt.agents(directory);
+        let owners = learnt.agents(directory);
         let known: Vec<(&Arc<Agent>, Ranked)> = ranked
             .into_iter()
-            .filter_map(|ranked| Some((whose.agent(ranked.route)?, ranked)))
+            .filter_map(|ranked| Some((owners.agent(ranked.route)?, ranked)))
             .collect();
         let agents: Vec<&Arc<Agent>> = known.iter().map(|(agent, _)| *agent).collect();
         let eligible = self.eligible(state, &agents)?;
@@ -91,21 +91,21 @@ impl Routing {
         if !is_all && kept.len() < enough {
             return Ok(None);
         }
-        unite(directory, &mut kept, |a, b| b.logit.total_cmp(&a.logit));
+        merge_successors(directory, &mut kept, |a, b| b.logit.total_cmp(&a.logit));
         kept.truncate(RANKED_MAX);
         Ok(Some(kept.into_iter().map(|(_, ranked)| ranked).collect()))
     }
 
     /// Whether the question may be led to all of these routes, and no two of them lead to
     /// one agent by a successor: then what was judged of them stands.
-    pub(super) fn may_all(
+    pub(super) fn are_all_eligible(
         &self,
         state: &RoutingState,
         learnt: &TrainedModel,
         routes: &[u32],
     ) -> Result<bool, Failure> {
-        let whose = learnt.agents(&state.asked.directory);
-        let agents = routes.iter().map(|route| whose.agent(*route));
+        let owners = learnt.agents(&state.asked.directory);
+        let agents = routes.iter().map(|route| owners.agent(*route));
         let Some(agents) = agents.collect::<Option<Vec<&Arc<Agent>>>>() else {
             return Ok(false);
         };
@@ -140,7 +140,7 @@ impl Routing {
             }
             limit = limit.saturating_mul(FURTHER);
         };
-        unite(&asked.directory, &mut found, |a, b| {
+        merge_successors(&asked.directory, &mut found, |a, b| {
             let by_meaning = cosine(b).total_cmp(&cosine(a));
             by_meaning.then(b.lexical.total_cmp(&a.lexical))
         });
@@ -217,7 +217,7 @@ fn cosine(hit: &Hit) -> f32 {
 
 /// Of an agent and those that it takes over from only the one that is ahead stays: all of
 /// them lead to it, so they are one answer, and not several that nothing tells apart.
-pub(super) fn unite<'a, T>(
+pub(super) fn merge_successors<'a, T>(
     directory: &'a Directory,
     found: &mut Vec<(&'a Arc<Agent>, T)>,
     best_first: impl Fn(&T, &T) -> Ordering,
@@ -238,13 +238,13 @@ pub(super) fn unite<'a, T>(
 }
 
 /// Whether the same agent answers for both of these, as of an agent and its successor.
-pub(super) fn is_one(directory: &Directory, one: &str, other: &str) -> bool {
-    let answerer = |name: &str| {
+pub(super) fn is_same_responder(directory: &Directory, one: &str, other: &str) -> bool {
+    let responder = |name: &str| {
         let agent = directory.agent(name)?;
         let heir = successor(directory, agent).unwrap_or(agent);
         Some(heir.name.as_str())
     };
-    answerer(one).is_some_and(|name| answerer(other) == Some(name))
+    responder(one).is_some_and(|name| responder(other) == Some(name))
 }
 
 #[cfg(test)]
@@ -300,7 +300,7 @@ mod tests {
             let agent = |name: &str| directory.agent(name).unwrap();
             let found_by = found.iter().map(|(name, score)| (agent(name), *score));
             let mut left: Vec<(&Arc<Agent>, f32)> = found_by.collect();
-            unite(&directory, &mut left, |a, b| b.total_cmp(a));
+            merge_successors(&directory, &mut left, |a, b| b.total_cmp(a));
             let names: Vec<&str> = left.iter().map(|(agent, _)| &*agent.name).collect();
             assert_eq!(names.join(" "), expected, "{found:?}");
         }
@@ -317,7 +317,11 @@ mod tests {
             ("other", "new", false),
             ("gone", "gone too", false),
         ] {
-            assert_eq!(is_one(&directory, one, other), expected, "{one}, {other}");
+            assert_eq!(
+                is_same_responder(&directory, one, other),
+                expected,
+                "{one}, {other}"
+            );
         }
     }
 

@@ -1,6 +1,6 @@
 //! Who has the conversation, and who counts as one with that agent.
 
-use super::candidates::is_one;
+use super::candidates::is_same_responder;
 use super::{Routing, RoutingInput, RoutingState};
 use kgents_engine::deciders::router::{Decision, Evidence, Holder};
 use kgents_types::Failure;
@@ -34,7 +34,7 @@ impl RoutingState {
     /// Calls the successor of the agent that has the conversation, and whom it takes over
     /// from, by that agent's name, as the router tells agents apart by names. Not where the
     /// words are a name: then the evidence has to go on meaning the same agents.
-    pub(super) fn unite_with_holder(&mut self) {
+    pub(super) fn merge_with_holder(&mut self) {
         let Some(Some(holder)) = self.evidence.conversation.clone() else {
             return;
         };
@@ -43,8 +43,8 @@ impl RoutingState {
             return;
         }
         let directory = &self.asked.directory;
-        let unite = |agent: &mut String, cluster: &mut String| {
-            if *agent != holder.agent && is_one(directory, agent, &holder.agent) {
+        let merge_successors = |agent: &mut String, cluster: &mut String| {
+            if *agent != holder.agent && is_same_responder(directory, agent, &holder.agent) {
                 agent.clone_from(&holder.agent);
                 cluster.clone_from(&holder.cluster);
             }
@@ -57,25 +57,25 @@ impl RoutingState {
             ..
         } = &mut self.evidence;
         if let Some(Some(before)) = cache {
-            unite(&mut before.agent, &mut before.cluster);
+            merge_successors(&mut before.agent, &mut before.cluster);
             for other in &mut before.alternatives {
-                unite(&mut other.agent, &mut other.cluster);
+                merge_successors(&mut other.agent, &mut other.cluster);
             }
         }
         if let Some(Some(before)) = similar {
-            unite(&mut before.agent, &mut before.cluster);
+            merge_successors(&mut before.agent, &mut before.cluster);
             for other in before.alternatives.iter_mut().flatten() {
-                unite(&mut other.agent, &mut other.cluster);
+                merge_successors(&mut other.agent, &mut other.cluster);
             }
         }
         if let Some(Some(classified)) = classifier {
             for one in &mut classified.agents {
-                unite(&mut one.agent, &mut one.cluster);
+                merge_successors(&mut one.agent, &mut one.cluster);
             }
         }
         if let Some(found) = search {
             for one in &mut found.candidates {
-                unite(&mut one.agent, &mut one.cluster);
+                merge_successors(&mut one.agent, &mut one.cluster);
             }
         }
     }
@@ -89,6 +89,6 @@ impl RoutingState {
         let others = decision.alternatives.iter().map(|other| &other.agent);
         let mut all = decision.agent.iter().chain(others);
         let directory = &self.asked.directory;
-        all.any(|name| *name != holder.agent && is_one(directory, name, &holder.agent))
+        all.any(|name| *name != holder.agent && is_same_responder(directory, name, &holder.agent))
     }
 }

@@ -13,13 +13,13 @@ use std::sync::Arc;
 /// What a caller must be allowed of an agent that it is led to.
 pub const NEEDED: [Action; 3] = [Action::List, Action::Route, Action::Invoke];
 /// Agents that the policies are asked about at once: they have a second for an answer.
-const AT_ONCE: usize = 1_000;
+const POLICY_BATCH: usize = 1_000;
 
 /// Said of a successor that is not there, or not for the caller to see.
 const MISSING: &str = "there is no successor that you may see";
 
 /// An agent that the words name or fit best, and to which the caller is not led all the same.
-pub(super) struct PassedOver {
+pub(super) struct SkippedAgent {
     /// Its name.
     pub(super) agent: String,
     /// Why, in a phrase.
@@ -44,7 +44,10 @@ impl RoutingState {
 impl Routing {
     /// The agent that the very words name, if the caller is not led to it; none where they
     /// may not see it either.
-    pub(super) fn passed_over(&self, asked: &RoutingInput) -> Result<Option<PassedOver>, Failure> {
+    pub(super) fn skipped_agent(
+        &self,
+        asked: &RoutingInput,
+    ) -> Result<Option<SkippedAgent>, Failure> {
         let mut named = asked.directory.exact(&asked.normal);
         let Some((agent, _)) = named.find(|(_, via)| *via == Via::Name) else {
             return Ok(None);
@@ -67,7 +70,7 @@ impl Routing {
         } else {
             return Ok(None);
         };
-        Ok(Some(PassedOver {
+        Ok(Some(SkippedAgent {
             agent: name.clone(),
             why,
             is_denied: !invoke.allowed || !route.allowed,
@@ -111,10 +114,12 @@ impl Routing {
             return Ok(Vec::new());
         }
         let policy = &self.parts.policy;
-        let sight = self.sights.of(asked.who.policy_key(), policy.generation());
+        let authz_cache = self
+            .authz_caches
+            .of(asked.who.policy_key(), policy.generation());
         let known: Vec<Option<bool>> = agents
             .iter()
-            .map(|agent| sight.allows(agent.number()))
+            .map(|agent| authz_cache.allows(agent.number()))
             .collect();
         let mut judged = Vec::new();
         if known.contains(&None) {
@@ -136,7 +141,7 @@ impl Routing {
                 let answers = judged.next().unwrap_or_default();
                 let allowed =
                     answers.len() == NEEDED.len() && answers.iter().all(|answer| answer.allowed);
-                sight.note(agent.number(), allowed);
+                authz_cache.note(agent.number(), allowed);
                 allowed
             })
         });
@@ -146,7 +151,9 @@ impl Routing {
     /// Whether the policies are known to keep some agent from the caller.
     pub(super) fn hides(&self, asked: &RoutingInput) -> bool {
         let generation = self.parts.policy.generation();
-        self.sights.of(asked.who.policy_key(), generation).hides()
+        self.authz_caches
+            .of(asked.who.policy_key(), generation)
+            .hides()
     }
 
     /// Which of these a question may be led to that does not name them: usable, not
@@ -179,7 +186,7 @@ impl Routing {
             *is_eligible = *is_eligible
                 && !is_refuted(agent)
                 && asked.without.as_ref() != Some(&agent.name)
-                && match self.heir(asked, agent)? {
+                && match self.usable_successor(asked, agent)? {
                     Some(heir) => !is_refuted(heir),
                     None => agent.status() != Status::Failed,
                 };
@@ -189,7 +196,7 @@ impl Routing {
 
     /// Who answers in the place of a deprecated agent: its successor, if that is usable.
     /// Without one the agent answers as long as it is there.
-    pub(super) fn heir<'a>(
+    pub(super) fn usable_successor<'a>(
         &self,
         asked: &'a RoutingInput,
         agent: &Agent,
@@ -203,7 +210,11 @@ impl Routing {
 
     /// Why a deprecated agent answers itself, in a phrase. A successor that the caller may
     /// not see is as one that is missing.
-    pub(super) fn heirless(&self, asked: &RoutingInput, agent: &Agent) -> Result<String, Failure> {
+    pub(super) fn no_successor_reason(
+        &self,
+        asked: &RoutingInput,
+        agent: &Agent,
+    ) -> Result<String, Failure> {
         let chain: Vec<&Arc<Agent>> = succession(&asked.directory, agent).collect();
         let asks = chain.iter().map(|one| Resource::Agent(one));
         let asks: Vec<PolicyRequest<'_>> = asks
@@ -237,7 +248,7 @@ fn judge(
     asks: &[PolicyRequest<'_>],
 ) -> Result<Vec<PolicyDecision>, Failure> {
     let mut judged = Vec::with_capacity(asks.len());
-    for some in asks.chunks(AT_ONCE * NEEDED.len()) {
+    for some in asks.chunks(POLICY_BATCH * NEEDED.len()) {
         let mut answers = policy.judge(who, some)?;
         // One that is missing must not move those after it to other agents.
         answers.resize_with(some.len(), PolicyDecision::none);

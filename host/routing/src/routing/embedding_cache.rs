@@ -10,17 +10,17 @@ use std::convert::Infallible;
 const QUESTIONS: usize = 256;
 
 /// By scope too: how soon an answer comes tells nobody what others have asked.
-pub(super) struct Sentences(
+pub(super) struct EmbeddingCache(
     quick_cache::sync::Cache<(Scope, String), kgents_directory::QueryEmbedding>,
 );
 
-impl Default for Sentences {
+impl Default for EmbeddingCache {
     fn default() -> Self {
         Self(quick_cache::sync::Cache::new(QUESTIONS))
     }
 }
 
-impl Sentences {
+impl EmbeddingCache {
     /// What the encoder makes of a question. Waits for who is asking it the same.
     pub(super) fn of(
         &self,

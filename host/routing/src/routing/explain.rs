@@ -2,7 +2,7 @@
 //! have changed the answer. The router itself is asked each of these questions, so
 //! that an explanation cannot tell another story than the decision.
 
-use super::eligibility::PassedOver;
+use super::eligibility::SkippedAgent;
 use super::pipeline::RUNGS;
 use super::routed::method_name;
 use super::{Routing, RoutingState, undecided};
@@ -21,7 +21,7 @@ pub struct Explanation {
     /// The confidence from which an agent is chosen, 0.0 to 1.0.
     accept: f64,
     /// Every rung of the ladder, from the first.
-    rungs: Vec<Said>,
+    rungs: Vec<StageReport>,
     /// What would have changed the answer, each in a phrase.
     otherwise: Vec<String>,
 }
@@ -29,7 +29,7 @@ pub struct Explanation {
 /// What one rung says when it is asked alone.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Rung")]
-struct Said {
+struct StageReport {
     /// Its name, as a decision's `method` has it.
     rung: &'static str,
     /// Whether it would have decided.
@@ -48,17 +48,17 @@ impl Routing {
         &self,
         state: &RoutingState,
         decision: &Decision,
-        passed: Option<&PassedOver>,
+        passed: Option<&SkippedAgent>,
     ) -> Result<Explanation, Failure> {
         let question = self.question(state);
-        let rungs = RUNGS.map(|rung| self.said(&question, state, rung));
-        let mut rungs = rungs.into_iter().collect::<Result<Vec<Said>, _>>()?;
+        let rungs = RUNGS.map(|rung| self.stage_report(&question, state, rung));
+        let mut rungs = rungs.into_iter().collect::<Result<Vec<StageReport>, _>>()?;
         // Not sure enough to leave a conversation is overruled by a rung further on.
         let by = method_name(decision);
-        for before in rungs.iter_mut().take_while(|said| said.rung != by) {
+        for before in rungs.iter_mut().take_while(|report| report.rung != by) {
             before.decided = false;
         }
-        let is_nobody = silent(&state.evidence, Rung::Exact).is_some();
+        let is_nobody = no_evidence_reason(&state.evidence, Rung::Exact).is_some();
         if let Some((exact, passed)) = rungs.first_mut().zip(passed.filter(|_| is_nobody)) {
             exact.says.clone_from(&passed.why);
         }
@@ -69,9 +69,14 @@ impl Routing {
         })
     }
 
-    fn said(&self, question: &Question, state: &RoutingState, rung: Rung) -> Result<Said, Failure> {
+    fn stage_report(
+        &self,
+        question: &Question,
+        state: &RoutingState,
+        rung: Rung,
+    ) -> Result<StageReport, Failure> {
         let all = &state.evidence;
-        let mut evidence = in_vain();
+        let mut evidence = empty_evidence();
         // Which agents share the words as a name counts for every rung.
         evidence.exact.clone_from(&all.exact);
         match rung {
@@ -107,7 +112,7 @@ impl Routing {
                 overruled = "; the classifier, which knows it by examples, is not sure";
             }
         }
-        let says = match silent(all, rung).filter(|_| !decided) {
+        let says = match no_evidence_reason(all, rung).filter(|_| !decided) {
             Some(_) if rung == Rung::Classifier && state.learnt.is_none() => {
                 "nothing is learnt from the cards yet".to_owned()
             }
@@ -116,11 +121,11 @@ impl Routing {
             None if rung == Rung::Similar && !decided => unlike(all),
             None => format!("{}{overruled}", decision.reason),
         };
-        Ok(Said {
+        Ok(StageReport {
             rung: rung_name(rung),
             decided,
             says,
-            evidence: seen(all, rung),
+            evidence: evidence_json(all, rung),
         })
     }
 
@@ -133,7 +138,7 @@ impl Routing {
     ) -> Result<Vec<String>, Failure> {
         // Whoever was chosen, its successor answers.
         let chosen = state.chosen(decision);
-        let (decision, _) = self.answerer(decision.clone(), state)?;
+        let (decision, _) = self.responder(decision.clone(), state)?;
         let mut otherwise = Vec::new();
         let remembered = matches!(
             decision.method,
@@ -151,7 +156,7 @@ impl Routing {
                 Method::Rule => "without the rule",
                 _ => "decided anew",
             };
-            let (anew, _) = self.answerer(self.decision(question, &anew)?, state)?;
+            let (anew, _) = self.responder(self.decision(question, &anew)?, state)?;
             otherwise.push(format!("{without}, it would be {}", by_whom(&anew)));
         }
         match (&decision.agent, decision.method) {
@@ -206,7 +211,7 @@ impl Routing {
         let (mut question, mut sure) = (question.clone(), first.confidence);
         for _ in RUNGS {
             question.accept = sure.next_up();
-            let (next, _) = self.answerer(self.decision(&question, &state.evidence)?, state)?;
+            let (next, _) = self.responder(self.decision(&question, &state.evidence)?, state)?;
             if next.agent != first.agent || next.confidence <= sure {
                 break;
             }
@@ -224,7 +229,7 @@ impl Routing {
 }
 
 /// Evidence of which every rung was asked in vain.
-fn in_vain() -> Evidence {
+fn empty_evidence() -> Evidence {
     Evidence {
         exact: Some(Vec::new()),
         rule: Some(None),
@@ -246,7 +251,7 @@ fn is_unscored(candidate: &Candidate) -> bool {
 }
 
 /// What is to be said of a rung that has nothing to say.
-fn silent(all: &Evidence, rung: Rung) -> Option<&'static str> {
+fn no_evidence_reason(all: &Evidence, rung: Rung) -> Option<&'static str> {
     let is_silent = |is_empty: bool, says| is_empty.then_some(says);
     match rung {
         Rung::Exact => is_silent(
@@ -307,7 +312,7 @@ fn by_whom(decision: &Decision) -> String {
 }
 
 /// A rung's evidence as JSON, numbers to four digits.
-fn seen(all: &Evidence, rung: Rung) -> Value {
+fn evidence_json(all: &Evidence, rung: Rung) -> Value {
     let evidence = match rung {
         Rung::Exact => serde_json::to_value(&all.exact),
         Rung::Rule => serde_json::to_value(&all.rule),

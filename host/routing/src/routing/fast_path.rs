@@ -13,7 +13,7 @@ impl Routing {
     /// Gathers the rung *similar*, and decides by what the model makes of the question, or
     /// tells what else is needed; the judgement is evidence then. None where the router has
     /// to be asked the long way.
-    pub(super) fn settled(
+    pub(super) fn fast_path(
         &self,
         question: &Question,
         state: &mut RoutingState,
@@ -26,7 +26,7 @@ impl Routing {
             let is_alone = state.evidence.conversation == Some(None);
             if let Some(learnt) = learnt.as_deref().filter(|_| is_by_words && is_alone) {
                 if let Some(near) = self.nearest(state)? {
-                    return self.settled_beside(near, question, state, learnt);
+                    return self.fast_path_with_similar(near, question, state, learnt);
                 }
                 state.evidence.similar = Some(None);
             } else {
@@ -44,7 +44,7 @@ impl Routing {
     }
 
     /// The same beside the nearest text that was decided, which is weighed in that call too.
-    fn settled_beside(
+    fn fast_path_with_similar(
         &self,
         (similar, before): (Similar, Served),
         question: &Question,
@@ -85,7 +85,7 @@ impl Routing {
         // Mostly the caller may be led to all of the best, and asking afterwards is sooner.
         if !self.hides(&state.asked)
             && let Ok(settled) = settle(state, Among::Best(RANKED))
-            && self.may_all(state, learnt, &settled.routes)?
+            && self.are_all_eligible(state, learnt, &settled.routes)?
         {
             return Ok(Some(settled));
         }

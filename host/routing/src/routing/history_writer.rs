@@ -110,7 +110,7 @@ impl Routing {
             return Ok(None);
         };
         let chosen = decision.agent.clone();
-        let (decision, _) = self.answerer(decision, state)?;
+        let (decision, _) = self.responder(decision, state)?;
         if decision.agent != led.agent {
             return Ok(None);
         }
@@ -159,7 +159,7 @@ impl Routing {
             let Some(agent) = asked.directory.agent(name) else {
                 continue;
             };
-            if let Some(heir) = self.heir(asked, agent)? {
+            if let Some(heir) = self.usable_successor(asked, agent)? {
                 successors.insert(agent.name.clone(), heir.name.clone());
             }
         }

@@ -31,8 +31,8 @@ pub use routed::{Routed, ShownDecision, method_name};
 
 use crate::model::ModelSource;
 use crate::route_cache::{Flight, Key, RouteCache, Scope, ScopeInputs};
-use authz_cache::Sights;
-use embedding_cache::Sentences;
+use authz_cache::AuthzCaches;
+use embedding_cache::EmbeddingCache;
 use kgents_directory::{Agent, Directory, Via};
 use kgents_engine::Router;
 use kgents_engine::deciders::router::{Decision, Evidence, Question, Rung, Step};
@@ -100,8 +100,8 @@ pub struct Routing {
     /// What the router said of a name, at a revision of the registry: the same
     /// inputs give the same decision, and most calls name their agent.
     named: quick_cache::sync::Cache<(u64, String), Decision>,
-    sentences: Sentences,
-    sights: Sights,
+    embeddings: EmbeddingCache,
+    authz_caches: AuthzCaches,
     keeping: Option<HistoryConfig>,
 }
 
@@ -111,8 +111,8 @@ impl Routing {
         Self {
             parts,
             named: quick_cache::sync::Cache::new(NAMED),
-            sentences: Sentences::default(),
-            sights: Sights::default(),
+            embeddings: EmbeddingCache::default(),
+            authz_caches: AuthzCaches::default(),
             keeping: None,
         }
     }
@@ -246,13 +246,13 @@ impl Routing {
     /// gathered now.
     fn run(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
         let question = self.question(state);
-        let mut lead: Option<Flight<'_>> = None;
-        self.gather_quick(state, &mut lead)?;
+        let mut flight: Option<Flight<'_>> = None;
+        self.gather_quick(state, &mut flight)?;
         let mut next = None;
         if state.evidence.cache == Some(None) && state.evidence.classifier.is_none() {
-            next = match self.settled(&question, state)? {
+            next = match self.fast_path(&question, state)? {
                 Some(Step::Decided(decision)) => {
-                    return self.routed(decision, state, lead).map(Some);
+                    return self.routed(decision, state, flight).map(Some);
                 }
                 Some(Step::Need(rung)) => Some(rung),
                 None => (state.evidence.similar == Some(None)).then_some(Rung::Classifier),
@@ -260,17 +260,17 @@ impl Routing {
         }
         for _ in 0..STEPS_MAX {
             if let Some(rung) = next {
-                if self.gather(rung, state, &mut lead)? == Gathered::Later {
+                if self.gather(rung, state, &mut flight)? == Gathered::Later {
                     return Ok(None);
                 }
                 // What the search does not decide is the fallback's: to look for that is less
                 // than to go through all candidates once more.
                 if rung == Rung::Search && state.evidence.fallback.is_none() {
-                    self.gather(Rung::Fallback, state, &mut lead)?;
+                    self.gather(Rung::Fallback, state, &mut flight)?;
                 }
             }
             match self.step(&question, &state.evidence)? {
-                Step::Decided(decision) => return self.routed(decision, state, lead).map(Some),
+                Step::Decided(decision) => return self.routed(decision, state, flight).map(Some),
                 Step::Need(rung) => next = Some(rung),
             }
         }

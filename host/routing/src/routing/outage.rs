@@ -2,7 +2,7 @@
 //! it, so that an agent that does the same takes over; but then a mere neighbour seems surer than
 //! it is, and "nobody does this" is not true. So the caller is told.
 
-use super::eligibility::PassedOver;
+use super::eligibility::SkippedAgent;
 use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
 use kgents_directory::{Agent, Status};
@@ -22,10 +22,10 @@ impl Routing {
         learnt: &TrainedModel,
         ranked: &[Ranked],
     ) -> Result<Option<String>, Failure> {
-        let whose = learnt.agents(&state.asked.directory);
+        let owners = learnt.agents(&state.asked.directory);
         let known = ranked
             .iter()
-            .filter_map(|one| Some((whose.agent(one.route)?, *one)));
+            .filter_map(|one| Some((owners.agent(one.route)?, *one)));
         let is_failing = |agent: &Agent| agent.status() == Status::Failed;
         if !known.clone().any(|(agent, _)| is_failing(agent)) {
             return Ok(None);
@@ -46,14 +46,14 @@ impl Routing {
         let Some(agent) = agent.filter(|agent| is_failing(agent)) else {
             return Ok(None);
         };
-        let heir = self.heir(&state.asked, agent)?;
+        let heir = self.usable_successor(&state.asked, agent)?;
         Ok(heir.is_none().then(|| agent.name.clone()))
     }
 }
 
 impl RoutingState {
     /// That agent, where the decision was weighed without it; such a one is degraded.
-    pub(super) fn missed(&mut self, decision: &Decision) -> Option<PassedOver> {
+    pub(super) fn missed(&mut self, decision: &Decision) -> Option<SkippedAgent> {
         let agent = match decision.method {
             Method::Exact | Method::Rule | Method::Cache | Method::Similar => return None,
             Method::Conversation | Method::Classifier | Method::Search | Method::Fallback => {
@@ -61,7 +61,7 @@ impl RoutingState {
             }
         };
         self.degraded = self.degraded.or(Some(DEGRADED));
-        Some(PassedOver {
+        Some(SkippedAgent {
             why: format!("`{agent}` fits best, but fails its probes"),
             agent,
             is_denied: false,

@@ -1,6 +1,6 @@
 //! One question on its way up the ladder, and how each rung's evidence is gathered.
 
-use super::candidates::{CANDIDATES, FURTHER, RANKED, unite};
+use super::candidates::{CANDIDATES, FURTHER, RANKED, merge_successors};
 use super::{Routing, RoutingInput};
 use crate::model::vectors;
 use crate::model::{Overrides, TrainedModel};
@@ -101,7 +101,7 @@ impl Routing {
         &'a self,
         rung: Rung,
         state: &mut RoutingState,
-        lead: &mut Option<Flight<'a>>,
+        flight: &mut Option<Flight<'a>>,
     ) -> Result<Gathered, Failure> {
         match rung {
             Rung::Exact => match self.exact(state)? {
@@ -110,7 +110,7 @@ impl Routing {
             },
             Rung::Rule => state.evidence.rule = Some(self.rule(state)?),
             Rung::Conversation => state.evidence.conversation = Some(self.conversation(state)?),
-            Rung::Cache => state.evidence.cache = Some(self.cache(state, lead)?),
+            Rung::Cache => state.evidence.cache = Some(self.cache(state, flight)?),
             Rung::Similar => state.evidence.similar = Some(self.similar(state)?),
             Rung::Fallback => state.evidence.fallback = Some(self.fallback(state)?),
             Rung::Classifier => match self.classifier(state)? {
@@ -122,7 +122,7 @@ impl Routing {
                 None => return Ok(Gathered::Later),
             },
         }
-        state.unite_with_holder();
+        state.merge_with_holder();
         Ok(Gathered::Done)
     }
 
@@ -131,16 +131,16 @@ impl Routing {
     pub(super) fn gather_quick<'a>(
         &'a self,
         state: &mut RoutingState,
-        lead: &mut Option<Flight<'a>>,
+        flight: &mut Option<Flight<'a>>,
     ) -> Result<(), Failure> {
         if state.evidence.rule.is_none() {
-            self.gather(Rung::Rule, state, lead)?;
+            self.gather(Rung::Rule, state, flight)?;
         }
         if state.asked.normal.is_empty() {
             return Ok(());
         }
         if state.evidence.exact.is_none()
-            && self.gather(Rung::Exact, state, lead)? == Gathered::Later
+            && self.gather(Rung::Exact, state, flight)? == Gathered::Later
         {
             return Ok(());
         }
@@ -149,10 +149,10 @@ impl Routing {
             return Ok(());
         }
         if state.evidence.conversation.is_none() {
-            self.gather(Rung::Conversation, state, lead)?;
+            self.gather(Rung::Conversation, state, flight)?;
         }
         if state.evidence.cache.is_none() {
-            self.gather(Rung::Cache, state, lead)?;
+            self.gather(Rung::Cache, state, flight)?;
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl Routing {
     /// Whom the words name; none where that would take long, and may not.
     fn exact(&self, state: &mut RoutingState) -> Result<Option<Vec<Named>>, Failure> {
         let directory = Arc::clone(&state.asked.directory);
-        let Some(found) = self.called(state, &directory)? else {
+        let Some(found) = self.named_agents(state, &directory)? else {
             return Ok(None);
         };
         let asked = &state.asked;
@@ -186,7 +186,7 @@ impl Routing {
         });
         let mut kept: Vec<(&Arc<Agent>, Via)> = kept.map(|(found, _)| found).collect();
         // An agent and its successor that share a skill are one, and not to be told apart.
-        unite(&directory, &mut kept, |a, b| is_name(b).cmp(&is_name(a)));
+        merge_successors(&directory, &mut kept, |a, b| is_name(b).cmp(&is_name(a)));
         let kept = kept.into_iter().map(|(agent, via)| named(agent, via));
         let mut all: Vec<Named> = kept.collect();
         all.extend(self.settled_by_words(state)?);
@@ -321,7 +321,7 @@ impl Routing {
 
     /// The question's vector in the sentence encoder, which is asked once.
     pub(super) fn sentence(&self, state: &mut RoutingState) -> Option<Embedding> {
-        let encode = || self.sentences.of(&state.asked, &*self.parts.evidence);
+        let encode = || self.embeddings.of(&state.asked, &*self.parts.evidence);
         let sentence = state.sentence.get_or_insert_with(encode);
         state.degraded = state.degraded.or(sentence.degraded);
         sentence.vector.clone()

@@ -1,6 +1,6 @@
 //! What came of a question: the decision, who answers by it, and its words in JSON.
 
-use super::eligibility::PassedOver;
+use super::eligibility::SkippedAgent;
 use super::history_record::is_named;
 use super::{Explanation, Routing, RoutingState};
 use crate::route_cache::{Basis, Decided, Flight};
@@ -56,10 +56,10 @@ impl Routing {
         &self,
         decision: Decision,
         state: &mut RoutingState,
-        lead: Option<Flight<'_>>,
+        flight: Option<Flight<'_>>,
     ) -> Result<Routed, Failure> {
         let passed = match state.asked.explain || decision.fallback {
-            true => self.passed_over(&state.asked)?,
+            true => self.skipped_agent(&state.asked)?,
             false => None,
         };
         let explanation = match state.asked.explain {
@@ -73,11 +73,11 @@ impl Routing {
         if decision.method == Method::Classifier && encoder.as_ref() == Some(&STATIC_ENCODER) {
             state.degraded = state.degraded.or(self.parts.evidence.encoder_failure());
         }
-        if let Some(lead) = lead {
-            keep(lead, &decision, state, encoder.clone());
+        if let Some(flight) = flight {
+            keep(flight, &decision, state, encoder.clone());
         }
         let chosen = state.chosen(&decision);
-        let (mut decision, agent) = self.answerer(decision, state)?;
+        let (mut decision, agent) = self.responder(decision, state)?;
         if let (Method::Cache, Some(served)) = (decision.method, &state.remembered) {
             decision.in_scope = decision.in_scope.max(served.decided().in_scope);
         }
@@ -124,7 +124,7 @@ impl Routing {
     /// The agent that answers by a decision: the chosen one, or the successor of one that is
     /// deprecated, which is said, and so is where there is none to be had. Who names an agent
     /// gets that one.
-    pub(super) fn answerer(
+    pub(super) fn responder(
         &self,
         mut decision: Decision,
         state: &RoutingState,
@@ -137,13 +137,13 @@ impl Routing {
         let mut agent = chosen;
         let is_named = decision.method == Method::Exact && is_named(&state.evidence, &chosen.name);
         if chosen.card.deprecated().is_some() && !is_named {
-            let why = match self.heir(asked, chosen)? {
+            let why = match self.usable_successor(asked, chosen)? {
                 Some(heir) => {
                     agent = heir;
                     let (old, new) = (&chosen.name, &heir.name);
                     format!("`{old}` is deprecated, and `{new}` takes over")
                 }
-                None => self.heirless(asked, chosen)?,
+                None => self.no_successor_reason(asked, chosen)?,
             };
             decision.reason = format!("{}; {why}", decision.reason);
         }
@@ -163,7 +163,7 @@ impl Routing {
     fn encoder_of(&self, decision: &Decision, state: &RoutingState) -> Option<Arc<str>> {
         let sentences = || self.parts.evidence.encoder().map(Arc::from);
         let classified = state.evidence.classifier.iter().flatten().next();
-        // Without evidence it was settled at once: see `Routing::settled`.
+        // Without evidence it was settled at once: see `Routing::fast_path`.
         let is_words = || classified.map_or(!state.has_sentence(), |of| of.tier == Tier::Words);
         match decision.method {
             Method::Exact | Method::Rule | Method::Conversation => None,
@@ -179,7 +179,7 @@ impl Routing {
 }
 
 /// The reason where somebody was passed over.
-fn instead(passed: &PassedOver, decision: &Decision) -> String {
+fn instead(passed: &SkippedAgent, decision: &Decision) -> String {
     match decision.agent {
         Some(_) => format!("{}; {}", passed.why, decision.reason),
         None => passed.why.clone(),
@@ -191,13 +191,13 @@ static STATIC_ENCODER: LazyLock<Arc<str>> = LazyLock::new(|| "kgents-static-64/i
 
 /// Remembers what may be remembered: what was weighed, with all that it should have
 /// been weighed by. A rule or a conversation is not the words' own.
-fn keep(lead: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Option<Arc<str>>) {
+fn keep(flight: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Option<Arc<str>>) {
     let basis = match decision.method {
         Method::Similar => Basis::Similar,
         Method::Classifier => Basis::Classifier,
         Method::Search => Basis::Search,
         Method::Exact | Method::Rule | Method::Conversation | Method::Cache | Method::Fallback => {
-            return lead.nothing();
+            return flight.nothing();
         }
     };
     let Some(agent) = decision
@@ -205,7 +205,7 @@ fn keep(lead: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Op
         .as_deref()
         .filter(|_| state.degraded.is_none())
     else {
-        return lead.nothing();
+        return flight.nothing();
     };
     let decided = Decided {
         agent: agent.into(),
@@ -217,7 +217,7 @@ fn keep(lead: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Op
         by_words_alone: state.is_by_words_alone(),
         encoder,
     };
-    lead.keep(decided, state.direction());
+    flight.keep(decided, state.direction());
 }
 
 /// Who would answer a question, and why.

@@ -1,16 +1,16 @@
 //! What becomes of a reflex that errs, or wants what it may not.
 
-use super::{Deployed, Woken};
-use crate::reflexes::inbox::News;
+use super::{Activation, Deployed};
+use crate::reflexes::inbox::Event;
 use crate::reflexes::rule::{self, Rule};
-use crate::reflexes::run_log::Came;
+use crate::reflexes::run_log::Outcome;
 use crate::reflexes::supervisor::Faults;
-use crate::reflexes::version::{TakenBack, Version};
+use crate::reflexes::version::{RolledBack, Version};
 use kgents_engine::reflexes::{Action, Cause, Fault, Reaction};
 use std::sync::Arc;
 
 /// What a caller is told whose request a rule cannot judge.
-const UNJUDGED: &str = "it cannot be judged; a shorter one may be";
+const UNEVALUATED: &str = "it cannot be judged; a shorter one may be";
 
 /// The reason given to a caller whose request made a rule fault.
 const FAULTED: &str = "the rule failed on this request; `kgents check` shows why";
@@ -21,13 +21,13 @@ impl Deployed {
     pub(super) fn faulted(
         &self,
         version: &Version,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         fault: Fault,
     ) -> Option<Reaction> {
-        let is_request = matches!(woken.stimulus.cause, Cause::Request(_));
+        let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
         let is_too_much = fault.is_memory();
-        let came = Came::from(fault);
-        if let Some(untold) = self.guard.faulted(woken.now.steady) {
+        let came = Outcome::from(fault);
+        if let Some(untold) = self.supervisor.faulted(activation.now.steady) {
             let then = match is_request && version.may_deny() {
                 true => "the request is refused",
                 false => "nothing is done",
@@ -35,12 +35,12 @@ impl Deployed {
             tracing::warn!(reflex = &*self.name, reason = %came, then, untold, "a reflex faults");
         }
         let reason = format!("again and again {came}");
-        self.note(woken, came);
+        self.note(activation, came);
         // What is too much for it any caller can write.
-        if !(is_request && is_too_much) && self.faults_too_often(version, woken) {
-            self.strike(version, woken, reason);
+        if !(is_request && is_too_much) && self.faults_too_often(version, activation) {
+            self.strike(version, activation, reason);
         }
-        let mut reaction = unjudged(version, woken)?;
+        let mut reaction = deny_unevaluated(version, activation)?;
         if !is_too_much {
             reaction.actions = vec![Action::Deny(FAULTED.to_owned())];
         }
@@ -50,41 +50,46 @@ impl Deployed {
     /// Counts a fault; tells whether it has to be stopped for it. Callers write requests, and
     /// could stop the rule for everybody by odd ones. But a new version that has a value for
     /// none, where the one before it has, is wrong itself.
-    fn faults_too_often(&self, version: &Version, woken: &Woken<'_>) -> bool {
-        match self.guard.fault() {
+    fn faults_too_often(&self, version: &Version, activation: &Activation<'_>) -> bool {
+        match self.supervisor.fault() {
             Faults::Few => false,
-            Faults::TooMany => !matches!(woken.stimulus.cause, Cause::Request(_)),
+            Faults::TooMany => !matches!(activation.stimulus.cause, Cause::Request(_)),
             Faults::Only => version
-                .on_trial(woken.now.steady)
-                .is_some_and(|before| matches!(before.react(woken.stimulus, &[]), Ok(Ok(_)))),
+                .on_probation(activation.now.steady)
+                .is_some_and(|before| matches!(before.react(activation.stimulus, &[]), Ok(Ok(_)))),
         }
     }
 
     /// It gave no answer, so it is stopped. But callers write requests, and could have it
     /// stopped for everybody by odd ones: where it still answers to nothing in particular
     /// only this one is refused, if it may refuse any.
-    pub(super) fn erred(
+    pub(super) fn failed_to_run(
         &self,
         version: &Version,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         reason: String,
     ) -> Option<Reaction> {
-        let is_request = matches!(woken.stimulus.cause, Cause::Request(_));
+        let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
         if !is_request || rule::warm(&*version.rule).is_err() {
-            self.strike(version, woken, reason);
+            self.strike(version, activation, reason);
             return None;
         }
         let reflex = &*self.name;
         tracing::warn!(reflex, reason, "a reflex cannot judge a request");
-        self.note(woken, Came::Failed(reason));
-        unjudged(version, woken)
+        self.note(activation, Outcome::Failed(reason));
+        deny_unevaluated(version, activation)
     }
 
     /// Nobody answers where it reacts. That is no fault of this version, and asking again
     /// would only have callers wait: it is out of force until somebody does.
-    pub(super) fn unanswered(&self, version: &Version, woken: &Woken<'_>, reason: String) {
-        if let Some(untold) = self.guard.unanswered(woken.now.steady) {
-            let is_request = matches!(woken.stimulus.cause, Cause::Request(_));
+    pub(super) fn unanswered(
+        &self,
+        version: &Version,
+        activation: &Activation<'_>,
+        reason: String,
+    ) {
+        if let Some(untold) = self.supervisor.unanswered(activation.now.steady) {
+            let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
             let then = match is_request && version.may_deny() {
                 true => "a request passes that it might refuse",
                 false => "nothing is done",
@@ -92,29 +97,29 @@ impl Deployed {
             let reflex = &*self.name;
             tracing::warn!(reflex, reason, then, untold, "a reflex is out of force");
         }
-        self.note(woken, Came::Failed(reason));
+        self.note(activation, Outcome::Failed(reason));
     }
 
     /// It is not let do what it wants.
-    pub(super) fn refused(&self, woken: &Woken<'_>, reason: String) {
-        if let Some(untold) = self.guard.refused(woken.now.steady) {
+    pub(super) fn refused(&self, activation: &Activation<'_>, reason: String) {
+        if let Some(untold) = self.supervisor.refused(activation.now.steady) {
             let reflex = &*self.name;
             tracing::warn!(reflex, reason, untold, "a reflex is not let");
         }
-        self.note(woken, Came::Refused(reason));
+        self.note(activation, Outcome::Refused(reason));
     }
 
     /// Stops it for a while; a version on trial is taken back instead.
-    pub(super) fn strike(&self, version: &Version, woken: &Woken<'_>, reason: String) {
+    pub(super) fn strike(&self, version: &Version, activation: &Activation<'_>, reason: String) {
         // One that errs after another took its place does not harm that one.
         if !std::ptr::eq(&**self.current.load(), version) {
             return;
         }
-        if let Some(before) = version.on_trial(woken.now.steady) {
-            self.take_back(version, before, woken, reason);
+        if let Some(before) = version.on_probation(activation.now.steady) {
+            self.roll_back(version, before, activation, reason);
             return;
         }
-        let Some(rest) = self.guard.strike(woken.now.steady) else {
+        let Some(rest) = self.supervisor.strike(activation.now.steady) else {
             return;
         };
         tracing::warn!(
@@ -123,19 +128,19 @@ impl Deployed {
             rest_s = rest.as_secs(),
             "a reflex is stopped for a while"
         );
-        self.note(woken, Came::Stopped { reason, rest });
+        self.note(activation, Outcome::Stopped { reason, rest });
     }
 
-    fn take_back(
+    fn roll_back(
         &self,
         version: &Version,
         before: &Arc<dyn Rule>,
-        woken: &Woken<'_>,
+        activation: &Activation<'_>,
         reason: String,
     ) {
-        let erred = version.manifest().version.clone();
-        let refused = TakenBack {
-            version: erred.clone(),
+        let failed_version = version.manifest().version.clone();
+        let refused = RolledBack {
+            version: failed_version.clone(),
             reason: reason.clone(),
         };
         let again = Arc::new(Version::new(Arc::clone(before), None, Some(refused)));
@@ -147,26 +152,26 @@ impl Deployed {
         }
         tracing::error!(
             reflex = &*self.name,
-            version = erred,
+            version = failed_version,
             reason,
             "a new version of a reflex errs; the one before it is in force again"
         );
-        self.guard.forget();
+        self.supervisor.forget();
         // What wakes it may be another thing again.
-        self.links
+        self.services
             .inbox
-            .put(News::TakenBack(Arc::clone(&self.name)));
-        let version = erred;
-        self.note(woken, Came::RolledBack { version, reason });
+            .put(Event::RolledBack(Arc::clone(&self.name)));
+        let version = failed_version;
+        self.note(activation, Outcome::RolledBack { version, reason });
     }
 }
 
 /// What becomes of a request that a rule cannot judge: it is refused, if the rule may refuse any.
-pub(super) fn unjudged(version: &Version, woken: &Woken<'_>) -> Option<Reaction> {
-    let is_request = matches!(woken.stimulus.cause, Cause::Request(_));
+pub(super) fn deny_unevaluated(version: &Version, activation: &Activation<'_>) -> Option<Reaction> {
+    let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
     (is_request && version.may_deny()).then(|| Reaction {
         fired: true,
-        actions: vec![Action::Deny(UNJUDGED.to_owned())],
+        actions: vec![Action::Deny(UNEVALUATED.to_owned())],
         memory: None,
     })
 }
