@@ -1,7 +1,6 @@
-//! Pheromones (fading signals between agents): stored rows that never change;
-//! how strong one is now is the decider's to say, at reading.
+//! Stores pheromones, the decaying signals between agents.
 //!
-//! Reading order: `rows` (what is in the air), this file, `shown` (what REST tells of it).
+//! Stored rows never change. The pheromone decider computes the current intensity on each read.
 
 mod record;
 mod rows;
@@ -66,7 +65,9 @@ impl Pheromones {
             rows.next = number.saturating_add(1);
             match serde_json::from_slice::<Row>(&bytes) {
                 Ok(row) => rows.push(number, row),
-                Err(error) => tracing::warn!(number, %error, "a stored pheromone is left out"),
+                Err(error) => {
+                    tracing::warn!(number, %error, "skipping an unreadable stored pheromone")
+                }
             }
         }
         Ok(Self {
@@ -109,21 +110,17 @@ impl Pheromones {
             (self.gone(&rows, now_ms)?, rows.len(), rows.next)
         };
         if count.saturating_sub(gone.len()) >= ROWS_MAX {
-            return Err(Failure::new(
-                FailureKind::Unavailable,
-                "too many pheromones are in the air",
-            )
-            .hint("wait until some have faded, or emit them with a shorter half-life"));
+            return Err(
+                Failure::new(FailureKind::Unavailable, "too many active pheromones")
+                    .hint("wait for some to decay, or emit with a shorter half-life"),
+            );
         }
         let bytes = serde_json::to_vec(&row).unwrap_or_default();
         self.store
             .put_pheromone(number, &bytes, &gone)
             .map_err(|error| {
-                tracing::error!(code = error.code(), "a pheromone cannot be stored");
-                Failure::new(
-                    FailureKind::Unavailable,
-                    "the pheromone cannot be stored now",
-                )
+                tracing::error!(code = error.code(), "cannot store a pheromone");
+                Failure::new(FailureKind::Unavailable, "cannot store the pheromone")
             })?;
         let payload = Payload::of(&ShownPheromone::new(number, &row, signal.initial_intensity));
         if let Some(history) = &self.history {
@@ -151,7 +148,7 @@ impl Pheromones {
             .as_ref()
             .is_some_and(|p| p.as_bytes().len() > PAYLOAD_BYTES_MAX)
         {
-            let message = format!("`payload` is above {PAYLOAD_BYTES_MAX} bytes");
+            let message = format!("`payload` exceeds {PAYLOAD_BYTES_MAX} bytes");
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
         let accepted = self.decider.accept(
@@ -318,5 +315,9 @@ fn refused(problems: &[Problem]) -> Failure {
 
 fn failed(error: &kgents_engine::Error) -> Failure {
     tracing::error!(code = error.code(), %error, "the pheromone decider failed");
-    Failure::new(FailureKind::Unavailable, "pheromones cannot be judged now").hint("try again")
+    Failure::new(
+        FailureKind::Unavailable,
+        "pheromone evaluation is temporarily unavailable",
+    )
+    .hint("try again")
 }

@@ -1,4 +1,4 @@
-//! What is in the air: the rows as they are stored, by type, and as the decider takes them.
+//! The stored pheromones, indexed by type, in both the stored form and the decider's.
 
 use crate::record::PheromoneRecord;
 use kgents_engine::deciders::pheromone::Pheromone;

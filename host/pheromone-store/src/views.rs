@@ -1,4 +1,4 @@
-//! Pheromones as REST shows them.
+//! REST representations of pheromones.
 
 use super::rows::Row;
 use kgents_exchange::lineage::Lineage;
@@ -6,39 +6,39 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
-/// Pheromones in the air.
+/// Active pheromones.
 #[derive(Serialize, JsonSchema)]
 pub struct PheromoneList<'a> {
     /// Strongest first.
     pub pheromones: Vec<ShownPheromone<'a>>,
 }
 
-/// A signal between agents, as strong as it is now.
+/// A decaying signal between agents, with its current intensity.
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "Pheromone")]
 pub struct ShownPheromone<'a> {
-    /// Its own among the pheromones of this mesh.
+    /// Unique within this mesh.
     id: String,
-    /// METAPHOR, WARNING, … or a registered own type.
+    /// METAPHOR, WARNING, … or a registered custom type.
     #[serde(rename = "type")]
     kind: &'a str,
-    /// Name of who emitted it.
+    /// Name of the emitter.
     source: &'a str,
-    /// When, as RFC 3339 has it, in UTC.
+    /// Emission time (RFC 3339, UTC).
     emitted_at: String,
-    /// Strength when it was emitted, 0.0 to 1.0.
+    /// Intensity at emission, 0.0 to 1.0.
     initial_intensity: f64,
-    /// Strength now, 0.0 to 1.0.
+    /// Current intensity, 0.0 to 1.0.
     intensity: f64,
-    /// Minutes in which it loses half of its strength.
+    /// Half-life of the intensity, in minutes.
     half_life_minutes: f64,
-    /// The agent that it is meant for; null is a broadcast.
+    /// The target agent; null for a broadcast.
     target: Option<&'a str>,
-    /// What was sent along, if anything.
+    /// The attached payload, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     payload: Option<Value>,
-    /// The reflexes that led to it, oldest first; absent where a caller did.
+    /// The chain of reflexes that caused it, oldest first; absent if a caller emitted it.
     #[serde(skip_serializing_if = "Lineage::is_empty")]
     #[schemars(with = "Vec<String>")]
     reflexes: &'a Lineage,

@@ -1,5 +1,5 @@
-//! What is counted of reflexes. Names of reflexes are labels only as far as there are
-//! few: a mesh may have fifty thousand.
+//! Reflex metrics. Only a bounded number of reflex names become labels, because a mesh may have
+//! 50,000 reflexes.
 
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -54,27 +54,27 @@ impl ReflexMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "kgents_reflex_counts",
-            "What reflexes count, by their own names for it",
+            "Counters defined by reflexes, by reflex and counter name",
             self.counts.clone(),
         );
         registry.register(
             "kgents_reflex_runs",
-            "Runs of reflexes, by what woke them",
+            "Reflex runs, by trigger",
             self.runs.clone(),
         );
         registry.register(
             "kgents_reflex_reactions",
-            "Runs of reflexes that came to something, by what that was",
+            "Reflex runs that fired or failed, by outcome",
             self.reactions.clone(),
         );
         registry.register(
             "kgents_reflex_groups_forgotten",
-            "Groups that reflexes forgot, since they had more than they remember",
+            "Groups evicted from reflex memory because of the group limit",
             self.forgotten.clone(),
         );
         registry.register(
             "kgents_reflexes",
-            "Reflexes that are deployed",
+            "Deployed reflexes",
             self.deployed.clone(),
         );
     }

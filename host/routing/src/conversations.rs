@@ -1,10 +1,9 @@
-//! Who has which conversation: the agent that answered last in a context of a
-//! caller, so that the next question in it is led there.
+//! Session affinity: the agent that last answered a caller in a context, so that the next
+//! request in that context goes there.
 //!
-//! In memory alone: a conversation lasts minutes, and after a restart its next
-//! question is decided like a first one. An id of a context is only looked up
-//! together with the caller who asks, so that nobody steers, or learns of,
-//! another caller's conversations.
+//! Held only in memory: a conversation lasts minutes, and after a restart its next request is
+//! routed like a first one. A context id is always looked up together with its caller, so
+//! nobody can steer or discover another caller's conversations.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};

@@ -1,10 +1,10 @@
-//! How much does each line of a skill count? Nobody can shout others down: what an
-//! author may do is bounded, however many lines they write.
+//! Weights the training examples of a skill. Each author's total weight is capped, however many
+//! examples they write.
 //!
-//! Cards and files speak for their agents. What callers add counts beside them, in all
-//! no more than they do; and where what a caller says lies nearer to what another
-//! agent's card and files say, the newest of it against that agent is what counts. What
-//! is said against others `disputes` finds.
+//! Cards and example files are authoritative for their agents. A caller's feedback weighs no
+//! more in total than they do, above a small minimum. Of a caller's examples that are closer to
+//! another agent's card and files, only the newest against that agent counts.
+//! `conflicting_examples` finds those.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

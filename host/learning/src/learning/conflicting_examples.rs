@@ -1,11 +1,9 @@
-//! Who speaks for others? A line is disputed where it lies nearer to what another agent's
-//! card and files say than to what speaks for its own.
+//! Finds examples that are closer to another agent's card and files than to their own agent's.
 //!
-//! Each such line of a caller is, and `voices` lets the newest of them count. What a card
-//! says of another agent's business is bounded by what that agent says itself, where its
-//! description clearly fits those lines better: a card that says more of it is left fewer
-//! lines there than that agent has. The rest of the card counts as it did. An operator
-//! may write into files what they like.
+//! A caller's conflicting examples are marked, and `author_weights` keeps the newest. A card's
+//! examples on another agent's topic are capped where that agent's description clearly fits
+//! them better: a card that has more of them than that agent is left with fewer. The rest of
+//! the card is unaffected. Operators' example files are never capped.
 
 use super::author_weights::AuthoredLine;
 use kgents_learn::Table;

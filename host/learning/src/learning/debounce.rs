@@ -1,5 +1,4 @@
-//! Rung when something has changed; whoever waits hears several changes in a row
-//! as one.
+//! Debounces change notifications: a burst of changes wakes the waiter once.
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,16 +68,23 @@ impl Debouncer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
+    use std::sync::{Arc, mpsc};
+
+    /// Waits on another thread, so that a wait that never returns fails the test.
+    fn wait(debouncer: &Arc<Debouncer>, seen: u64) -> impl FnOnce() -> Option<u64> + use<> {
+        let (debouncer, (sender, receiver)) = (Arc::clone(debouncer), mpsc::channel());
+        std::thread::spawn(move || sender.send(debouncer.wait(seen)));
+        move || receiver.recv_timeout(Duration::from_secs(120)).unwrap()
+    }
 
     #[test]
     fn several_changes_in_a_row_are_heard_as_one() {
-        let debouncer = Debouncer::default();
+        let debouncer = Arc::new(Debouncer::default());
         debouncer.notify();
         debouncer.notify();
-        assert_eq!(debouncer.wait(0), Some(2));
+        assert_eq!(wait(&debouncer, 0)(), Some(2));
         debouncer.notify();
-        assert_eq!(debouncer.wait(2), Some(3));
+        assert_eq!(wait(&debouncer, 2)(), Some(3));
     }
 
     #[test]
@@ -91,19 +97,18 @@ mod tests {
                 std::thread::yield_now();
             }
         });
-        assert!(debouncer.wait(0).is_some());
+        assert!(wait(&debouncer, 0)().is_some());
         debouncer.stop();
         notifier.join().unwrap();
     }
 
     #[test]
-    fn whoever_waits_is_sent_home() {
+    fn stopping_wakes_the_waiter() {
         let debouncer = Arc::new(Debouncer::default());
-        let waiting = Arc::clone(&debouncer);
-        let waiter = std::thread::spawn(move || waiting.wait(0));
+        let waiter = wait(&debouncer, 0);
         debouncer.stop();
-        assert_eq!(waiter.join().unwrap(), None);
+        assert_eq!(waiter(), None);
         debouncer.notify();
-        assert_eq!(debouncer.wait(0), None);
+        assert_eq!(wait(&debouncer, 0)(), None);
     }
 }

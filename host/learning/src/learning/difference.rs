@@ -1,4 +1,4 @@
-//! How one lesson differs from the one before.
+//! Compares a training set with the previous one.
 
 use kgents_learn::Lesson;
 use std::collections::{BTreeMap, HashSet};

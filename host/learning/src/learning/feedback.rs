@@ -1,8 +1,8 @@
-//! What callers say of decisions: right, or wrong, and whose the question is.
+//! Stores callers' feedback on routing decisions: right or wrong, and the correct agent.
 //!
-//! Giving feedback keeps the question's words, with who said it, until it is
-//! taken back: without them nothing could be learnt. Before that they are in
-//! memory alone, for the latest decisions, and for nobody but whoever asked.
+//! Feedback keeps the request text and its author until it is deleted, because training needs
+//! the text. Without feedback, the text of recent decisions is held only in memory, and only
+//! the original caller can refer to it.
 
 use kgents_search::words::normalise;
 use kgents_store::store;
@@ -24,35 +24,35 @@ pub const FEEDBACK_MAX: usize = 20_000;
 /// Feedback of one author that is kept.
 pub const FEEDBACK_OF_ONE_MAX: usize = 5_000;
 
-/// Feedback, as it is kept.
+/// Stored feedback on a routing decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(rename = "Feedback")]
 pub struct Given {
-    /// Name of the audit event by which it was given; by it it is taken back.
+    /// ID of the audit event that recorded the feedback. Use it to delete the feedback.
     pub id: String,
-    /// Name of the audit event of the decision.
+    /// ID of the decision's audit event.
     pub decision: String,
-    /// SPIFFE id of who says it; empty for the anonymous one.
+    /// SPIFFE ID of the author; empty for the anonymous caller.
     pub who: String,
-    /// When, in milliseconds since the epoch.
+    /// Submission time, in milliseconds since the Unix epoch.
     pub when_ms: u64,
-    /// What is said.
+    /// Whether the decision was right or wrong.
     pub verdict: Verdict,
-    /// The agent that was chosen; none when nobody was.
+    /// The agent that was chosen; absent if none was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<String>,
-    /// The agent whose question it is.
+    /// The agent that should have been chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub should_be: Option<String>,
-    /// The id of the skill whose question it is, where somebody told.
+    /// ID of the skill that should handle the request, if given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skill: Option<String>,
-    /// The question.
+    /// The request text.
     pub text: String,
 }
 
-/// What was said of decisions.
+/// Feedback on routing decisions.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct FeedbackList {
     /// Oldest first.
@@ -118,7 +118,7 @@ impl Feedback {
         for (id, bytes) in store.feedback()? {
             match serde_json::from_slice::<Given>(&bytes) {
                 Ok(row) => drop(given.insert(id, row)),
-                Err(error) => tracing::warn!(id, %error, "stored feedback is left out"),
+                Err(error) => tracing::warn!(id, %error, "skipping unreadable stored feedback"),
             }
         }
         Ok(Self {
@@ -163,7 +163,7 @@ impl Feedback {
             && !has_skill(agent, skill)
         {
             let message = format!("`skill`: `{agent}` has no skill `{}`", truncated(skill));
-            return Err(invalid(&message).hint("give the id of one of its skills, or none"));
+            return Err(invalid(&message).hint("use one of the agent's skill ids, or omit `skill`"));
         }
         let mut given = self.given.lock();
         let words = normalise(&fresh.text);
@@ -201,9 +201,10 @@ impl Feedback {
     pub fn undo(&self, id: &str) -> Result<Given, Failure> {
         let mut given = self.given.lock();
         let Some(gone) = given.get(id).cloned() else {
-            let message = format!("`id`: there is no feedback `{}`", truncated(id));
+            let message = format!("`id`: feedback `{}` not found", truncated(id));
             return Err(Failure::new(FailureKind::InvalidParams, message).hint(
-                "its id was told when it was given, and is listed: GET /v1/router/feedback",
+                "use the id returned when the feedback was submitted, or list ids with GET \
+                 /v1/router/feedback",
             ));
         };
         let change = [(id, None)];
@@ -229,8 +230,8 @@ impl Feedback {
     fn complete(&self, saying: &Saying<'_>, draft: FeedbackDraft) -> Result<Given, Failure> {
         if draft.verdict == Verdict::Right && draft.should_be.is_some() {
             return Err(
-                invalid("`shouldBe` does not go with a verdict that it was right")
-                    .hint("say that it was wrong, and who should have answered"),
+                invalid("`shouldBe` cannot be combined with the verdict `right`")
+                    .hint("use the verdict `wrong` to name the agent that should have answered"),
             );
         }
         let known = self.recent_decision(saying.who, &draft.decision);
@@ -249,19 +250,21 @@ impl Feedback {
         };
         match draft.verdict {
             Verdict::Right if agent.is_none() => {
-                return Err(
-                    invalid("`agent` is missing: nobody knows here who was chosen")
-                        .hint("name the agent that answered, or say `wrong` with `shouldBe`"),
-                );
+                return Err(invalid(
+                    "`agent` is required: the agent chosen by this decision is unknown",
+                )
+                .hint(
+                    "set `agent` to the agent that answered, or use the verdict `wrong` \
+                             with `shouldBe`",
+                ));
             }
             Verdict::Wrong if agent.is_none() && draft.should_be.is_none() => {
-                return Err(invalid("neither `agent` nor `shouldBe` is given")
-                    .hint("name the agent that should not have answered, or the one that should"));
+                return Err(invalid("`agent` or `shouldBe` is required")
+                    .hint("set `agent` to the wrong agent, or `shouldBe` to the correct one"));
             }
             Verdict::Wrong if agent.is_some() && agent == draft.should_be => {
-                let message =
-                    "`shouldBe` is the agent that was chosen, or one that it takes over from";
-                return Err(invalid(message).hint("say that it was right"));
+                let message = "`shouldBe` names the chosen agent or one of its predecessors";
+                return Err(invalid(message).hint("use the verdict `right`"));
             }
             _ => {}
         }
@@ -287,9 +290,11 @@ impl Feedback {
 
 /// The answer for feedback that there is not.
 pub fn none(id: &str) -> Failure {
-    let message = format!("`id`: there is no feedback `{}`", truncated(id));
-    Failure::new(FailureKind::InvalidParams, message)
-        .hint("its id was told when it was given, and is listed: GET /v1/router/feedback")
+    let message = format!("`id`: feedback `{}` not found", truncated(id));
+    Failure::new(FailureKind::InvalidParams, message).hint(
+        "use the id returned when the feedback was submitted, or list ids with GET \
+                 /v1/router/feedback",
+    )
 }
 
 /// The question: what is at hand, or what the caller says, who cannot put other
@@ -297,25 +302,27 @@ pub fn none(id: &str) -> Failure {
 fn text(known: Option<&Decided>, said: Option<String>) -> Result<String, Failure> {
     let text = match (known, said) {
         (Some(known), Some(said)) if normalise(&known.text) != normalise(&said) => {
-            return Err(invalid("`text` is not the question of this decision")
-                .hint("leave it out: the question is still at hand"));
+            return Err(
+                invalid("`text` does not match the request of this decision")
+                    .hint("omit `text`: the request is still cached"),
+            );
         }
         (Some(known), _) => known.text.clone(),
         (None, Some(said)) => said,
         (None, None) => {
-            return Err(
-                invalid("`decision`: its question is not at hand, or is not yours")
-                    .hint("give the question: `text`, or --text"),
-            );
+            return Err(invalid(
+                "`decision`: its request is not cached, or belongs to another caller",
+            )
+            .hint("pass the request in `text`, or with --text"));
         }
     };
     let text = text.trim();
     if text.len() > TEXT_BYTES_MAX {
-        let message = format!("`text` is above {TEXT_BYTES_MAX} bytes");
-        return Err(invalid(&message).hint("teach by a sentence or two"));
+        let message = format!("`text` exceeds {TEXT_BYTES_MAX} bytes");
+        return Err(invalid(&message).hint("shorten it to one or two sentences"));
     }
     if normalise(text).is_empty() {
-        return Err(invalid("`text` has no word").hint("give the question"));
+        return Err(invalid("`text` contains no words").hint("pass the text of the request"));
     }
     Ok(text.to_owned())
 }
@@ -331,20 +338,21 @@ fn truncated(text: &str) -> String {
 
 fn limit_reached() -> Failure {
     let message = format!(
-        "there is too much feedback: at most {FEEDBACK_OF_ONE_MAX} of one author and {FEEDBACK_MAX} in all are kept"
+        "feedback limit reached ({FEEDBACK_OF_ONE_MAX} entries per author, {FEEDBACK_MAX} in \
+         total)"
     );
     Failure::new(FailureKind::Refused, message)
-        .hint("take some back, or put the examples into routing/*.yaml of the mesh folder")
+        .hint("delete some feedback, or move the examples to routing/*.yaml in the mesh folder")
 }
 
 fn unavailable(error: store::Error) -> Failure {
     tracing::error!(
         code = error.code(),
         error = &error as &dyn std::error::Error,
-        "feedback"
+        "cannot store feedback"
     );
-    Failure::new(FailureKind::Unavailable, "feedback cannot be written now")
-        .hint("check the disk of the data folder: kgents check")
+    Failure::new(FailureKind::Unavailable, "cannot store the feedback")
+        .hint("check the disk that holds the data folder: kgents check")
 }
 
 #[cfg(test)]
@@ -494,7 +502,7 @@ mod tests {
             ("d1", "right", json!({"agent": "other"}), "`agent`"),
             ("d1", "right", json!({"skill": "fly"}), "`skill`"),
             ("d0", "right", json!({"text": "x"}), "`agent`"),
-            ("d0", "wrong", json!({"text": "x"}), "neither `agent`"),
+            ("d0", "wrong", json!({"text": "x"}), "`agent` or `shouldBe`"),
             ("d0", "wrong", json!({"text": "?!", "agent": "a"}), "`text`"),
             ("d0", "wrong", json!({"text": long, "agent": "a"}), "`text`"),
             ("d1", "wrong", json!({"shouldBe": "planner"}), "`shouldBe`"),

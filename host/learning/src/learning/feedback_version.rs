@@ -1,5 +1,5 @@
-//! What people said beside the cards, as one number: what was decided before
-//! anybody said otherwise is not served any more.
+//! A digest of all feedback and example files. It is part of the route cache key, so any change
+//! to them invalidates cached decisions.
 
 use super::feedback::Given;
 use super::operator_examples::Taught;

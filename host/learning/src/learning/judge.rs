@@ -1,6 +1,5 @@
-//! The router decider as the judge of what was learnt: the same component that
-//! judges questions later, so that probabilities are fitted on what they will
-//! be made from.
+//! Evaluates a model in training with the router decider. The same component scores live
+//! requests, so probabilities are calibrated on the scores that routing will see.
 
 use kgents_engine::deciders::router as wit;
 use kgents_engine::{Router, RouterModel};

@@ -1,12 +1,7 @@
-//! Learning: what do cards, operators and callers teach about who takes which
-//! request?
+//! Trains the routing classifier from agent cards, example files and feedback.
 //!
-//! Reading order: `taught` and `feedback` (what people say), `rejections` and
-//! `lesson` (that and the cards, as what is learnt from; how much of it counts is in
-//! `voices` over `disputes`), `course` over `difference` (how, and whether it is good enough),
-//! `training` over `judge` and `sentences`, `teacher` (whose thread does it, when the `bell`
-//! rings), `whose` (the agents behind what was learnt); and `conversations`, which remembers
-//! who answered whom.
+//! [`training_set`] builds the input, [`retrain_policy`] chooses between an incremental update
+//! and a full training, and [`trainer`] runs both on a background thread.
 
 mod author_weights;
 mod conflicting_examples;

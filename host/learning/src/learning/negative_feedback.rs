@@ -1,10 +1,9 @@
-//! What must not be led to whom: words that somebody refuted for an agent; and beside
-//! them what operators' files, or whoever asks, give to one agent. All of it holds to the
-//! letter, but for case, spaces and the punctuation at the ends; what is only like them is
-//! the model's to tell.
+//! Builds the exact-text routing overrides: agents that feedback or example files exclude for a
+//! text, and agents they assign to it. Texts match exactly, apart from case, spaces and outer
+//! punctuation; similar texts are left to the model.
 //!
-//! Each caller has one voice on the same words and the same agent, and nobody alone can
-//! refute away what an agent is there for.
+//! Each caller has one vote per text and agent. No single caller can exclude an agent from most
+//! of the examples on its own card.
 
 use super::feedback::Given;
 use super::operator_examples::Taught;

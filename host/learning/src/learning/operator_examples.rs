@@ -1,5 +1,4 @@
-//! What operators teach in files: questions that belong to an agent, and
-//! questions that do not.
+//! Operators' example files: requests that belong to an agent, and requests that do not.
 
 /// One file of examples, checked by whoever read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,11 +47,13 @@ impl std::fmt::Display for Unknown {
         match self {
             Self::Agent { file, agent } => write!(
                 formatter,
-                "{file}: spec.agent: there is no agent `{agent}` yet; its examples count once it is registered"
+                "{file}: spec.agent: agent `{agent}` is not registered; its examples apply once \
+                 it is"
             ),
             Self::Skill { file, agent, skill } => write!(
                 formatter,
-                "{file}: spec.skill: `{agent}` has no skill `{skill}`; give the id of one of its skills, or none"
+                "{file}: spec.skill: `{agent}` has no skill `{skill}`; use one of its skill \
+                 ids, or omit the field"
             ),
         }
     }

@@ -1,5 +1,5 @@
-//! How a new lesson is learnt: as a change of the model in force, or anew; and
-//! whether what came of it is good enough to replace the last good one.
+//! Chooses between an incremental update and a full training, and decides whether the result
+//! may replace the current model.
 
 use super::difference::{Key, removed_lines, share_changed};
 use kgents_learn::{Lesson, Report, RouteReport};
@@ -61,7 +61,9 @@ impl std::fmt::Display for Regression {
         let (before, after) = (self.before * 100.0, self.after * 100.0);
         write!(
             formatter,
-            "by its own cross-validation the new model leads {after:.1} % of {} lines right, the one in force {before:.1} %: that one stays; `kgents router lint` shows what contradicts what",
+            "keeping the current model: the new model's cross-validation accuracy is {after:.1} \
+             % on {} examples, the current one's is {before:.1} %; run `kgents router lint` to \
+             find conflicting examples",
             self.lines
         )
     }

@@ -1,5 +1,5 @@
-//! The sentence encoder as learning asks for it: vectors are kept by content, so
-//! that each text is encoded once, and a restart encodes none.
+//! The sentence encoder for training. Vectors are stored by content, so each text is encoded
+//! once, even across restarts.
 
 use kgents_encoder::{DIMENSIONS, Quantized};
 use kgents_learn::{Lesson, Sentences};

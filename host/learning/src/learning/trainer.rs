@@ -1,10 +1,8 @@
-//! The teacher: learns from the cards, the operators' examples and the feedback
-//! in the background, and keeps the model in force.
+//! The background trainer, which owns the current routing model.
 //!
-//! One thread does it all, with less right to the processor than what serves
-//! callers, where the system can tell. What changed is taken up after a moment's
-//! silence; meanwhile, and for as long as learning takes, the model in force goes
-//! on to serve. It is replaced in one step, and only by one that is not worse.
+//! One thread does all training, on Linux at a lower priority than request handling. Changes
+//! are debounced, and the current model keeps serving during training. It is replaced
+//! atomically, and only by a model that is not worse.
 
 use super::debounce::Debouncer;
 use super::feedback::{Decided, Feedback, Given, Saying};
@@ -42,7 +40,7 @@ pub struct TrainingStatus {
     pub unknown: Vec<Unknown>,
 }
 
-/// What goes on in the teacher.
+/// The state of the trainer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
     /// Nothing was learnt yet.
@@ -251,12 +249,12 @@ fn run(shared: &Shared) {
     // Elsewhere than on Linux it would be that of the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
-        tracing::debug!(%error, "learning does not stand back behind what serves callers");
+        tracing::debug!(%error, "cannot lower the priority of the training thread");
     }
     let table = match Table::shipped() {
         Ok(table) => table,
         Err(error) => {
-            tracing::error!(code = error.code(), %error, "nothing is learnt from the cards");
+            tracing::error!(code = error.code(), %error, "cannot load the static encoder; training is disabled");
             return shared.set_state(State::Failed, Some(error.to_string()));
         }
     };
@@ -266,7 +264,7 @@ fn run(shared: &Shared) {
         changes_seen = changes;
         let learning = std::panic::catch_unwind(AssertUnwindSafe(|| training.learn()));
         if learning.is_err() {
-            training.fail("learning broke off", "learn-panicked");
+            training.fail("training panicked", "learn-panicked");
         }
         shared.changes_seen.store(changes_seen, Ordering::Release);
     }

@@ -1,5 +1,5 @@
-//! One training after the other, on the teacher's thread: what has changed since
-//! the last, how it is learnt, and whether what came of it is put in force.
+//! One round of the trainer's loop: builds the training set, updates or retrains the model, and
+//! activates the result if it is good enough.
 
 use super::difference::added;
 use super::judge::{RouterJudge, judged};
@@ -169,15 +169,12 @@ impl<'a> Training<'a> {
             }
             Ok(model) => {
                 let lost = model.report().lost;
-                tracing::info!(
-                    lost,
-                    "the change costs what was there, so all is learnt anew"
-                );
+                tracing::info!(lost, "incremental update lost accuracy; retraining in full");
                 false
             }
             Err(error) => {
                 let code = error.code();
-                tracing::info!(code, %error, "the change is not learnt as one, so all is anew");
+                tracing::info!(code, %error, "incremental update failed; retraining in full");
                 false
             }
         }
@@ -222,7 +219,7 @@ impl<'a> Training<'a> {
         let model = match self.train_with(&lesson, sentences) {
             // What the encoder gave cannot be learnt from; words can.
             Err(error @ Error::Sentences { .. }) => {
-                tracing::warn!(code = error.code(), %error, "learning from words alone");
+                tracing::warn!(code = error.code(), %error, "training without the sentence encoder");
                 self.train_with(&lesson, None)
             }
             trained => trained,
@@ -290,7 +287,7 @@ impl<'a> Training<'a> {
             lines = report.lines,
             changes = report.changes,
             took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
-            "what the cards teach is in force"
+            "routing model activated"
         );
         let classifier = model.classifier().clone();
         self.current = Some(Arc::new(model));
@@ -311,11 +308,7 @@ impl<'a> Training<'a> {
 
     /// Says that nothing came of it.
     pub(super) fn fail(&self, problem: &str, code: &str) {
-        tracing::error!(
-            code,
-            problem,
-            "nothing new is learnt; what was in force stays"
-        );
+        tracing::error!(code, problem, "training failed; keeping the current model");
         self.shared
             .set_state(State::Failed, Some(problem.to_owned()));
     }

@@ -1,11 +1,10 @@
-//! What is learnt from: the cards, the operators' examples and the feedback, as
-//! routes and lines.
+//! Builds the training set from cards, example files and feedback.
 //!
-//! A route is one skill of one agent. Its lines are the examples of its card,
-//! those of operators and those that feedback gave; while there are few of them,
-//! its description as well. How much each line counts is in `voices`.
+//! A route is one skill of one agent. Its lines are the examples from its card, from operators
+//! and from feedback, plus its description while there are few examples. `author_weights`
+//! weights them.
 //!
-//! An example that was refuted is none, on whichever card it stands.
+//! An example that feedback or a file rejects for an agent is dropped, even from its card.
 
 use super::author_weights::{AUTHOR_LINES_MAX, Author, AuthoredLine, bounded};
 use super::conflicting_examples::{AgentLines, RouteLines, find_conflicts};
@@ -817,8 +816,8 @@ mod tests {
         assert_eq!(
             told,
             [
-                "routing/gone.yaml: spec.agent: there is no agent `gone` yet; its examples count once it is registered",
-                "routing/a.yaml: spec.skill: `a` has no skill `t`; give the id of one of its skills, or none",
+                "routing/gone.yaml: spec.agent: agent `gone` is not registered; its examples apply once it is",
+                "routing/a.yaml: spec.skill: `a` has no skill `t`; use one of its skill ids, or omit the field",
             ]
         );
         assert!(is_taught(&made.lesson, "a"));

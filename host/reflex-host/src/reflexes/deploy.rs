@@ -1,4 +1,4 @@
-//! How a reflex comes into force, in place of another version of it, and out again.
+//! Deploys, replaces and removes reflexes.
 
 use super::Reflexes;
 use super::deployed::{Deployed, Now, Services};
@@ -26,10 +26,13 @@ pub enum Error {
     #[error(transparent)]
     Rule(#[from] wit::Error),
     /// A name that cannot be one.
-    #[error("`{0}` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)")]
+    #[error(
+        "invalid reflex name `{0}`; use 1 to 63 characters from a-z, 0-9 and `-`, with no `-` \
+         at either end (RFC 1123)"
+    )]
     Name(String),
     /// A schedule that says nothing.
-    #[error("reflex `{reflex}` is never due: {reason}")]
+    #[error("reflex `{reflex}` has an invalid schedule: {reason}")]
     Schedule {
         /// Its name.
         reflex: String,
@@ -37,7 +40,7 @@ pub enum Error {
         reason: String,
     },
     /// There are too many.
-    #[error("{DEPLOYED_MAX} reflexes are deployed, and no more are taken")]
+    #[error("limit of {DEPLOYED_MAX} deployed reflexes reached")]
     Full,
     /// What it remembers cannot be read.
     #[error(transparent)]
@@ -111,7 +114,7 @@ impl Reflexes {
         tracing::info!(
             reflex = manifest.name,
             version = manifest.version,
-            "in force"
+            "reflex deployed"
         );
         Ok(deployment)
     }
@@ -152,7 +155,7 @@ impl Reflexes {
         self.rebuild_indexes();
         self.executor.revoke(name);
         self.executor.metrics.forget(name);
-        tracing::info!(reflex = name, "withdrawn");
+        tracing::info!(reflex = name, "reflex removed");
         true
     }
 
@@ -171,15 +174,15 @@ impl Reflexes {
             None => self.flusher.forget(name),
         };
         let groups = groups.map_err(|error| {
-            tracing::error!(reflex = name, code = error.code(), %error, "it is not forgotten");
-            let message = "what reflexes remember cannot be changed now";
+            tracing::error!(reflex = name, code = error.code(), %error, "cannot clear reflex memory");
+            let message = "cannot clear the reflex's memory";
             Failure::new(FailureKind::Unavailable, message)
-                .hint("check the disk of the data folder: kgents check")
+                .hint("check the disk that holds the data folder: kgents check")
         })?;
         if known.is_none() && groups == 0 {
             return Err(views::none(name));
         }
-        tracing::info!(reflex = name, groups, "what it remembered is forgotten");
+        tracing::info!(reflex = name, groups, "reflex memory cleared");
         let name = name.to_owned();
         Ok(ForgottenReflex { name, groups })
     }

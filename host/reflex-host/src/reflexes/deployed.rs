@@ -1,5 +1,5 @@
-//! One deployed reflex: the version in force, what it remembers, how it behaves. A
-//! new version takes over between two stimuli, and the old one again if it errs.
+//! One deployed reflex: its active version, memory and run state. A new version takes over
+//! between two runs, and is rolled back if it fails.
 
 mod faults;
 
@@ -235,8 +235,8 @@ impl Deployed {
             tracing::warn!(
                 reflex = &*self.name,
                 forgotten = count,
-                "a reflex has more groups than the {GROUPS_MAX} it remembers, and acts on forgotten \
-                 ones as if they were new"
+                "reflex exceeds the limit of {GROUPS_MAX} groups in memory; evicted groups are \
+                 treated as new"
             );
         }
     }

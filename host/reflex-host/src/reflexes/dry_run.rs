@@ -1,5 +1,5 @@
-//! A rule that is tried on the past: it is woken with what there was, reacts and remembers
-//! as it would in the mesh, and nobody does what it wants.
+//! Replays a rule against history. It runs and updates its memory as it would in the mesh, but
+//! its actions are not executed.
 
 use super::memory::Memory;
 use super::rule::Rule;

@@ -1,5 +1,5 @@
-//! What reflexes want done, judged and done: all of a reaction or nothing. What goes to
-//! others (pheromones, messages) is handed to the exchange, as anybody's call.
+//! Authorizes and executes the actions of a reaction, all or none. Pheromones and messages go
+//! through the exchange like any other caller's.
 
 use super::deployed::{Activation, Deployed, Now, Refusal};
 use super::limits::{Allowance, Limits, Origin, Scope};
@@ -86,7 +86,10 @@ impl Executor {
                 let mut quiet = reaction.actions.clone();
                 quiet.retain(|action| !has_external_effect(action));
                 let (decision, mut summaries) = self.act_all(by, manifest, activation, &quiet)?;
-                summaries.push(format!("nothing that others see: {}", refusal.reason));
+                summaries.push(format!(
+                    "skipped emit, call and log actions: {}",
+                    refusal.reason
+                ));
                 Ok((decision, summaries))
             }
             done => done,
@@ -114,7 +117,8 @@ impl Executor {
         let in_flight = by.in_flight.load(Ordering::Relaxed);
         let calls = self.outgoing_calls(by, activation, actions, &lineage)?;
         if !calls.is_empty() && in_flight > IN_FLIGHT_MAX {
-            let reason = format!("more than {IN_FLIGHT_MAX} things that it sent are under way");
+            let reason =
+                format!("more than {IN_FLIGHT_MAX} of its calls and pheromones are in flight");
             return Err(Refusal::new(reason));
         }
         let external = actions
@@ -122,11 +126,12 @@ impl Executor {
             .filter(|action| has_external_effect(action))
             .count();
         if !by.supervisor.allows(external, activation.now.steady) {
-            return Err(Refusal::violation("it floods the mesh"));
+            return Err(Refusal::violation(
+                "rate limit for emit, call and log actions exceeded",
+            ));
         }
         let reservation = self.outbox.reserve(calls.len());
-        let reservation =
-            reservation.ok_or_else(|| Refusal::new("too much waits to be sent already"))?;
+        let reservation = reservation.ok_or_else(|| Refusal::new("the reflex outbox is full"))?;
         // What can still fail comes before what cannot.
         let mut decision = RequestDecision::default();
         let limits = actions.iter().filter_map(|action| match action {
@@ -170,7 +175,7 @@ impl Executor {
         let denied = asks.iter().zip(&judged).find(|(_, answer)| !answer.allowed);
         match denied {
             None if judged.len() == asks.len() => Ok(()),
-            None => Err(Refusal::new("the policies did not answer")),
+            None => Err(Refusal::new("policy evaluation returned no decision")),
             Some((ask, answer)) => Err(Refusal::new(denial_message(&by.name, ask, &answer.policy))),
         }
     }
@@ -280,15 +285,13 @@ fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Refusal> {
     for action in actions {
         let deed = deed(action);
         if !manifest.may.contains(&deed) {
-            return Err(Refusal::violation(format!(
-                "it wants to {deed:?}, which it does not declare"
-            )));
+            return Err(Refusal::violation(format!("undeclared action {deed:?}")));
         }
         let Action::Count(count) = action else {
             continue;
         };
         if !manifest.counts.contains(&count.name) {
-            return Err(Refusal::violation("it counts what it does not declare"));
+            return Err(Refusal::violation("undeclared counter"));
         }
     }
     Ok(())
@@ -323,7 +326,9 @@ fn policy_requests<'a>(
     };
     let wit::Cause::Request(request) = &activation.stimulus.cause else {
         if matches!(action, Action::Route(_) | Action::Allow | Action::Deny(_)) {
-            return Err(Refusal::violation("there is no request to decide about"));
+            return Err(Refusal::violation(
+                "`route`, `allow` and `deny` require a request trigger",
+            ));
         }
         return standalone_policy_requests(action, agent, asks);
     };
@@ -395,8 +400,8 @@ fn denial_message(reflex: &str, ask: &PolicyRequest<'_>, policy: &str) -> String
         _ => "resource".to_owned(),
     };
     format!(
-        "{policy} does not let it {action}; a policy like this one would: \
-         permit (principal == Reflex::\"{reflex}\", action == Action::\"{action}\", {resource});"
+        "{policy} denies the action `{action}`; to allow it, add a policy such as: permit \
+         (principal == Reflex::\"{reflex}\", action == Action::\"{action}\", {resource});"
     )
 }
 
@@ -405,7 +410,11 @@ fn length(field: &str, nanoseconds: wit::Span) -> Result<Duration, Refusal> {
     let length = u64::try_from(nanoseconds).ok().map(Duration::from_nanos);
     length
         .filter(|length| !length.is_zero() && *length <= LASTS_MAX)
-        .ok_or_else(|| Refusal::new(format!("`{field}` must be above 0 and at most 7 days")))
+        .ok_or_else(|| {
+            Refusal::new(format!(
+                "`{field}` must be greater than 0 and at most 7 days"
+            ))
+        })
 }
 
 fn log(by: &Deployed, line: &wit::Line) {

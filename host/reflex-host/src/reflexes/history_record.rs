@@ -1,7 +1,8 @@
-//! What wakes reflexes, as history keeps it, so that a rule can be tried on it. A
-//! pheromone is kept once, when it is emitted: how strong it was at any moment the
-//! decider tells, so that thousands that sense it cost no line. A caller's words only if
-//! the operator wants them; then they are sealed with the caller's key.
+//! History records of reflex triggers, for replaying rules.
+//!
+//! A pheromone is recorded once, when it is emitted. The decider can compute its intensity at
+//! any time, so sensing it adds no records. Request text is recorded only if the operator
+//! enables that, and is then encrypted with the caller's key.
 
 use kgents_engine::reflexes::{Change, Request};
 use kgents_history::{Book, Record, Sealed};

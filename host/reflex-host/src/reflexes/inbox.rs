@@ -1,5 +1,4 @@
-//! What reflexes have to hear of that no clock tells: agents' health, and versions that
-//! were taken back.
+//! The scheduler's queue of events other than timers: health changes and rollbacks.
 
 use kgents_engine::reflexes::Change;
 use kgents_exchange::lineage::Lineage;
@@ -8,10 +7,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// News that wait, at most: of what is older the agents' state tells.
+/// Events that wait, at most: of what is older the agents' state tells.
 const WAITING_MAX: usize = 10_000;
 
-/// One piece of news.
+/// An event for the scheduler.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     /// An agent's health changed, and which reflexes led to that.
@@ -22,7 +21,7 @@ pub(super) enum Event {
     Look,
 }
 
-/// Holds news until the thread of the reflexes has time.
+/// Holds events until the thread of the reflexes has time.
 #[derive(Default)]
 pub(super) struct Inbox {
     waiting: Mutex<VecDeque<Event>>,
@@ -35,7 +34,7 @@ impl Inbox {
         if waiting.len() < WAITING_MAX {
             waiting.push_back(news);
         } else {
-            tracing::error!(?news, "the reflexes do not keep up: news are left out");
+            tracing::error!(?news, "reflex event queue is full; dropping the event");
         }
         drop(waiting);
         self.came.notify_one();

@@ -1,6 +1,8 @@
-//! Requests on their way through the mesh: only the reflexes whose filter fits see one,
-//! and where none does it costs next to nothing. Those that guard an agent see what is led
-//! there, too. One that reads `request.skill` runs after routing if the caller names no skill.
+//! Runs request-triggered reflexes as the exchange's interceptor.
+//!
+//! Only reflexes whose filter matches see a request, and a request that matches none costs
+//! almost nothing. A reflex that filters on an agent also sees requests that are routed to it.
+//! One that reads `request.skill` runs after routing if the caller names no skill.
 
 use super::Reflexes;
 use super::deployed::{Activation, Deployed};

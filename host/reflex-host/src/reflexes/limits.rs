@@ -1,7 +1,7 @@
-//! Limits that reflexes put in force for a while: so many requests to an agent, of a
-//! caller, or of one to the other. Asked where the exchange reserves what a call costs.
+//! Temporary rate limits that reflexes set per agent, per caller or per pair. The exchange
+//! checks them when it reserves the cost of a call.
 //!
-//! Time is told by whoever asks, as counted from one beginning.
+//! Callers pass in the time, as a duration since a common start.
 
 use kgents_exchange::ports::Throttled;
 use kgents_resilience::RateLimiter;
@@ -54,7 +54,7 @@ pub enum Allowance {
 
 /// There is no room for another limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{LIMITS_MAX} limits are in force, and no more are taken")]
+#[error("maximum of {LIMITS_MAX} active rate limits reached")]
 pub struct Full;
 
 /// The limits in force, and what went through lately.

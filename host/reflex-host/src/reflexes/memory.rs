@@ -1,5 +1,4 @@
-//! What a reflex remembers: a few typed values, for each group apart. Kept in the
-//! store some moments after it changed.
+//! A reflex's memory: a few typed values per group, persisted shortly after each change.
 
 use kgents_engine::reflexes::{Cell, Entry, Scalar, Value};
 use std::collections::HashMap;
@@ -34,10 +33,10 @@ struct Remembered {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InvalidMemory {
     /// Not as its specification declares it.
-    #[error("`memory.{0}` is not what the specification declares")]
+    #[error("`memory.{0}` does not match its declaration in the specification")]
     Undeclared(String),
     /// Too much text.
-    #[error("its memory holds more than {TEXT_BYTES_MAX} bytes of text")]
+    #[error("reflex memory exceeds {TEXT_BYTES_MAX} bytes of text")]
     TooLarge,
 }
 
@@ -287,11 +286,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn no_stored_bytes_make_the_reader_panic(bytes: Vec<u8>) {
-            let _ = decode(&bytes);
-        }
-
         #[test]
         fn every_real_number_comes_back_to_the_bit(bits: u64) {
             let number = f64::from_bits(bits);

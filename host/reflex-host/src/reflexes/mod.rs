@@ -1,14 +1,8 @@
-//! Reflexes (small rules compiled to components) in the running mesh: what wakes them,
-//! what they may do, what they remember. They are asked, never trusted: each has an
-//! identity, and whatever one wants passes the policies first.
+//! Runs reflexes (small rules compiled to components): their triggers, actions and memory.
+//! Reflexes are untrusted: each has its own identity, and policies authorize every action.
 //!
-//! In reading order: `rule` (what reacts), `deployed` (one of them, and its `trouble`) with
-//! `version`, `memory`, `guard` (keeps neighbours from harm) and `diary` (what it did);
-//! `hands` (judges what they want, and does it) with `limits`, `errand` (what the exchange
-//! does for them) and `lineage` (who woke whom); what wakes them: `beats` (clocks) and `air`
-//! (pheromones) at each `pulse`, `inbox` (health), `screen` (requests); [`kept`] (all of
-//! that, for history) and `dry` (a rule that is tried on it); `deploy` (how one comes into
-//! force, and out again); `shown`; and this file.
+//! `scheduler` and `interceptor` trigger a reflex, `deployed` runs it under its `supervisor`,
+//! and `executor` carries out its actions.
 
 mod deploy;
 mod deployed;

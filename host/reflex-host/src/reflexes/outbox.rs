@@ -1,5 +1,5 @@
-//! What reflexes send out: pheromones and messages, on their way to the exchange, which
-//! takes them as anybody's call.
+//! Queues the pheromones and messages that reflexes send. The exchange handles them like any
+//! other call.
 
 use super::deployed::{Deployed, Now, Refusal};
 use kgents_engine::reflexes::{Emission, Message, Span};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 
-/// Errands that wait, at most.
+/// Calls that wait, at most.
 const WAITING_MAX: usize = 1_024;
 
 /// Something that a reflex has done by the exchange.
@@ -43,7 +43,7 @@ impl ReflexCall {
             operation = what,
             code = failure.kind.code(),
             failure.message,
-            "what a reflex sent failed"
+            "outgoing reflex call failed"
         );
         self.by
             .failed(now_ms, format!("{what}: {}", failure.message));
@@ -56,14 +56,14 @@ impl Drop for ReflexCall {
     }
 }
 
-/// Errands between the reflexes and the exchange.
+/// Calls between the reflexes and the exchange.
 pub(super) struct Outbox {
     to: mpsc::Sender<ReflexCall>,
     from: Mutex<Option<mpsc::Receiver<ReflexCall>>>,
     number: AtomicU64,
 }
 
-/// Room for some errands.
+/// Room for some calls.
 pub(super) struct Reservation<'a>(Option<mpsc::PermitIterator<'a, ReflexCall>>);
 
 impl Outbox {
@@ -131,7 +131,7 @@ pub(super) fn draft(emission: &Emission) -> Result<PheromoneDraft, Refusal> {
     let seconds = |span: Span| span as f64 / 1e9;
     let payload = emission.payload.as_ref().map(|text| {
         Payload::parse(text.clone().into())
-            .map_err(|error| Refusal::new(format!("`emit.payload` is not JSON: {error}")))
+            .map_err(|error| Refusal::new(format!("`emit.payload` is not valid JSON: {error}")))
     });
     Ok(PheromoneDraft {
         kind: emission.kind.clone(),

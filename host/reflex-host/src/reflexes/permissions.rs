@@ -32,7 +32,7 @@ impl Reflexes {
                 .collect();
             let (name, actions, listed) = (&reflex.name, actions.join(", "), listed.join(", "));
             Some(format!(
-                "`{name}` has no effect: no policy permits it to {actions}; this one would: \
+                "`{name}` has no effect: no policy permits it to {actions}; to allow it, add: \
                  permit (principal == Reflex::\"{name}\", action in [{listed}], resource);"
             ))
         });

@@ -1,4 +1,4 @@
-//! What reacts: a component in this process; for tests, anything.
+//! The [`Rule`] trait: a compiled reflex, in this process or remote, or a fake in tests.
 
 use kgents_engine::reflexes::{
     Cause, Change, Deployed, Elsewhere, Entry, Error, Fault, Manifest, Moment, Reaction, Reflex,

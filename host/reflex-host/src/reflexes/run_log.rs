@@ -1,5 +1,5 @@
-//! What a reflex did lately, and why it did nothing: for whoever asks how it is doing.
-//! It tells what was done to whom, never the words that were sent.
+//! Counters and recent outcomes of one reflex, for status queries. The log records actions and
+//! their targets, never message contents.
 
 use super::rule::status;
 use kgents_engine::reflexes::{Action, Allowance, Fault};
@@ -37,26 +37,26 @@ struct Entry {
     came: Outcome,
 }
 
-/// What came of a run.
+/// The outcome of a reflex run.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Reaction")]
 pub struct ShownReaction {
-    /// When, as RFC 3339 has it, in UTC.
+    /// Time of the run (RFC 3339, UTC).
     at: String,
-    /// `done`, `fault`, `refused`, `stopped`, `failed` or `rolled-back`.
+    /// The outcome: `done`, `fault`, `refused`, `stopped`, `failed` or `rolled-back`.
     came: &'static str,
-    /// The group that it ran for, where it runs for each.
+    /// The group it ran for, if the reflex runs per group.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    /// What was done; there where it is `done`.
+    /// The actions taken; present if the outcome is `done`.
     #[serde(skip_serializing_if = "Option::is_none")]
     did: Option<Vec<String>>,
-    /// Why nothing was done, in a sentence; there where it is not.
+    /// The reason; present for every outcome except `done`.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
 }
 
-/// The diary of one reflex.
+/// The run log of one reflex.
 #[derive(Default)]
 pub(super) struct RunLog {
     runs: AtomicU64,
@@ -197,17 +197,17 @@ impl std::fmt::Display for Outcome {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Done(effects) => to.write_str(&effects.join(", ")),
-            Self::Fault { place, reason } => write!(to, "`{place}` has no value: {reason}"),
+            Self::Fault { place, reason } => write!(to, "cannot evaluate `{place}`: {reason}"),
             Self::Refused(reason) | Self::Failed(reason) => to.write_str(reason),
             Self::Stopped { reason, rest } => {
                 write!(
                     to,
-                    "{reason}; it rests for {}",
+                    "{reason}; suspended for {}",
                     humantime::format_duration(*rest)
                 )
             }
             Self::RolledBack { version, reason } => {
-                write!(to, "version {version} was taken back: {reason}")
+                write!(to, "version {version} was rolled back: {reason}")
             }
         }
     }

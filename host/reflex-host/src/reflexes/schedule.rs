@@ -1,5 +1,5 @@
-//! When which reflexes are due. Those that sense one type as often as each other are
-//! woken together, so that waking ten thousand costs one look at the clock.
+//! The timer queue. Reflexes with the same trigger and interval share one timer, so 10,000 of
+//! them cost one clock check.
 
 use super::deployed::{Deployed, Now};
 use kgents_engine::reflexes::{Cron, GroupBy, Schedule};
@@ -47,7 +47,7 @@ pub(super) struct Timer {
     not_sooner: Duration,
 }
 
-/// All beats, by when they are due.
+/// All timers, by when they are due.
 #[derive(Default)]
 pub(super) struct Timers {
     due: BTreeMap<(Duration, u64), Timer>,
@@ -111,7 +111,7 @@ impl Timers {
         due
     }
 
-    /// Puts a beat back that was due at `now`, until next time. Times that were missed
+    /// Puts a timer back that was due at `now`, until next time. Times that were missed
     /// are not made up for. Without reflexes it is gone.
     pub fn again(&mut self, mut timer: Timer, now: Now) {
         timer
@@ -120,7 +120,7 @@ impl Timers {
         if timer.reflexes.is_empty() {
             return;
         }
-        // Who came meanwhile made a beat of their own.
+        // Who came meanwhile made a timer of their own.
         if let Some(at) = self.places.remove(&timer.wakes)
             && let Some(meanwhile) = self.due.remove(&at)
         {

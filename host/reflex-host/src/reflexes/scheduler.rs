@@ -1,5 +1,5 @@
-//! From beat to beat: whatever is due runs, one after the other, on a thread of its own,
-//! so that no caller waits for a reflex and no reflex for a caller.
+//! Runs due reflexes one after another on a dedicated thread, so that they and callers never
+//! wait for each other.
 
 use super::Reflexes;
 use super::deployed::{Activation, Deployed, Now};
@@ -130,7 +130,11 @@ impl Reflexes {
             let judged = policy.judge(&reflex.who, &[ask]).ok()?;
             let may = judged.first().is_some_and(|answer| answer.allowed);
             if !may {
-                tracing::warn!(reflex = &*reflex.name, kind, "no policy lets it sense");
+                tracing::warn!(
+                    reflex = &*reflex.name,
+                    kind,
+                    "no policy permits the reflex to sense this pheromone type"
+                );
             }
             Some(may)
         })
@@ -183,7 +187,7 @@ impl Reflexes {
     }
 }
 
-/// Those of a beat that are still woken by it.
+/// Those of a timer that are still woken by it.
 fn woken(timer: &Timer) -> impl Iterator<Item = &(Arc<Deployed>, u64)> {
     let all = timer.reflexes.iter();
     all.filter(|(reflex, wake)| reflex.is_woken_by(*wake))

@@ -1,5 +1,5 @@
-//! What is in the air of one type at one moment, as the reflexes that sense it get it:
-//! sensed once for all of them, and put into groups once for those that group alike.
+//! A snapshot of the active pheromones of one type. It is taken once for all reflexes that
+//! sense the type, and grouped once per grouping.
 
 use super::rule::moment;
 use kgents_engine::reflexes::{Cause, GroupBy, Pheromone, SENSED_MAX, Stimulus};

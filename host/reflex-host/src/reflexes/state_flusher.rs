@@ -1,5 +1,5 @@
-//! Brings what reflexes remember into the store: at once when that is rare, else some
-//! times a second, so that a rule that counts requests does not hold the disk up.
+//! Writes reflex memory to the store: immediately when changes are rare, otherwise a few times
+//! a second, so that a rule that counts requests does not saturate the disk.
 
 use super::memory::{decode, encode};
 use kgents_engine::reflexes::Entry;
@@ -44,7 +44,7 @@ impl StateFlusher {
             let group = key.split_once('\0')?.1.to_owned();
             let entries = decode(&bytes);
             if entries.is_none() {
-                tracing::warn!(reflex, group, "what a reflex remembered cannot be read");
+                tracing::warn!(reflex, group, "skipping unreadable reflex memory");
             }
             Some((group, entries?))
         };
@@ -99,7 +99,7 @@ impl StateFlusher {
             let flusher = Arc::clone(self);
             let saving = tokio::task::spawn_blocking(move || flusher.save()).await;
             if let Ok(Err(error)) = saving {
-                tracing::warn!(code = error.code(), %error, "what reflexes remember is not stored yet");
+                tracing::warn!(code = error.code(), %error, "cannot store reflex memory; retrying");
                 self.changed.notify_one();
             }
             tokio::time::sleep(PAUSE).await;

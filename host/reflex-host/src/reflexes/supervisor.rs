@@ -1,5 +1,5 @@
-//! Keeps a reflex from harming its neighbours: one that loops, allocates, traps, floods
-//! or faults without end is stopped for a while, each time twice as long.
+//! Suspends a reflex that loops, exhausts its memory, traps, floods or keeps faulting, with
+//! exponential backoff.
 
 use kgents_resilience::RateLimiter;
 use parking_lot::Mutex;

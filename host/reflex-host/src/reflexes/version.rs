@@ -1,5 +1,4 @@
-//! One version of a reflex: its rule, whether it is on trial, and what is asked of it at every
-//! beat.
+//! One version of a reflex: its rule, its probation period, and the fields read on every run.
 
 use super::rule::Rule;
 use kgents_engine::reflexes::{Deed, Least, Manifest, Pause, Trigger};
@@ -73,7 +72,7 @@ impl Version {
     /// Why a newer version was taken back for this one, in a sentence; none where none was.
     pub fn took_over(&self) -> Option<String> {
         let RolledBack { version, reason } = self.refused.as_ref()?;
-        Some(format!("version {version} was taken back: {reason}"))
+        Some(format!("version {version} was rolled back: {reason}"))
     }
 
     /// Whether it may sense its type. `ask` tells what the policies of this number say of

@@ -1,4 +1,4 @@
-//! The reflexes as whoever may observe the mesh sees them.
+//! REST representations of reflexes, and their status messages.
 
 use super::Reflexes;
 use super::deployed::{Deployed, Now};
@@ -8,33 +8,33 @@ use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The reflexes that are deployed.
+/// The deployed reflexes.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ReflexList {
-    /// By name.
+    /// Sorted by name.
     reflexes: Vec<ShownReflex>,
 }
 
-/// A reflex, and how it is doing.
+/// A reflex and its status.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Reflex")]
 struct ShownReflex {
     /// An RFC 1123 label.
     name: String,
-    /// Tells this rule from other versions of it: hexadecimal digits.
+    /// Hexadecimal identifier of this version of the rule.
     version: String,
-    /// What wakes it.
+    /// The trigger that runs it.
     trigger: Trigger,
     /// Whether it may run.
     state: State,
-    /// Why a newer version was taken back for this one, in a sentence; there where one was.
+    /// Why a newer version was rolled back to this one; absent if none was.
     #[serde(skip_serializing_if = "Option::is_none")]
     rolled_back: Option<String>,
-    /// How often it ran.
+    /// Number of runs.
     runs: u64,
-    /// How often it fired and was let.
+    /// Number of runs that fired and were permitted to act.
     fired: u64,
-    /// How often an expression of it had no value.
+    /// Number of runs in which an expression could not be evaluated.
     faults: u64,
 }
 
@@ -43,42 +43,42 @@ struct ShownReflex {
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "ReflexState")]
 enum State {
-    /// It runs when something wakes it.
+    /// Runs when triggered.
     Running,
-    /// It did harm, and rests for a while.
+    /// Temporarily suspended for misbehaving.
     Stopped,
 }
 
-/// A reflex, what it did lately, and why it does nothing now.
+/// A reflex with its recent outcomes and the reason it is idle.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ReflexDetail {
     #[serde(flatten)]
     short: ShownReflex,
-    /// What it is for.
+    /// The purpose of the reflex.
     description: String,
-    /// Its SPIFFE id, by which policies know it.
+    /// Its SPIFFE ID, the principal in policies.
     identity: String,
-    /// What it may have done, where policies let it.
+    /// The actions it declares. Policies must also permit them.
     may: Vec<Deed>,
-    /// Most that one run can cost, in steps.
+    /// Maximum cost of one run, in steps.
     cost: u64,
-    /// How many groups it remembers something of.
+    /// Number of groups in its memory.
     groups: usize,
-    /// How many groups it forgot since the mesh began, as it remembers 1,000 at most. It
-    /// acts on them as if they were new.
+    /// Number of groups evicted from its memory (limit 1,000) since the mesh started. An
+    /// evicted group is treated as new.
     forgotten: u64,
-    /// What came of its latest runs that came to anything, newest first.
+    /// Recent runs that fired or failed, newest first.
     lately: Vec<ShownReaction>,
-    /// Why it does nothing now, in a sentence.
+    /// Why it is idle.
     quiet: String,
 }
 
-/// A reflex that forgot what it remembered.
+/// A reflex whose memory was cleared.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ForgottenReflex {
-    /// Its name.
+    /// Name of the reflex.
     pub(super) name: String,
-    /// How many groups it remembered something of; of one without groups at most 1.
+    /// Number of groups cleared; at most 1 for a reflex without groups.
     pub(super) groups: usize,
 }
 
@@ -87,7 +87,7 @@ pub(super) fn none(name: &str) -> Failure {
     let shown: String = name.chars().take(64).collect();
     let message = format!("no reflex is named `{shown}`");
     Failure::new(FailureKind::InvalidParams, message)
-        .hint("GET /v1/reflexes lists those that are deployed")
+        .hint("list the deployed reflexes with GET /v1/reflexes")
 }
 
 impl Reflexes {
@@ -163,37 +163,38 @@ impl Reflexes {
         if !rest.is_zero() {
             let rest =
                 humantime::format_duration(std::time::Duration::from_secs(rest.as_secs() + 1));
-            return format!("it was stopped, and rests for another {rest}");
+            return format!("suspended for another {rest}");
         }
         if let Trigger::Sense { kind, .. } = &manifest.trigger
             && !self.may_sense(reflex)
         {
             return format!(
-                "no policy lets it sense {kind}; one like this would: permit (principal == \
-                 Reflex::\"{}\", action == Action::\"sense\", resource == Pheromone::\"{kind}\");",
+                "no policy permits it to sense {kind}; to allow it, add a policy such as: \
+                 permit (principal == Reflex::\"{}\", action == Action::\"sense\", resource == \
+                 Pheromone::\"{kind}\");",
                 reflex.name
             );
         }
         let Some((at_ms, seen)) = reflex.run_log.last() else {
-            return format!("nothing has woken it yet: {}", waits_for(&manifest.trigger));
+            return format!("not triggered yet: {}", waits_for(&manifest.trigger));
         };
         let at = kgents_audit::timestamp(at_ms);
         match reflex.run_log.latest() {
-            Some(Outcome::Done(_)) => format!("it fired at {at}, when it ran last"),
-            Some(other) => format!("at {at}, when it ran last: {other}"),
+            Some(Outcome::Done(_)) => format!("fired on its last run, at {at}"),
+            Some(other) => format!("last run at {at}: {other}"),
             None => match &manifest.trigger {
                 Trigger::Sense { kind, .. } if seen == 0 => {
-                    format!("at {at} no {kind} was in the air")
+                    format!("last run at {at}: no active {kind} pheromones")
                 }
                 Trigger::Sense { kind, group_by, .. } => {
                     let groups = reflex.run_log.last_groups();
                     let of = group_by.map_or_else(String::new, |_| match groups {
-                        1 => " for the one group".to_owned(),
+                        1 => " for the only group".to_owned(),
                         _ => format!(" for any of {groups} groups"),
                     });
-                    format!("at {at} its condition did not hold{of}, with {seen} {kind} in the air")
+                    format!("last run at {at}: condition was false{of}, with {seen} active {kind}")
                 }
-                _ => format!("at {at}, when it ran last, its condition did not hold"),
+                _ => format!("last run at {at}: condition was false"),
             },
         }
     }
@@ -206,7 +207,7 @@ fn stopped(reflex: &Deployed, now: Now) -> Option<String> {
         _ => reflex
             .supervisor
             .is_suspended(now.steady)
-            .then(|| "it was stopped for a while".to_owned()),
+            .then(|| "temporarily suspended".to_owned()),
     }
 }
 
@@ -232,10 +233,10 @@ fn short(reflex: &Deployed, now: Now) -> ShownReflex {
 
 fn waits_for(trigger: &Trigger) -> &'static str {
     match trigger {
-        Trigger::Sense { .. } => "it senses again and again, and has just come",
-        Trigger::Request { .. } => "no request has come that its filter lets through",
+        Trigger::Sense { .. } => "waiting for its first poll",
+        Trigger::Request { .. } => "no request has matched its filter",
         Trigger::Schedule(wit::Schedule::Every(_) | wit::Schedule::Cron(_)) => {
-            "its time has not come"
+            "waiting for its first scheduled time"
         }
         Trigger::Health { .. } => "no agent's health has changed",
     }

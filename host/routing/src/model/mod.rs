@@ -74,7 +74,7 @@ impl TrainedModel {
         }
     }
 
-    /// A model that was trained in full, by whoever keeps no [`Trainer`] for it, from
+    /// A model that was trained in full, by whoever keeps no trainer for it, from
     /// this revision of the directory.
     pub fn first(model: Classifier, router: RouterModel, revision: u64, took: Duration) -> Self {
         let base = model.report.version.as_str().into();

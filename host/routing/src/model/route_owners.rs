@@ -1,5 +1,5 @@
-//! Whose are the model's routes? A model names agents, and a question is about agents as
-//! they are now: they are looked up once for each directory, not for each question.
+//! Resolves the agent names in a model's routes to the current agents, once per directory
+//! snapshot instead of once per request.
 
 use arc_swap::ArcSwapOption;
 use kgents_classifier::tables::Route;

@@ -1,10 +1,11 @@
-//! What changed in the fleet, step by step, and which decisions that could alter.
+//! A log of registry changes, used to invalidate only the cached decisions they could affect.
 //!
-//! A decision holds on while nothing it could have been otherwise for has changed:
-//! neither its agent nor an alternative changed, no changed agent shares a telling
-//! word with the question or says anything like it, before or after; and the fleet
-//! has not grown or shrunk so much that counts over all texts, by which rare words
-//! weigh more, could turn the order of the agents that stayed the same.
+//! A decision stays valid while all of these hold:
+//! - Neither its agent nor an alternative changed.
+//! - No changed agent, before or after the change, shares a significant word with the request
+//!   or has a similar text.
+//! - The registry has not grown or shrunk enough for the term weights (IDF) to reorder the
+//!   unchanged agents.
 
 use super::entry::Entry;
 use super::quantized::{Encode, Steps};

@@ -1,4 +1,4 @@
-//! How the cache does, for metrics.
+//! Route cache counters, for metrics.
 
 use super::shared::SharedCounts;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! A decision as it is remembered, and as it is served.
+//! A route cache entry, as stored and as served.
 
 use super::changes::Size;
 use super::key::Key;

@@ -1,5 +1,5 @@
-//! What a decision depends on beside the fleet: who asks, under which rules, by
-//! which encoder and model, and what.
+//! The route cache key: everything a decision depends on except the registry. That is the
+//! caller, policies, thresholds, encoder, model, feedback and request text.
 
 use kgents_search::words::normalise;
 use sha2::{Digest, Sha256};

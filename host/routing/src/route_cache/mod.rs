@@ -1,21 +1,15 @@
-//! The hot cache: what was decided before, for the same caller, under the same
-//! rules, by the same model. It decides nothing; the router weighs what it finds.
+//! The route cache: earlier decisions for the same caller, policies and model. It only supplies
+//! evidence; the router decides.
 //!
-//! A decision is kept with the state of the fleet at which it is known to hold. When
-//! it is asked for again after agents changed, each change is looked at: one that
-//! could alter the decision drops it, and no other does. See `changes`.
+//! Each entry records the registry state at which it is known to be valid. A lookup checks the
+//! changes since then, and drops the entry only if one could affect it (see `changes`).
 //!
-//! How it is asked: [`RouteCache::lookup`] gives a decision, or a [`Flight`] to the one
-//! caller that is to decide and [`Flight::keep`] the outcome; others that ask the same
-//! meanwhile wait for that. Waiting blocks, and so may the shared store: on an
-//! asynchronous thread ask without patience, or from the blocking pool.
-//! [`RouteCache::nearest`] gives the nearest text that was decided. Tell
-//! [`RouteCache::fleet_changed`] from the background after cards or health changed,
-//! so that questions need not wait for the new cards to be read.
-//!
-//! Reading order: `key` (what decides beside the fleet), `entry` (a decision),
-//! `changes` over `texts`, `steps` and `fleet` (what may have altered it), this file;
-//! `similar` over `scan`; `successor`; `shared` and `redis` (beyond this process).
+//! [`RouteCache::lookup`] returns a decision, or a [`Flight`] to the one caller that must
+//! compute it and call [`Flight::keep`]. Identical requests wait for that result
+//! (singleflight). Waiting blocks, and so may the shared store: on an async thread pass no
+//! timeout, or use the blocking pool. [`RouteCache::nearest`] returns the most similar cached
+//! text. Call [`RouteCache::fleet_changed`] in the background after cards or health change, so
+//! that requests do not wait for the new cards to be encoded.
 
 mod changes;
 mod counts;
@@ -89,7 +83,7 @@ pub enum Lookup<'a> {
     Hit(Served),
     /// Nobody knows: decide, and keep the outcome by this.
     Lead(Flight<'a>),
-    /// Decide, and keep nothing: somebody else is at it and patience has run out, or
+    /// Decide, and keep nothing: somebody else is at it and the timeout has run out, or
     /// found nothing to be kept; or the directory is not the newest any more.
     Pass,
 }
@@ -131,7 +125,7 @@ impl RouteCache {
     }
 
     /// What was decided for this question, seen from this directory. Without
-    /// `patience` it takes microseconds and looks into this process's memory alone;
+    /// `timeout` it takes microseconds and looks into this process's memory alone;
     /// with it, it waits so long for who is deciding the same, and some milliseconds
     /// for the shared store.
     pub fn lookup(
@@ -305,7 +299,8 @@ impl RouteCache {
             if !self.foreign.swap(true, Ordering::Relaxed) {
                 tracing::warn!(
                     %foreign,
-                    "the shared store holds a value that is not taken; others are not told of"
+                    "ignoring an invalid entry in the shared route cache; further ones are not \
+                     logged"
                 );
             }
             None

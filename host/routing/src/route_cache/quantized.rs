@@ -1,4 +1,4 @@
-//! A unit vector of the static encoder in whole steps of eight bits.
+//! A unit vector of the static encoder, quantized to 8 bits.
 
 /// Numbers in a vector of the static encoder.
 pub const DIMENSIONS: usize = 64;

@@ -1,6 +1,6 @@
-//! The store on a Redis or Valkey server. Reading waits for milliseconds; a thread of
-//! its own connects (which may have to look a name up) and writes; a server that does
-//! not answer is left alone for some seconds.
+//! The shared route cache on a Redis or Valkey server. Reads time out within milliseconds. A
+//! background thread connects (which may need DNS) and writes. A circuit breaker skips an
+//! unresponsive server for a few seconds.
 
 use super::shared::{PREFIX, Shared, SharedCounts, VALUE_BYTES_MAX};
 use kgents_resilience::CircuitBreaker;
@@ -45,12 +45,12 @@ impl FromStr for RedisUrl {
         let right = "write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`";
         let has_scheme = text.starts_with("redis://") || text.starts_with("rediss://");
         if !has_scheme {
-            return Err(format!("is not the address of a Redis server; {right}"));
+            return Err(format!("is not a valid Redis URL; {right}"));
         }
         let info = text.into_connection_info();
         // What is written for one place must not be taken for another.
         if info.is_err() || text.contains(['#', '?']) || text.chars().any(char::is_whitespace) {
-            return Err(format!("is not the address of a Redis server; {right}"));
+            return Err(format!("is not a valid Redis URL; {right}"));
         }
         Ok(Self(text.to_owned()))
     }
@@ -74,10 +74,10 @@ impl std::fmt::Debug for RedisUrl {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The address; it is not repeated.
-    #[error("the address of the Redis server cannot be used")]
+    #[error("invalid Redis URL")]
     Address,
     /// No thread for writing.
-    #[error("a thread to write decisions with cannot be started")]
+    #[error("cannot start the Redis writer thread")]
     Thread(#[source] std::io::Error),
 }
 
@@ -279,7 +279,7 @@ impl Server {
         if !self.has_refused.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 code,
-                "the Redis server refused a request; others are not told of"
+                "Redis rejected a command; further rejections are not logged"
             );
         }
     }
@@ -302,7 +302,7 @@ impl Server {
     fn succeeded(&self) {
         let mut breaker = self.breaker.lock();
         if breaker.is_closed(Instant::now()) && breaker.succeeded() {
-            tracing::info!("decisions are shared again: the Redis server answers");
+            tracing::info!("Redis is available again; resuming the shared route cache");
         }
     }
 
@@ -313,7 +313,7 @@ impl Server {
         let is_news = self.breaker.lock().failed(Instant::now());
         if is_news {
             let kind = kind(error);
-            tracing::warn!(kind, "decisions are not shared now: the Redis server fails");
+            tracing::warn!(kind, "Redis is unavailable; pausing the shared route cache");
         }
     }
 }
@@ -323,10 +323,10 @@ const CLUSTER: &str = "Redis Cluster is not supported; use a single server";
 /// What is wrong. Not the error's own text: it may repeat what the server was sent.
 fn kind(error: &RedisError) -> &'static str {
     match error {
-        error if error.is_timeout() => "it did not answer in time",
-        error if error.is_io_error() => "it cannot be reached",
+        error if error.is_timeout() => "request timed out",
+        error if error.is_io_error() => "connection failed",
         error if matches!(error.code(), Some("MOVED" | "ASK" | "CLUSTERDOWN")) => CLUSTER,
-        _ => "it refused the request",
+        _ => "request rejected by the server",
     }
 }
 

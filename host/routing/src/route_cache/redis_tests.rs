@@ -61,8 +61,12 @@ fn free_port() -> u16 {
     listener.local_addr().unwrap().port()
 }
 
+/// Polls until the condition holds. The deadline only turns a hang into a failure.
+#[track_caller]
 fn until(mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
     while !is_so() {
+        assert!(Instant::now() < deadline, "the condition never held");
         std::thread::yield_now();
     }
 }
@@ -133,7 +137,7 @@ fn decisions_outlive_a_process_and_a_server_that_goes_away_costs_no_answer() {
 #[test]
 fn a_server_that_answers_is_told_from_one_that_is_gone() {
     let gone = client(&url(free_port()));
-    assert_eq!(gone.check(), Err("it cannot be reached"));
+    assert_eq!(gone.check(), Err("connection failed"));
     let Some(server) = Process::start(free_port()) else {
         return;
     };

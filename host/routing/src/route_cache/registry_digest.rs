@@ -1,5 +1,5 @@
-//! A digest of all agents: processes that know the same cards, and the same agents
-//! to be failing, agree on it.
+//! An incremental digest of the registry. It is equal in processes that have the same cards and
+//! the same failing agents.
 
 use super::key::text;
 use kgents_directory::Agent;

@@ -1,8 +1,9 @@
-//! The nearest of many directions. Their signs are compared first, 64 in one instruction:
-//! the share that differs estimates the angle. Only those whose signs agree about as well as
-//! the best are compared in full, so now and then the second nearest is found, or a paraphrase
-//! is left to the classifier. Source: Charikar, "Similarity estimation techniques from rounding
-//! algorithms", 2002.
+//! Approximate nearest-neighbour search over quantized vectors.
+//!
+//! Sign bits are compared first, 64 per instruction: the Hamming distance estimates the angle.
+//! Only rows close to the best distance are compared in full, so the search occasionally
+//! returns the second nearest, or leaves a paraphrase to the classifier. Source: Charikar,
+//! "Similarity estimation techniques from rounding algorithms", 2002.
 
 use super::quantized::Steps;
 

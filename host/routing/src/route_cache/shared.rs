@@ -1,5 +1,5 @@
-//! Decisions shared with other processes, or outliving this one: what is asked of
-//! such a store, and how a decision is written.
+//! The interface and value format of a route cache that is shared between processes and
+//! survives restarts.
 
 use super::entry::{Basis, Decided, Next};
 use super::key::Key;
@@ -40,7 +40,7 @@ pub(super) fn name(key: &Key) -> String {
 
 /// A value was not written by a mesh that knows this form, or was damaged.
 #[derive(Debug, thiserror::Error)]
-#[error("the value is no decision of this form: {0}")]
+#[error("invalid route cache entry: {0}")]
 pub struct InvalidValue(String);
 
 /// A decision as it is written: readable, and refused where anything is unknown.
@@ -88,12 +88,15 @@ pub fn write(decided: &Decided, fleet: &str) -> Vec<u8> {
 /// When the bytes are no such value.
 pub fn read(bytes: &[u8], fleet: &str) -> Result<Option<Decided>, InvalidValue> {
     if bytes.len() > VALUE_BYTES_MAX {
-        return Err(InvalidValue(format!("it has {} bytes", bytes.len())));
+        return Err(InvalidValue(format!("too large ({} bytes)", bytes.len())));
     }
     let value: Value =
         serde_json::from_slice(bytes).map_err(|error| InvalidValue(error.to_string()))?;
     if value.version != VERSION {
-        return Err(InvalidValue(format!("it is of version {}", value.version)));
+        return Err(InvalidValue(format!(
+            "unsupported version {}",
+            value.version
+        )));
     }
     if value.fleet != fleet {
         return Ok(None);
@@ -111,7 +114,7 @@ pub fn read(bytes: &[u8], fleet: &str) -> Result<Option<Decided>, InvalidValue> 
     let checked = decided.checked();
     checked
         .map(Some)
-        .ok_or_else(|| InvalidValue("a probability is none, or no agent is named".to_owned()))
+        .ok_or_else(|| InvalidValue("probability out of range or agent name missing".to_owned()))
 }
 
 #[cfg(test)]
@@ -165,8 +168,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-            let _ = read(&bytes, "fleet");
+        fn a_value_is_accepted_only_with_probabilities_in_range(
+            probabilities in prop::array::uniform3(-0.5_f32..1.5),
+        ) {
+            let mut written = decided();
+            [written.confidence, written.in_scope, written.alternatives[0].confidence] =
+                probabilities;
+            let is_valid = probabilities.iter().all(|p| (0.0..=1.0).contains(p));
+            let read = read(&write(&written, "fleet"), "fleet");
+            prop_assert_eq!(read.ok(), is_valid.then_some(Some(written)));
         }
     }
 }

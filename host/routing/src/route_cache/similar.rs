@@ -1,4 +1,4 @@
-//! Decided texts by their direction: for each scope the newest, in all so many.
+//! A vector index of the most recently cached texts, bounded per scope and in total.
 
 use super::entry::Entry;
 use super::key::Scope;

@@ -1,4 +1,5 @@
-//! The one caller that decides a question, while others who ask the same wait.
+//! Request coalescing (singleflight): on a cache miss one request computes the route, and
+//! identical ones wait for it.
 
 use super::RouteCache;
 use super::changes::Size;

@@ -1,4 +1,4 @@
-//! The cache as its callers see it, over a real registry.
+//! Tests of the route cache's public interface, over a real registry.
 
 mod anew;
 

@@ -1,5 +1,5 @@
-//! What of a text, and of an agent's texts, can lead a question to the agent: the
-//! words that tell something, and directions.
+//! The significant words and vectors of a request and of an agent's card, used to test whether
+//! a changed agent could match a cached request.
 
 use super::quantized::{Encode, Steps};
 use kgents_directory::Agent;

@@ -1,20 +1,19 @@
-//! Whom may a caller be led to? What the policies said of each agent, remembered as one
-//! number, so that a question costs a look for each candidate instead of three answers.
+//! Caches, per caller, whether the policies allow routing to each agent. A candidate then costs
+//! one lookup instead of three policy queries.
 //!
-//! A card that changes is another agent ([`Agent::number`]), and other policies make
-//! another sight, so nothing is ever to be taken out. What has no place any more is asked
-//! for again.
+//! Entries need no invalidation: a changed card gets a new [`Agent::number`], and new policies
+//! get a new cache. An evicted entry is queried again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Callers whose sights are kept, of about eight kilobytes each.
+/// Callers whose caches are kept, of about eight kilobytes each.
 const CALLERS: usize = 1_024;
-/// Agents of one sight, of each so many neighbours in number one; in a larger mesh most
+/// Agents of one cache, of each so many neighbours in number one; in a larger mesh most
 /// questions are about the same few.
 const AGENTS: usize = 1_024;
 
-/// The sights of all callers.
+/// The caches of all callers.
 pub(super) struct AuthzCaches(quick_cache::sync::Cache<Box<str>, Arc<AuthzCache>>);
 
 /// What the policies of one generation allow one caller.

@@ -1,4 +1,4 @@
-//! What was decided before: the same question, or one much like it.
+//! The `cache` and `similar` stages: an earlier decision for the same request or a paraphrase.
 
 use super::{Routing, RoutingState};
 use crate::route_cache::{Decided, Flight, Lookup, Next, Served};

@@ -1,5 +1,5 @@
-//! Who is weighed: those whom the search and the model put forward, as if the agents that
-//! the caller may not be led to were not there.
+//! Collects candidates from the search and the classifier, as if the agents that the caller may
+//! not use did not exist.
 
 use super::{Routing, RoutingState};
 use crate::model::TrainedModel;

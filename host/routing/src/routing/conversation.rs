@@ -1,4 +1,5 @@
-//! Who has the conversation, and who counts as one with that agent.
+//! The `conversation` stage: finds the agent that holds the conversation, and treats its
+//! successor and predecessors as the same agent.
 
 use super::candidates::is_same_responder;
 use super::{Routing, RoutingInput, RoutingState};

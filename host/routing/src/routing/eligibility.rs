@@ -1,5 +1,5 @@
-//! Whom may a caller be led to? Asked for every candidate before the router hears
-//! of it, so that no decision, alternative or reason tells of a hidden agent.
+//! Decides which agents a caller may be routed to. Every candidate is checked before the router
+//! sees it, so no decision, alternative or reason reveals a hidden agent.
 
 use super::{Routing, RoutingInput, RoutingState};
 use kgents_a2a::Deprecation;

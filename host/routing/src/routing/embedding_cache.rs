@@ -1,5 +1,6 @@
-//! The vectors of the latest questions, so that many who ask the same at once cost the encoder
-//! one call: also where nobody fits, or it is slow, so that no decision comes in time to be shared.
+//! Caches the embeddings of recent requests, so that identical concurrent requests cost one
+//! encoder call. This also covers requests that the route cache cannot coalesce, because no
+//! agent fits or the encoder is slow.
 
 use super::RoutingInput;
 use crate::route_cache::Scope;

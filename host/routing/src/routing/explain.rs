@@ -1,6 +1,6 @@
-//! How a decision came about: what each rung would have said alone, and what would
-//! have changed the answer. The router itself is asked each of these questions, so
-//! that an explanation cannot tell another story than the decision.
+//! Explains a decision: what each stage would decide alone, and what would change the result.
+//! The router itself answers each of these queries, so an explanation cannot contradict the
+//! decision.
 
 use super::eligibility::SkippedAgent;
 use super::pipeline::RUNGS;
@@ -15,29 +15,29 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// What every rung said, and what would have changed the answer.
+/// The result of each routing stage, and what would change the decision.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Explanation {
-    /// The confidence from which an agent is chosen, 0.0 to 1.0.
+    /// The confidence threshold for choosing an agent, 0.0 to 1.0.
     accept: f64,
-    /// Every rung of the ladder, from the first.
+    /// All routing stages, in order.
     rungs: Vec<StageReport>,
-    /// What would have changed the answer, each in a phrase.
+    /// Changes that would lead to a different decision, one phrase each.
     otherwise: Vec<String>,
 }
 
-/// What one rung says when it is asked alone.
+/// The result of one routing stage, evaluated alone.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Rung")]
 struct StageReport {
-    /// Its name, as a decision's `method` has it.
+    /// Name of the stage, as in a decision's `method`.
     rung: &'static str,
-    /// Whether it would have decided.
+    /// Whether this stage would have decided.
     decided: bool,
-    /// What it says, in a sentence.
+    /// A one-sentence summary.
     says: String,
-    /// What it went by; null where it has nothing. For people who look into a decision:
-    /// each rung has members of its own, and they change with the router.
+    /// The stage's evidence; null if it has none. For debugging only: the fields differ by
+    /// stage and may change with the router.
     evidence: Value,
 }
 

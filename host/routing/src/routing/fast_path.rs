@@ -1,5 +1,6 @@
-//! The short way of a new question: the model weighs and the router decides in one call, as
-//! entering it costs more than most of what it does. It ends where the rungs one by one would.
+//! The fast path for an uncached request: classifies and decides in one call to the router,
+//! because entering the component costs more than most of its work. The result is the same as
+//! running the stages one by one.
 
 use super::candidates::RANKED;
 use super::{Routing, RoutingState};

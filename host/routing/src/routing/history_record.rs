@@ -1,6 +1,6 @@
-//! A question as history keeps it: what the router was given and what came of it,
-//! so that it can be decided again under other settings. Never its words, unless the
-//! operator wants them; then they are sealed with the caller's key.
+//! The history record of a routing request: the router's input and result, so that it can be
+//! replayed under other settings. The text is recorded only if the operator enables that, and
+//! is then encrypted with the caller's key.
 
 use kgents_engine::deciders::router::{Classified, Evidence, Found};
 use kgents_history::{Record, Sealed};

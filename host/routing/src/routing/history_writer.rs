@@ -1,8 +1,8 @@
-//! How a decision gets into history. Callers hand over what was gathered for it; all
-//! else is done here, on the writer's thread: what no rung was asked for is gathered,
-//! so that another threshold can be tried, and the outcome is checked.
+//! Writes routing decisions to the history. The request's task only hands over its evidence.
+//! The writer's thread gathers the stages that were skipped, so that a replay can try another
+//! threshold, and verifies the outcome.
 //!
-//! A question that was decided before is counted, and not written again.
+//! A repeated request is counted, not written again.
 
 use super::history_record::{Led, Revisions, RouteRecord, Why, Without, agents, policies};
 use super::pipeline::RUNGS;
@@ -91,7 +91,7 @@ impl Routing {
             // What led there has changed since: it would tell another story.
             Ok(None) => book.again::<RouteRecord>(question, &event),
             Err(failure) => {
-                tracing::debug!(%failure.message, "a question is counted and not kept");
+                tracing::debug!(%failure.message, "cannot record a routing request in the history; only counting it");
                 book.again::<RouteRecord>(question, &event);
             }
         }

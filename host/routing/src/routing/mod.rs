@@ -1,11 +1,8 @@
-//! Where does it go? Gathers the evidence that the router asks for, rung by rung,
-//! with every candidate left out that the caller may not see, be routed to and call.
+//! The routing pipeline: gathers the evidence that the router asks for, stage by stage. It
+//! omits every candidate that the caller may not list, be routed to and invoke.
 //!
-//! In reading order: this file, [`pipeline`] (one question and its evidence), `candidates`
-//! (who is weighed), `usable` over `sight` (whom a caller may be led to), `conversation`
-//! (who has it), `before` (what was decided before), `sentences` (what was encoded before),
-//! `settle` (the short way of a new question), `outage` (who would have had it), [`routed`]
-//! (what came of it), `explain` (how), [`kept`] and `keep` (what history keeps of it).
+//! `pipeline` holds the state of one request, `eligibility` filters the candidates, and
+//! `routed` builds the result.
 
 mod authz_cache;
 mod cache_lookup;
@@ -291,16 +288,16 @@ impl Routing {
             .decide(question, evidence)
             .map_err(|error| {
                 tracing::error!(code = error.code(), %error, "the router decider failed");
-                Failure::new(FailureKind::Unavailable, "the router cannot decide now")
-                    .hint("try again")
+                Failure::new(
+                    FailureKind::Unavailable,
+                    "the router is temporarily unavailable",
+                )
+                .hint("try again")
             })
     }
 }
 
 fn undecided() -> Failure {
-    tracing::error!("the router asked for the same evidence twice");
-    Failure::new(
-        FailureKind::Internal,
-        "the router did not come to a decision",
-    )
+    tracing::error!("the router requested the same evidence twice");
+    Failure::new(FailureKind::Internal, "the router did not reach a decision")
 }

@@ -1,6 +1,8 @@
-//! Who would have had the question, were it not failing its probes? Others are weighed without
-//! it, so that an agent that does the same takes over; but then a mere neighbour seems surer than
-//! it is, and "nobody does this" is not true. So the caller is told.
+//! Detects that the best agent for a request is failing its health probes.
+//!
+//! The others are ranked without it, so that an equivalent agent takes over. But a merely
+//! related agent then gets too much confidence, and "no agent does this" would be false, so the
+//! response tells the caller.
 
 use super::eligibility::SkippedAgent;
 use super::{Routing, RoutingState};

@@ -1,4 +1,4 @@
-//! One question on its way up the ladder, and how each rung's evidence is gathered.
+//! The state of one routing request, and how each stage gathers its evidence.
 
 use super::candidates::{CANDIDATES, FURTHER, RANKED, merge_successors};
 use super::{Routing, RoutingInput};
@@ -314,7 +314,7 @@ impl Routing {
         state: &mut RoutingState,
         error: &kgents_engine::Error,
     ) -> Option<Classified> {
-        tracing::warn!(code = error.code(), %error, "what was learnt cannot be asked");
+        tracing::warn!(code = error.code(), %error, "classifier query failed");
         state.degraded = Some("what was learnt from the cards could not be asked");
         None
     }

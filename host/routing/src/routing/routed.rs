@@ -1,4 +1,4 @@
-//! What came of a question: the decision, who answers by it, and its words in JSON.
+//! The result of routing: the decision, the agent that answers, and the REST representation.
 
 use super::eligibility::SkippedAgent;
 use super::history_record::is_named;
@@ -103,7 +103,10 @@ impl Routing {
         };
         // The policies changed since the candidates were judged.
         if agent.is_some() && !judgement.allowed {
-            let failure = Failure::new(FailureKind::Unavailable, "the policies are changing");
+            let failure = Failure::new(
+                FailureKind::Unavailable,
+                "the policies changed during routing",
+            );
             return Err(failure.hint("try again"));
         }
         let had_conversation = state.evidence.conversation.iter().flatten().next();
@@ -220,43 +223,43 @@ fn keep(flight: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: 
     flight.keep(decided, state.direction());
 }
 
-/// Who would answer a question, and why.
+/// A routing decision: the agent that would answer a request, and why.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Decision")]
 pub struct ShownDecision<'a> {
-    /// Name of its audit event; feedback names the decision by it.
+    /// ID of the decision's audit event. Feedback refers to the decision by this ID.
     id: &'a str,
-    /// The agent that was chosen; null when nobody fits.
+    /// The chosen agent; null if none fits.
     agent: Option<&'a str>,
     /// The cluster that the agent runs in.
     cluster: Option<&'a str>,
-    /// How it was found: `exact`, `rule`, `conversation`, `cache`, `similar`, `classifier`,
-    /// `search` or `fallback`.
+    /// The stage that decided: `exact`, `rule`, `conversation`, `cache`, `similar`,
+    /// `classifier`, `search` or `fallback`.
     method: &'static str,
     /// Calibrated probability that the agent is the right one, 0.0 to 1.0.
     confidence: f64,
-    /// Probability that anybody here does this at all, 0.0 to 1.0.
+    /// Probability that any agent in the mesh handles the request, 0.0 to 1.0.
     in_scope: f64,
-    /// Whether nobody fitted, so that the configured fallback was taken, if there is one.
+    /// True if no agent fits. The fallback agent is then chosen, if one is configured.
     fallback: bool,
-    /// Why, in a sentence.
+    /// A one-sentence reason for the decision.
     reason: &'a str,
-    /// Revision of the registry in which it was decided.
+    /// The registry revision that the decision used.
     revision: u64,
-    /// The encoder whose vectors it rests on; null where words alone, or a name, decided.
+    /// The encoder whose vectors were used; null if keywords alone or a name decided.
     encoder: Option<&'a str>,
-    /// Who came next, best first.
+    /// The runners-up, best first.
     alternatives: Vec<ShownAlternative<'a>>,
-    /// What the policies say to leading the caller there.
+    /// The policy decision on routing the caller to the agent.
     policy: ShownPolicy<'a>,
-    /// Why it rests on less than it should; absent where it does not.
+    /// Why the decision used less evidence than usual; absent otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     degraded: Option<&'static str>,
-    /// The agent that the very words name, where nobody was found because policies keep the
-    /// caller from asking it; absent otherwise.
+    /// The agent that the request names, if none was chosen because policies deny the caller
+    /// access to it; absent otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     denied: Option<&'a str>,
-    /// What every rung said; there where `explain` asked for it.
+    /// The result of each stage; present if `explain` was set.
     #[serde(skip_serializing_if = "Option::is_none")]
     explanation: Option<&'a Explanation>,
 }
@@ -265,7 +268,7 @@ pub struct ShownDecision<'a> {
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Alternative")]
 struct ShownAlternative<'a> {
-    /// Its name.
+    /// Name of the agent.
     agent: &'a str,
     /// The cluster that it runs in.
     cluster: &'a str,
@@ -273,11 +276,11 @@ struct ShownAlternative<'a> {
     confidence: f64,
 }
 
-/// What the policies say.
+/// The result of policy evaluation.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "PolicyDecision")]
 struct ShownPolicy<'a> {
-    /// Whether it may be.
+    /// Whether the action is allowed.
     allowed: bool,
     /// The policy that decided, or `default-deny`.
     policy: &'a str,

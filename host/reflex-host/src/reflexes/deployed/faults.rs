@@ -1,4 +1,4 @@
-//! What becomes of a reflex that errs, or wants what it may not.
+//! Handles a reflex that fails or attempts a forbidden action: logging, suspension, rollback.
 
 use super::{Activation, Deployed};
 use crate::reflexes::inbox::Event;
@@ -10,7 +10,7 @@ use kgents_engine::reflexes::{Action, Cause, Fault, Reaction};
 use std::sync::Arc;
 
 /// What a caller is told whose request a rule cannot judge.
-const UNEVALUATED: &str = "it cannot be judged; a shorter one may be";
+const UNEVALUATED: &str = "the rule cannot evaluate this request; try a shorter one";
 
 /// The reason given to a caller whose request made a rule fault.
 const FAULTED: &str = "the rule failed on this request; `kgents check` shows why";
@@ -29,12 +29,12 @@ impl Deployed {
         let came = Outcome::from(fault);
         if let Some(untold) = self.supervisor.faulted(activation.now.steady) {
             let then = match is_request && version.may_deny() {
-                true => "the request is refused",
-                false => "nothing is done",
+                true => "the request is denied",
+                false => "no action is taken",
             };
-            tracing::warn!(reflex = &*self.name, reason = %came, then, untold, "a reflex faults");
+            tracing::warn!(reflex = &*self.name, reason = %came, then, untold, "reflex evaluation failed");
         }
-        let reason = format!("again and again {came}");
+        let reason = format!("repeated faults: {came}");
         self.note(activation, came);
         // What is too much for it any caller can write.
         if !(is_request && is_too_much) && self.faults_too_often(version, activation) {
@@ -75,7 +75,7 @@ impl Deployed {
             return None;
         }
         let reflex = &*self.name;
-        tracing::warn!(reflex, reason, "a reflex cannot judge a request");
+        tracing::warn!(reflex, reason, "reflex cannot evaluate a request");
         self.note(activation, Outcome::Failed(reason));
         deny_unevaluated(version, activation)
     }
@@ -91,11 +91,11 @@ impl Deployed {
         if let Some(untold) = self.supervisor.unanswered(activation.now.steady) {
             let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
             let then = match is_request && version.may_deny() {
-                true => "a request passes that it might refuse",
-                false => "nothing is done",
+                true => "the request passes unchecked",
+                false => "no action is taken",
             };
             let reflex = &*self.name;
-            tracing::warn!(reflex, reason, then, untold, "a reflex is out of force");
+            tracing::warn!(reflex, reason, then, untold, "remote reflex is unavailable");
         }
         self.note(activation, Outcome::Failed(reason));
     }
@@ -104,7 +104,7 @@ impl Deployed {
     pub(super) fn refused(&self, activation: &Activation<'_>, reason: String) {
         if let Some(untold) = self.supervisor.refused(activation.now.steady) {
             let reflex = &*self.name;
-            tracing::warn!(reflex, reason, untold, "a reflex is not let");
+            tracing::warn!(reflex, reason, untold, "reflex action refused");
         }
         self.note(activation, Outcome::Refused(reason));
     }
@@ -126,7 +126,7 @@ impl Deployed {
             reflex = &*self.name,
             reason,
             rest_s = rest.as_secs(),
-            "a reflex is stopped for a while"
+            "reflex suspended"
         );
         self.note(activation, Outcome::Stopped { reason, rest });
     }
@@ -154,7 +154,7 @@ impl Deployed {
             reflex = &*self.name,
             version = failed_version,
             reason,
-            "a new version of a reflex errs; the one before it is in force again"
+            "new reflex version failed; rolled back to the previous version"
         );
         self.supervisor.forget();
         // What wakes it may be another thing again.

@@ -1,4 +1,4 @@
-//! What stays is what would be decided anew.
+//! Property test: an entry that survives registry changes matches a fresh decision.
 
 use super::*;
 
