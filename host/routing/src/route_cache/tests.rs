@@ -4,7 +4,7 @@ mod anew;
 
 use super::*;
 use kgents_a2a::card::Card;
-use kgents_directory::no_successor_reason;
+use kgents_directory::heirless;
 use kgents_registry::registry::{Embedder, Entry as CardEntry, Registry};
 use kgents_store::store::Store;
 use kgents_types::Payload;
@@ -437,9 +437,9 @@ fn a_chain_of_successors_is_followed_to_its_end_and_no_circle_is() {
     let directory = world.directory();
     assert!(successor(&directory, directory.agent("end").unwrap()).is_none());
     // Those of the last chains; the others still lead to the end.
-    let mut no_successor_reason: Vec<_> = no_successor_reason(&directory).collect();
-    no_successor_reason.sort_unstable();
-    assert_eq!(no_successor_reason, [("a", "nobody"), ("b", "a")]);
+    let mut heirless: Vec<_> = heirless(&directory).collect();
+    heirless.sort_unstable();
+    assert_eq!(heirless, [("a", "nobody"), ("b", "a")]);
 }
 
 // Those who ask the same at once.

@@ -1,6 +1,6 @@
 //! The state of one routing request, and how each stage gathers its evidence.
 
-use super::candidates::{CANDIDATES, FURTHER, RANKED, merge_successors};
+use super::candidates::{FURTHER, RANKED, merge_successors};
 use super::{Routing, RoutingInput};
 use crate::model::vectors;
 use crate::model::{Overrides, TrainedModel};
@@ -9,7 +9,6 @@ use kgents_directory::{Agent, Via};
 use kgents_encoder::Embedding;
 use kgents_engine::deciders::router::{Classified, Evidence, Named, Ruled, Rung, Similar, Vectors};
 use kgents_types::Failure;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Every rung, in the order in which the router asks.
@@ -325,53 +324,6 @@ impl Routing {
         let sentence = state.sentence.get_or_insert_with(encode);
         state.degraded = state.degraded.or(sentence.degraded);
         sentence.vector.clone()
-    }
-
-    /// Whoever could have been chosen if the caller might be led to them: whom the words
-    /// name, who has the conversation, whom the search and the model put forward first,
-    /// and the fallback.
-    pub(super) fn near(&self, state: &mut RoutingState) -> Result<Vec<Arc<Agent>>, Failure> {
-        let sentence = self.sentence(state);
-        let directory = &state.asked.directory;
-        let found = state.evidence.search.as_ref();
-        let is_found = |agent: &Agent| {
-            let candidates = found.iter().flat_map(|found| &found.candidates);
-            candidates
-                .map(|one| &one.agent)
-                .any(|name| *name == agent.name)
-        };
-        let mut limit = CANDIDATES;
-        let mut near: BTreeMap<String, Arc<Agent>> = loop {
-            let hits = directory.search(&state.asked.text, sentence.as_ref(), limit);
-            // As far as the search went until it found somebody.
-            if hits.len() < limit || hits.iter().any(|(agent, _)| is_found(agent)) {
-                let agents = hits.into_iter().map(|(agent, _)| Arc::clone(agent));
-                break agents.map(|agent| (agent.name.clone(), agent)).collect();
-            }
-            limit = limit.saturating_mul(FURTHER);
-        };
-        let holder = self.holder(&state.asked);
-        let fallback = self.parts.evidence.fallback();
-        let named = holder.as_deref().into_iter().chain(fallback);
-        let named = named.filter_map(|name| directory.agent(name));
-        let exact = directory.exact(&state.asked.normal).map(|(agent, _)| agent);
-        near.extend(
-            named
-                .chain(exact)
-                .map(|agent| (agent.name.clone(), Arc::clone(agent))),
-        );
-        if let Some((learnt, words)) = state.learnt.as_ref().zip(state.words.as_ref()) {
-            let mut vectors = words.vectors.clone();
-            vectors.sentence = sentence.map(|vector| vector.values().to_vec());
-            let ranked = learnt.router.rank(&vectors, RANKED).unwrap_or_default();
-            let routes = &learnt.model.tables.routes;
-            let routes = ranked
-                .iter()
-                .filter_map(|one| routes.get(one.route as usize));
-            let agents = routes.filter_map(|route| directory.agent(&route.agent));
-            near.extend(agents.map(|agent| (agent.name.clone(), Arc::clone(agent))));
-        }
-        Ok(near.into_values().collect())
     }
 
     fn fallback(&self, state: &RoutingState) -> Result<Option<String>, Failure> {

@@ -1,0 +1,133 @@
+//! Checks actions against the manifest, and builds the policy requests that authorize them.
+
+use super::length;
+use crate::reflexes::deployed::{Activation, Refusal};
+use kgents_directory::{Agent, Directory};
+use kgents_engine::reflexes::{self as wit, Action, Deed, Manifest};
+use kgents_exchange::ports::{Action as PolicyAction, PolicyRequest, Resource};
+use std::sync::Arc;
+
+/// Whether the specification declares all this.
+pub(super) fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Refusal> {
+    for action in actions {
+        let deed = deed(action);
+        if !manifest.may.contains(&deed) {
+            return Err(Refusal::violation(format!("undeclared action {deed:?}")));
+        }
+        let Action::Count(count) = action else {
+            continue;
+        };
+        if !manifest.counts.contains(&count.name) {
+            return Err(Refusal::violation("undeclared counter"));
+        }
+    }
+    Ok(())
+}
+
+const fn deed(action: &Action) -> Deed {
+    match action {
+        Action::Emit(_) => Deed::Emit,
+        Action::Call(_) => Deed::Call,
+        Action::Route(_) => Deed::Route,
+        Action::Allow => Deed::Allow,
+        Action::Deny(_) => Deed::Deny,
+        Action::Limit(_) => Deed::Limit,
+        Action::Mark(_) => Deed::Mark,
+        Action::Log(_) => Deed::Log,
+        Action::Count(_) => Deed::Count,
+    }
+}
+
+/// What the policies are asked about an action.
+pub(super) fn policy_requests<'a>(
+    action: &'a Action,
+    activation: &'a Activation<'_>,
+    directory: &'a Directory,
+    asks: &mut Vec<PolicyRequest<'a>>,
+) -> Result<(), Refusal> {
+    let agent = |name: &str| -> Result<Resource<'a>, Refusal> {
+        let known: Option<&'a Arc<Agent>> = directory.agent(name);
+        known
+            .map(|agent| Resource::Agent(agent))
+            .ok_or_else(|| Refusal::new(format!("no agent is named `{name}`")))
+    };
+    let wit::Cause::Request(request) = &activation.stimulus.cause else {
+        if matches!(action, Action::Route(_) | Action::Allow | Action::Deny(_)) {
+            return Err(Refusal::violation(
+                "`route`, `allow` and `deny` require a request trigger",
+            ));
+        }
+        return standalone_policy_requests(action, agent, asks);
+    };
+    match action {
+        Action::Route(name) => asks.push(PolicyRequest::new(PolicyAction::Lead, agent(name)?)),
+        Action::Allow | Action::Deny(_) => {
+            // Of an agent that is not there, too, a request may be refused.
+            let target = request.target.as_deref();
+            let target = target.and_then(|name| directory.agent(name));
+            let target = target.map_or(Resource::Mesh, |agent| Resource::Agent(agent));
+            asks.push(PolicyRequest::new(PolicyAction::Screen, target));
+        }
+        _ => return standalone_policy_requests(action, agent, asks),
+    }
+    Ok(())
+}
+
+/// The same for what needs no request.
+fn standalone_policy_requests<'a>(
+    action: &'a Action,
+    agent: impl Fn(&str) -> Result<Resource<'a>, Refusal>,
+    asks: &mut Vec<PolicyRequest<'a>>,
+) -> Result<(), Refusal> {
+    match action {
+        Action::Emit(emission) => {
+            let target = emission.target.as_deref();
+            asks.push(PolicyRequest::emit(
+                &emission.kind,
+                target,
+                emission.intensity,
+            ));
+        }
+        Action::Call(message) => {
+            asks.push(PolicyRequest::new(
+                PolicyAction::List,
+                agent(&message.agent)?,
+            ));
+            asks.push(PolicyRequest::new(
+                PolicyAction::Invoke,
+                agent(&message.agent)?,
+            ));
+        }
+        Action::Limit(limit) => {
+            length("limit.for", limit.lasts)?;
+            let target = limit.agent.as_deref().map(agent).transpose()?;
+            asks.push(PolicyRequest::new(
+                PolicyAction::Limit,
+                target.unwrap_or(Resource::Mesh),
+            ));
+        }
+        Action::Mark(mark) => {
+            length("mark.for", mark.lasts)?;
+            asks.push(PolicyRequest::new(PolicyAction::Mark, agent(&mark.agent)?));
+        }
+        Action::Log(_) | Action::Count(_) => {
+            asks.push(PolicyRequest::new(PolicyAction::Report, Resource::Mesh));
+        }
+        Action::Route(_) | Action::Allow | Action::Deny(_) => {}
+    }
+    Ok(())
+}
+
+/// Why not, and the policy that would permit it.
+pub(super) fn denial_message(reflex: &str, ask: &PolicyRequest<'_>, policy: &str) -> String {
+    let action = ask.action.name();
+    let resource = match &ask.resource {
+        Resource::Agent(agent) => format!("resource == Agent::\"{}\"", agent.name),
+        Resource::Pheromone(kind) => format!("resource == Pheromone::\"{kind}\""),
+        _ => "resource".to_owned(),
+    };
+    format!(
+        "{policy} denies the action `{action}`; to allow it, add a policy such as: permit \
+         (principal == Reflex::\"{reflex}\", action == Action::\"{action}\", {resource});"
+    )
+}
