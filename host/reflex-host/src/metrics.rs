@@ -1,5 +1,5 @@
-//! What is counted of reflexes. Names of reflexes are labels only as far as there are
-//! few: a mesh may have fifty thousand.
+//! Reflex metrics. Only a bounded number of reflex names become labels, because a mesh may have
+//! 50,000 reflexes.
 
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -17,7 +17,7 @@ const OTHERS: &str = "(others)";
 
 /// Something that a reflex counts.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct Counted {
+pub struct CounterLabels {
     /// The reflex.
     pub reflex: String,
     /// Its counter.
@@ -26,14 +26,14 @@ pub struct Counted {
 
 /// What woke reflexes.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct Woken {
+pub struct TriggerLabels {
     /// `sense`, `request`, `schedule` or `health`.
     pub trigger: &'static str,
 }
 
 /// What came of a reaction.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct CameOf {
+pub struct OutcomeLabels {
     /// `done`, `fault`, `refused`, `stopped`, `failed` or `rolled-back`.
     pub outcome: &'static str,
 }
@@ -41,10 +41,10 @@ pub struct CameOf {
 /// The reflexes' metrics.
 #[derive(Clone, Debug, Default)]
 pub struct ReflexMetrics {
-    counts: Family<Counted, Counter>,
-    named: Arc<Mutex<HashSet<Counted>>>,
-    runs: Family<Woken, Counter>,
-    reactions: Family<CameOf, Counter>,
+    counts: Family<CounterLabels, Counter>,
+    named: Arc<Mutex<HashSet<CounterLabels>>>,
+    runs: Family<TriggerLabels, Counter>,
+    reactions: Family<OutcomeLabels, Counter>,
     forgotten: Counter,
     deployed: Gauge,
 }
@@ -54,34 +54,34 @@ impl ReflexMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "kgents_reflex_counts",
-            "What reflexes count, by their own names for it",
+            "Counters defined by reflexes, by reflex and counter name",
             self.counts.clone(),
         );
         registry.register(
             "kgents_reflex_runs",
-            "Runs of reflexes, by what woke them",
+            "Reflex runs, by trigger",
             self.runs.clone(),
         );
         registry.register(
             "kgents_reflex_reactions",
-            "Runs of reflexes that came to something, by what that was",
+            "Reflex runs that fired or failed, by outcome",
             self.reactions.clone(),
         );
         registry.register(
             "kgents_reflex_groups_forgotten",
-            "Groups that reflexes forgot, since they had more than they remember",
+            "Groups evicted from reflex memory because of the group limit",
             self.forgotten.clone(),
         );
         registry.register(
             "kgents_reflexes",
-            "Reflexes that are deployed",
+            "Deployed reflexes",
             self.deployed.clone(),
         );
     }
 
     /// A reflex counts.
     pub fn count(&self, reflex: &str, name: &str, by: u64) {
-        let mut counted = Counted {
+        let mut counted = CounterLabels {
             reflex: reflex.to_owned(),
             name: name.to_owned(),
         };
@@ -90,7 +90,7 @@ impl ReflexMetrics {
             if named.len() < NAMED_MAX {
                 named.insert(counted.clone());
             } else {
-                counted = Counted {
+                counted = CounterLabels {
                     reflex: OTHERS.to_owned(),
                     name: OTHERS.to_owned(),
                 };
@@ -114,13 +114,15 @@ impl ReflexMetrics {
 
     /// So many ran, woken by this.
     pub fn ran(&self, trigger: &'static str, count: usize) {
-        let woken = Woken { trigger };
-        self.runs.get_or_create(&woken).inc_by(count as u64);
+        let labels = TriggerLabels { trigger };
+        self.runs.get_or_create(&labels).inc_by(count as u64);
     }
 
     /// Something came of a run.
     pub fn came(&self, outcome: &'static str) {
-        self.reactions.get_or_create(&CameOf { outcome }).inc();
+        self.reactions
+            .get_or_create(&OutcomeLabels { outcome })
+            .inc();
     }
 
     /// A reflex forgot a group for a new one.
@@ -135,7 +137,7 @@ impl ReflexMetrics {
 
     /// What a reflex has counted under a name.
     pub fn counted(&self, reflex: &str, name: &str) -> u64 {
-        let counted = Counted {
+        let counted = CounterLabels {
             reflex: reflex.to_owned(),
             name: name.to_owned(),
         };

@@ -1,5 +1,5 @@
-//! What reflexes send out: pheromones and messages, on their way to the exchange, which
-//! takes them as anybody's call.
+//! Queues the pheromones and messages that reflexes send. The exchange handles them like any
+//! other call.
 
 use super::deployed::{Deployed, Now, Refusal};
 use kgents_engine::reflexes::{Emission, Message, Span};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 
-/// Errands that wait, at most.
+/// Calls that wait, at most.
 const WAITING_MAX: usize = 1_024;
 
 /// Something that a reflex has done by the exchange.
@@ -26,7 +26,7 @@ pub struct ReflexCall {
 impl ReflexCall {
     pub(super) fn new(by: &Arc<Deployed>, call: Call, lineage: Lineage) -> Self {
         let by = Arc::clone(by);
-        by.under_way.fetch_add(1, Ordering::Relaxed);
+        by.in_flight.fetch_add(1, Ordering::Relaxed);
         Self { call, lineage, by }
     }
 
@@ -43,7 +43,7 @@ impl ReflexCall {
             operation = what,
             code = failure.kind.code(),
             failure.message,
-            "what a reflex sent failed"
+            "outgoing reflex call failed"
         );
         self.by
             .failed(now_ms, format!("{what}: {}", failure.message));
@@ -52,21 +52,21 @@ impl ReflexCall {
 
 impl Drop for ReflexCall {
     fn drop(&mut self) {
-        self.by.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.by.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Errands between the reflexes and the exchange.
-pub(super) struct Errands {
+/// Calls between the reflexes and the exchange.
+pub(super) struct Outbox {
     to: mpsc::Sender<ReflexCall>,
     from: Mutex<Option<mpsc::Receiver<ReflexCall>>>,
     number: AtomicU64,
 }
 
-/// Room for some errands.
-pub(super) struct Room<'a>(Option<mpsc::PermitIterator<'a, ReflexCall>>);
+/// Room for some calls.
+pub(super) struct Reservation<'a>(Option<mpsc::PermitIterator<'a, ReflexCall>>);
 
-impl Errands {
+impl Outbox {
     pub fn new() -> Self {
         let (to, from) = mpsc::channel(WAITING_MAX);
         Self {
@@ -82,12 +82,12 @@ impl Errands {
     }
 
     /// Room for so many, if there is.
-    pub fn room(&self, count: usize) -> Option<Room<'_>> {
+    pub fn reserve(&self, count: usize) -> Option<Reservation<'_>> {
         if count == 0 {
-            return Some(Room(None));
+            return Some(Reservation(None));
         }
-        let room = self.to.try_reserve_many(count).ok()?;
-        Some(Room(Some(room)))
+        let reservation = self.to.try_reserve_many(count).ok()?;
+        Some(Reservation(Some(reservation)))
     }
 
     /// A message as a call.
@@ -112,11 +112,11 @@ impl Errands {
     }
 }
 
-impl Room<'_> {
+impl Reservation<'_> {
     /// Takes them; there are as many as there is room for.
-    pub fn fill(self, errands: Vec<ReflexCall>) {
-        for (permit, errand) in self.0.into_iter().flatten().zip(errands) {
-            permit.send(errand);
+    pub fn fill(self, calls: Vec<ReflexCall>) {
+        for (permit, call) in self.0.into_iter().flatten().zip(calls) {
+            permit.send(call);
         }
     }
 }
@@ -131,7 +131,7 @@ pub(super) fn draft(emission: &Emission) -> Result<PheromoneDraft, Refusal> {
     let seconds = |span: Span| span as f64 / 1e9;
     let payload = emission.payload.as_ref().map(|text| {
         Payload::parse(text.clone().into())
-            .map_err(|error| Refusal::new(format!("`emit.payload` is not JSON: {error}")))
+            .map_err(|error| Refusal::new(format!("`emit.payload` is not valid JSON: {error}")))
     });
     Ok(PheromoneDraft {
         kind: emission.kind.clone(),

@@ -1,5 +1,5 @@
-//! What is in the air of one type at one moment, as the reflexes that sense it get it:
-//! sensed once for all of them, and put into groups once for those that group alike.
+//! A snapshot of the active pheromones of one type. It is taken once for all reflexes that
+//! sense the type, and grouped once per grouping.
 
 use super::rule::moment;
 use kgents_engine::reflexes::{Cause, GroupBy, Pheromone, SENSED_MAX, Stimulus};
@@ -20,7 +20,7 @@ const NAMES_BYTES_MAX: usize = 256 * 1024;
 const YOUNG_MS: u64 = 10_000;
 
 /// What is sensed of one type.
-pub(super) struct Air {
+pub(super) struct SignalSnapshot {
     kind: String,
     now_ms: u64,
     sensed: Vec<ActivePheromone>,
@@ -39,7 +39,7 @@ pub(super) struct Group {
     pub seen: usize,
 }
 
-impl Air {
+impl SignalSnapshot {
     /// Senses.
     ///
     /// # Errors
@@ -151,7 +151,7 @@ mod tests {
                 emitted_at_ms: 0,
                 reflexes: Lineage::default(),
             };
-            let air = Air::of("WARNING", (1..2_000).map(one).collect(), 0);
+            let air = SignalSnapshot::of("WARNING", (1..2_000).map(one).collect(), 0);
             let [group] = air.groups(None) else {
                 panic!("one group is expected")
             };

@@ -1,40 +1,40 @@
-//! The reflexes as whoever may observe the mesh sees them.
+//! REST representations of reflexes, and their status messages.
 
 use super::Reflexes;
 use super::deployed::{Deployed, Now};
-use super::run_log::{Came, ShownReaction};
+use super::run_log::{Outcome, ShownReaction};
 use kgents_engine::reflexes::{self as wit, Deed, Manifest, Trigger};
 use kgents_types::{Failure, FailureKind};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// The reflexes that are deployed.
+/// The deployed reflexes.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ReflexList {
-    /// By name.
+    /// Sorted by name.
     reflexes: Vec<ShownReflex>,
 }
 
-/// A reflex, and how it is doing.
+/// A reflex and its status.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Reflex")]
 struct ShownReflex {
     /// An RFC 1123 label.
     name: String,
-    /// Tells this rule from other versions of it: hexadecimal digits.
+    /// Hexadecimal identifier of this version of the rule.
     version: String,
-    /// What wakes it.
+    /// The trigger that runs it.
     trigger: Trigger,
     /// Whether it may run.
     state: State,
-    /// Why a newer version was taken back for this one, in a sentence; there where one was.
+    /// Why a newer version was rolled back to this one; absent if none was.
     #[serde(skip_serializing_if = "Option::is_none")]
     rolled_back: Option<String>,
-    /// How often it ran.
+    /// Number of runs.
     runs: u64,
-    /// How often it fired and was let.
+    /// Number of runs that fired and were permitted to act.
     fired: u64,
-    /// How often an expression of it had no value.
+    /// Number of runs in which an expression could not be evaluated.
     faults: u64,
 }
 
@@ -43,42 +43,42 @@ struct ShownReflex {
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "ReflexState")]
 enum State {
-    /// It runs when something wakes it.
+    /// Runs when triggered.
     Running,
-    /// It did harm, and rests for a while.
+    /// Temporarily suspended for misbehaving.
     Stopped,
 }
 
-/// A reflex, what it did lately, and why it does nothing now.
+/// A reflex with its recent outcomes and the reason it is idle.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ReflexDetail {
     #[serde(flatten)]
     short: ShownReflex,
-    /// What it is for.
+    /// The purpose of the reflex.
     description: String,
-    /// Its SPIFFE id, by which policies know it.
+    /// Its SPIFFE ID, the principal in policies.
     identity: String,
-    /// What it may have done, where policies let it.
+    /// The actions it declares. Policies must also permit them.
     may: Vec<Deed>,
-    /// Most that one run can cost, in steps.
+    /// Maximum cost of one run, in steps.
     cost: u64,
-    /// How many groups it remembers something of.
+    /// Number of groups in its memory.
     groups: usize,
-    /// How many groups it forgot since the mesh began, as it remembers 1,000 at most. It
-    /// acts on them as if they were new.
+    /// Number of groups evicted from its memory (limit 1,000) since the mesh started. An
+    /// evicted group is treated as new.
     forgotten: u64,
-    /// What came of its latest runs that came to anything, newest first.
+    /// Recent runs that fired or failed, newest first.
     lately: Vec<ShownReaction>,
-    /// Why it does nothing now, in a sentence.
+    /// Why it is idle.
     quiet: String,
 }
 
-/// A reflex that forgot what it remembered.
+/// A reflex whose memory was cleared.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ForgottenReflex {
-    /// Its name.
+    /// Name of the reflex.
     pub(super) name: String,
-    /// How many groups it remembered something of; of one without groups at most 1.
+    /// Number of groups cleared; at most 1 for a reflex without groups.
     pub(super) groups: usize,
 }
 
@@ -87,7 +87,7 @@ pub(super) fn none(name: &str) -> Failure {
     let shown: String = name.chars().take(64).collect();
     let message = format!("no reflex is named `{shown}`");
     Failure::new(FailureKind::InvalidParams, message)
-        .hint("GET /v1/reflexes lists those that are deployed")
+        .hint("list the deployed reflexes with GET /v1/reflexes")
 }
 
 impl Reflexes {
@@ -120,7 +120,7 @@ impl Reflexes {
             cost: manifest.cost,
             groups,
             forgotten,
-            lately: reflex.diary.lately(),
+            lately: reflex.run_log.lately(),
             quiet: self.quiet(&reflex, manifest, now),
         })
     }
@@ -145,9 +145,9 @@ impl Reflexes {
         let now = self.now();
         let deployed = self.deployed.read();
         let faulted = deployed.values();
-        let faulted = faulted.filter(|reflex| reflex.guard.has_faulted(now.steady));
+        let faulted = faulted.filter(|reflex| reflex.supervisor.has_faulted(now.steady));
         let told = faulted.filter_map(|reflex| {
-            let why = reflex.diary.fault()?;
+            let why = reflex.run_log.fault()?;
             let then = match reflex.current().may_deny() {
                 true => " (such requests are refused)",
                 false => "",
@@ -159,41 +159,42 @@ impl Reflexes {
 
     /// Why it does nothing now, in a sentence.
     fn quiet(&self, reflex: &Deployed, manifest: &Manifest, now: Now) -> String {
-        let rest = reflex.guard.rest(now.steady);
+        let rest = reflex.supervisor.rest(now.steady);
         if !rest.is_zero() {
             let rest =
                 humantime::format_duration(std::time::Duration::from_secs(rest.as_secs() + 1));
-            return format!("it was stopped, and rests for another {rest}");
+            return format!("suspended for another {rest}");
         }
         if let Trigger::Sense { kind, .. } = &manifest.trigger
             && !self.may_sense(reflex)
         {
             return format!(
-                "no policy lets it sense {kind}; one like this would: permit (principal == \
-                 Reflex::\"{}\", action == Action::\"sense\", resource == Pheromone::\"{kind}\");",
+                "no policy permits it to sense {kind}; to allow it, add a policy such as: \
+                 permit (principal == Reflex::\"{}\", action == Action::\"sense\", resource == \
+                 Pheromone::\"{kind}\");",
                 reflex.name
             );
         }
-        let Some((at_ms, seen)) = reflex.diary.last() else {
-            return format!("nothing has woken it yet: {}", waits_for(&manifest.trigger));
+        let Some((at_ms, seen)) = reflex.run_log.last() else {
+            return format!("not triggered yet: {}", waits_for(&manifest.trigger));
         };
         let at = kgents_audit::timestamp(at_ms);
-        match reflex.diary.latest() {
-            Some(Came::Done(_)) => format!("it fired at {at}, when it ran last"),
-            Some(other) => format!("at {at}, when it ran last: {other}"),
+        match reflex.run_log.latest() {
+            Some(Outcome::Done(_)) => format!("fired on its last run, at {at}"),
+            Some(other) => format!("last run at {at}: {other}"),
             None => match &manifest.trigger {
                 Trigger::Sense { kind, .. } if seen == 0 => {
-                    format!("at {at} no {kind} was in the air")
+                    format!("last run at {at}: no active {kind} pheromones")
                 }
                 Trigger::Sense { kind, group_by, .. } => {
-                    let groups = reflex.diary.last_groups();
+                    let groups = reflex.run_log.last_groups();
                     let of = group_by.map_or_else(String::new, |_| match groups {
-                        1 => " for the one group".to_owned(),
+                        1 => " for the only group".to_owned(),
                         _ => format!(" for any of {groups} groups"),
                     });
-                    format!("at {at} its condition did not hold{of}, with {seen} {kind} in the air")
+                    format!("last run at {at}: condition was false{of}, with {seen} active {kind}")
                 }
-                _ => format!("at {at}, when it ran last, its condition did not hold"),
+                _ => format!("last run at {at}: condition was false"),
             },
         }
     }
@@ -201,19 +202,19 @@ impl Reflexes {
 
 /// Why it was stopped, while it rests and until it has run again.
 fn stopped(reflex: &Deployed, now: Now) -> Option<String> {
-    match reflex.diary.latest() {
-        Some(came @ Came::Stopped { .. }) => Some(came.to_string()),
+    match reflex.run_log.latest() {
+        Some(came @ Outcome::Stopped { .. }) => Some(came.to_string()),
         _ => reflex
-            .guard
-            .rests(now.steady)
-            .then(|| "it was stopped for a while".to_owned()),
+            .supervisor
+            .is_suspended(now.steady)
+            .then(|| "temporarily suspended".to_owned()),
     }
 }
 
 fn short(reflex: &Deployed, now: Now) -> ShownReflex {
     let version = reflex.version();
     let manifest = version.manifest();
-    let state = if reflex.guard.rests(now.steady) {
+    let state = if reflex.supervisor.is_suspended(now.steady) {
         State::Stopped
     } else {
         State::Running
@@ -224,18 +225,18 @@ fn short(reflex: &Deployed, now: Now) -> ShownReflex {
         trigger: manifest.trigger.clone(),
         state,
         rolled_back: version.took_over(),
-        runs: reflex.diary.runs(),
-        fired: reflex.diary.fired(),
-        faults: reflex.diary.faults(),
+        runs: reflex.run_log.runs(),
+        fired: reflex.run_log.fired(),
+        faults: reflex.run_log.faults(),
     }
 }
 
 fn waits_for(trigger: &Trigger) -> &'static str {
     match trigger {
-        Trigger::Sense { .. } => "it senses again and again, and has just come",
-        Trigger::Request { .. } => "no request has come that its filter lets through",
+        Trigger::Sense { .. } => "waiting for its first poll",
+        Trigger::Request { .. } => "no request has matched its filter",
         Trigger::Schedule(wit::Schedule::Every(_) | wit::Schedule::Cron(_)) => {
-            "its time has not come"
+            "waiting for its first scheduled time"
         }
         Trigger::Health { .. } => "no agent's health has changed",
     }

@@ -1,14 +1,15 @@
-//! What changed in the fleet, step by step, and which decisions that could alter.
+//! A log of registry changes, used to invalidate only the cached decisions they could affect.
 //!
-//! A decision holds on while nothing it could have been otherwise for has changed:
-//! neither its agent nor an alternative changed, no changed agent shares a telling
-//! word with the question or says anything like it, before or after; and the fleet
-//! has not grown or shrunk so much that counts over all texts, by which rare words
-//! weigh more, could turn the order of the agents that stayed the same.
+//! A decision stays valid while all of these hold:
+//! - Neither its agent nor an alternative changed.
+//! - No changed agent, before or after the change, shares a significant word with the request
+//!   or has a similar text.
+//! - The registry has not grown or shrunk enough for the term weights (IDF) to reorder the
+//!   unchanged agents.
 
 use super::entry::Entry;
 use super::quantized::{Encode, Steps};
-use super::registry_digest::Fleet;
+use super::registry_digest::RegistryDigest;
 use super::texts::{self, Texts};
 use kgents_directory::{Agent, Directory, Status};
 use std::cmp::Ordering;
@@ -53,7 +54,7 @@ struct Step {
 pub(super) struct Changes {
     directory: Arc<Directory>,
     size: Size,
-    fleet: Option<Fleet>,
+    fleet: Option<RegistryDigest>,
     failed: BTreeSet<String>,
     /// Number of the last step.
     last: u64,
@@ -98,7 +99,7 @@ impl Changes {
         directory.agents().for_each(|agent| size.add(agent));
         let failed = failed(directory);
         let fleet = is_shared.then(|| {
-            let mut fleet = Fleet::default();
+            let mut fleet = RegistryDigest::default();
             directory.agents().for_each(|agent| fleet.add(agent));
             failed.iter().for_each(|name| fleet.fails(name));
             fleet
@@ -126,7 +127,7 @@ impl Changes {
 
     /// Digest of the fleet, where it is needed.
     pub(super) fn fleet(&self) -> Option<String> {
-        self.fleet.as_ref().map(Fleet::digest)
+        self.fleet.as_ref().map(RegistryDigest::digest)
     }
 
     /// Takes in what changed; false when something else was taken in meanwhile.
@@ -355,7 +356,7 @@ mod tests {
     #[test]
     fn who_vouches_for_a_card_matters_here_and_beyond_this_process() {
         let digest = |agent: &Agent| {
-            let mut fleet = Fleet::default();
+            let mut fleet = RegistryDigest::default();
             fleet.add(agent);
             fleet.digest()
         };

@@ -61,15 +61,19 @@ fn free_port() -> u16 {
     listener.local_addr().unwrap().port()
 }
 
+/// Polls until the condition holds. The deadline only turns a hang into a failure.
+#[track_caller]
 fn until(mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
     while !is_so() {
+        assert!(Instant::now() < deadline, "the condition never held");
         std::thread::yield_now();
     }
 }
 
 /// A client that tries again at once.
 fn client(url: &RedisUrl) -> Arc<Redis> {
-    Arc::new(Redis::resting(url, Duration::ZERO).unwrap())
+    Arc::new(Redis::with_cooldown(url, Duration::ZERO).unwrap())
 }
 
 fn decisions(world: &World, redis: &Arc<Redis>) -> RouteCache {
@@ -79,8 +83,8 @@ fn decisions(world: &World, redis: &Arc<Redis>) -> RouteCache {
 
 /// Whom a question is led to; decided here and now where nobody knows.
 fn ask(decisions: &RouteCache, world: &World, question: &str) -> String {
-    let patience = Some(Duration::from_secs(60));
-    match decisions.lookup(&key(question), &world.directory(), patience) {
+    let timeout = Some(Duration::from_secs(60));
+    match decisions.lookup(&key(question), &world.directory(), timeout) {
         Lookup::Hit(served) => served.agent.name.clone(),
         Lookup::Lead(lead) => {
             lead.keep(decided("translator", &[]), None);
@@ -133,7 +137,7 @@ fn decisions_outlive_a_process_and_a_server_that_goes_away_costs_no_answer() {
 #[test]
 fn a_server_that_answers_is_told_from_one_that_is_gone() {
     let gone = client(&url(free_port()));
-    assert_eq!(gone.check(), Err("it cannot be reached"));
+    assert_eq!(gone.check(), Err("connection failed"));
     let Some(server) = Process::start(free_port()) else {
         return;
     };

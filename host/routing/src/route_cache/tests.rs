@@ -1,4 +1,4 @@
-//! The cache as its callers see it, over a real registry.
+//! Tests of the route cache's public interface, over a real registry.
 
 mod anew;
 
@@ -523,8 +523,8 @@ fn who_has_no_patience_goes_on_at_once() {
     let directory = world.directory();
     let lead = decisions.lookup(&key(QUESTION), &directory, None);
     assert!(matches!(lead, Lookup::Lead(_)));
-    for patience in [None, Some(Duration::from_millis(1))] {
-        let other = decisions.lookup(&key(QUESTION), &directory, patience);
+    for timeout in [None, Some(Duration::from_millis(1))] {
+        let other = decisions.lookup(&key(QUESTION), &directory, timeout);
         assert!(matches!(other, Lookup::Pass));
     }
 }

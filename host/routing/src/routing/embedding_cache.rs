@@ -1,5 +1,6 @@
-//! The vectors of the latest questions, so that many who ask the same at once cost the encoder
-//! one call: also where nobody fits, or it is slow, so that no decision comes in time to be shared.
+//! Caches the embeddings of recent requests, so that identical concurrent requests cost one
+//! encoder call. This also covers requests that the route cache cannot coalesce, because no
+//! agent fits or the encoder is slow.
 
 use super::RoutingInput;
 use crate::route_cache::Scope;
@@ -10,17 +11,17 @@ use std::convert::Infallible;
 const QUESTIONS: usize = 256;
 
 /// By scope too: how soon an answer comes tells nobody what others have asked.
-pub(super) struct Sentences(
+pub(super) struct EmbeddingCache(
     quick_cache::sync::Cache<(Scope, String), kgents_directory::QueryEmbedding>,
 );
 
-impl Default for Sentences {
+impl Default for EmbeddingCache {
     fn default() -> Self {
         Self(quick_cache::sync::Cache::new(QUESTIONS))
     }
 }
 
-impl Sentences {
+impl EmbeddingCache {
     /// What the encoder makes of a question. Waits for who is asking it the same.
     pub(super) fn of(
         &self,

@@ -1,11 +1,8 @@
-//! Where does it go? Gathers the evidence that the router asks for, rung by rung,
-//! with every candidate left out that the caller may not see, be routed to and call.
+//! The routing pipeline: gathers the evidence that the router asks for, stage by stage. It
+//! omits every candidate that the caller may not list, be routed to and invoke.
 //!
-//! In reading order: this file, [`pipeline`] (one question and its evidence), `candidates`
-//! (who is weighed), `usable` over `sight` (whom a caller may be led to), `conversation`
-//! (who has it), `before` (what was decided before), `sentences` (what was encoded before),
-//! `settle` (the short way of a new question), `outage` (who would have had it), [`routed`]
-//! (what came of it), `explain` (how), [`kept`] and `keep` (what history keeps of it).
+//! `pipeline` holds the state of one request, `eligibility` filters the candidates, and
+//! `routed` builds the result.
 
 mod authz_cache;
 mod cache_lookup;
@@ -31,8 +28,8 @@ pub use routed::{Routed, ShownDecision, method_name};
 
 use crate::model::ModelSource;
 use crate::route_cache::{Flight, Key, RouteCache, Scope, ScopeInputs};
-use authz_cache::Sights;
-use embedding_cache::Sentences;
+use authz_cache::AuthzCaches;
+use embedding_cache::EmbeddingCache;
 use kgents_directory::{Agent, Directory, Via};
 use kgents_engine::Router;
 use kgents_engine::deciders::router::{Decision, Evidence, Question, Rung, Step};
@@ -100,8 +97,8 @@ pub struct Routing {
     /// What the router said of a name, at a revision of the registry: the same
     /// inputs give the same decision, and most calls name their agent.
     named: quick_cache::sync::Cache<(u64, String), Decision>,
-    sentences: Sentences,
-    sights: Sights,
+    embeddings: EmbeddingCache,
+    authz_caches: AuthzCaches,
     keeping: Option<HistoryConfig>,
 }
 
@@ -111,8 +108,8 @@ impl Routing {
         Self {
             parts,
             named: quick_cache::sync::Cache::new(NAMED),
-            sentences: Sentences::default(),
-            sights: Sights::default(),
+            embeddings: EmbeddingCache::default(),
+            authz_caches: AuthzCaches::default(),
             keeping: None,
         }
     }
@@ -246,13 +243,13 @@ impl Routing {
     /// gathered now.
     fn run(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
         let question = self.question(state);
-        let mut lead: Option<Flight<'_>> = None;
-        self.gather_quick(state, &mut lead)?;
+        let mut flight: Option<Flight<'_>> = None;
+        self.gather_quick(state, &mut flight)?;
         let mut next = None;
         if state.evidence.cache == Some(None) && state.evidence.classifier.is_none() {
-            next = match self.settled(&question, state)? {
+            next = match self.fast_path(&question, state)? {
                 Some(Step::Decided(decision)) => {
-                    return self.routed(decision, state, lead).map(Some);
+                    return self.routed(decision, state, flight).map(Some);
                 }
                 Some(Step::Need(rung)) => Some(rung),
                 None => (state.evidence.similar == Some(None)).then_some(Rung::Classifier),
@@ -260,17 +257,17 @@ impl Routing {
         }
         for _ in 0..STEPS_MAX {
             if let Some(rung) = next {
-                if self.gather(rung, state, &mut lead)? == Gathered::Later {
+                if self.gather(rung, state, &mut flight)? == Gathered::Later {
                     return Ok(None);
                 }
                 // What the search does not decide is the fallback's: to look for that is less
                 // than to go through all candidates once more.
                 if rung == Rung::Search && state.evidence.fallback.is_none() {
-                    self.gather(Rung::Fallback, state, &mut lead)?;
+                    self.gather(Rung::Fallback, state, &mut flight)?;
                 }
             }
             match self.step(&question, &state.evidence)? {
-                Step::Decided(decision) => return self.routed(decision, state, lead).map(Some),
+                Step::Decided(decision) => return self.routed(decision, state, flight).map(Some),
                 Step::Need(rung) => next = Some(rung),
             }
         }
@@ -291,16 +288,16 @@ impl Routing {
             .decide(question, evidence)
             .map_err(|error| {
                 tracing::error!(code = error.code(), %error, "the router decider failed");
-                Failure::new(FailureKind::Unavailable, "the router cannot decide now")
-                    .hint("try again")
+                Failure::new(
+                    FailureKind::Unavailable,
+                    "the router is temporarily unavailable",
+                )
+                .hint("try again")
             })
     }
 }
 
 fn undecided() -> Failure {
-    tracing::error!("the router asked for the same evidence twice");
-    Failure::new(
-        FailureKind::Internal,
-        "the router did not come to a decision",
-    )
+    tracing::error!("the router requested the same evidence twice");
+    Failure::new(FailureKind::Internal, "the router did not reach a decision")
 }

@@ -1,6 +1,6 @@
-//! One question on its way up the ladder, and how each rung's evidence is gathered.
+//! The state of one routing request, and how each stage gathers its evidence.
 
-use super::candidates::{CANDIDATES, FURTHER, RANKED, unite};
+use super::candidates::{FURTHER, RANKED, merge_successors};
 use super::{Routing, RoutingInput};
 use crate::model::vectors;
 use crate::model::{Overrides, TrainedModel};
@@ -9,7 +9,6 @@ use kgents_directory::{Agent, Via};
 use kgents_encoder::Embedding;
 use kgents_engine::deciders::router::{Classified, Evidence, Named, Ruled, Rung, Similar, Vectors};
 use kgents_types::Failure;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Every rung, in the order in which the router asks.
@@ -101,7 +100,7 @@ impl Routing {
         &'a self,
         rung: Rung,
         state: &mut RoutingState,
-        lead: &mut Option<Flight<'a>>,
+        flight: &mut Option<Flight<'a>>,
     ) -> Result<Gathered, Failure> {
         match rung {
             Rung::Exact => match self.exact(state)? {
@@ -110,7 +109,7 @@ impl Routing {
             },
             Rung::Rule => state.evidence.rule = Some(self.rule(state)?),
             Rung::Conversation => state.evidence.conversation = Some(self.conversation(state)?),
-            Rung::Cache => state.evidence.cache = Some(self.cache(state, lead)?),
+            Rung::Cache => state.evidence.cache = Some(self.cache(state, flight)?),
             Rung::Similar => state.evidence.similar = Some(self.similar(state)?),
             Rung::Fallback => state.evidence.fallback = Some(self.fallback(state)?),
             Rung::Classifier => match self.classifier(state)? {
@@ -122,7 +121,7 @@ impl Routing {
                 None => return Ok(Gathered::Later),
             },
         }
-        state.unite_with_holder();
+        state.merge_with_holder();
         Ok(Gathered::Done)
     }
 
@@ -131,16 +130,16 @@ impl Routing {
     pub(super) fn gather_quick<'a>(
         &'a self,
         state: &mut RoutingState,
-        lead: &mut Option<Flight<'a>>,
+        flight: &mut Option<Flight<'a>>,
     ) -> Result<(), Failure> {
         if state.evidence.rule.is_none() {
-            self.gather(Rung::Rule, state, lead)?;
+            self.gather(Rung::Rule, state, flight)?;
         }
         if state.asked.normal.is_empty() {
             return Ok(());
         }
         if state.evidence.exact.is_none()
-            && self.gather(Rung::Exact, state, lead)? == Gathered::Later
+            && self.gather(Rung::Exact, state, flight)? == Gathered::Later
         {
             return Ok(());
         }
@@ -149,10 +148,10 @@ impl Routing {
             return Ok(());
         }
         if state.evidence.conversation.is_none() {
-            self.gather(Rung::Conversation, state, lead)?;
+            self.gather(Rung::Conversation, state, flight)?;
         }
         if state.evidence.cache.is_none() {
-            self.gather(Rung::Cache, state, lead)?;
+            self.gather(Rung::Cache, state, flight)?;
         }
         Ok(())
     }
@@ -169,7 +168,7 @@ impl Routing {
     /// Whom the words name; none where that would take long, and may not.
     fn exact(&self, state: &mut RoutingState) -> Result<Option<Vec<Named>>, Failure> {
         let directory = Arc::clone(&state.asked.directory);
-        let Some(found) = self.called(state, &directory)? else {
+        let Some(found) = self.named_agents(state, &directory)? else {
             return Ok(None);
         };
         let asked = &state.asked;
@@ -186,7 +185,7 @@ impl Routing {
         });
         let mut kept: Vec<(&Arc<Agent>, Via)> = kept.map(|(found, _)| found).collect();
         // An agent and its successor that share a skill are one, and not to be told apart.
-        unite(&directory, &mut kept, |a, b| is_name(b).cmp(&is_name(a)));
+        merge_successors(&directory, &mut kept, |a, b| is_name(b).cmp(&is_name(a)));
         let kept = kept.into_iter().map(|(agent, via)| named(agent, via));
         let mut all: Vec<Named> = kept.collect();
         all.extend(self.settled_by_words(state)?);
@@ -314,64 +313,17 @@ impl Routing {
         state: &mut RoutingState,
         error: &kgents_engine::Error,
     ) -> Option<Classified> {
-        tracing::warn!(code = error.code(), %error, "what was learnt cannot be asked");
+        tracing::warn!(code = error.code(), %error, "classifier query failed");
         state.degraded = Some("what was learnt from the cards could not be asked");
         None
     }
 
     /// The question's vector in the sentence encoder, which is asked once.
     pub(super) fn sentence(&self, state: &mut RoutingState) -> Option<Embedding> {
-        let encode = || self.sentences.of(&state.asked, &*self.parts.evidence);
+        let encode = || self.embeddings.of(&state.asked, &*self.parts.evidence);
         let sentence = state.sentence.get_or_insert_with(encode);
         state.degraded = state.degraded.or(sentence.degraded);
         sentence.vector.clone()
-    }
-
-    /// Whoever could have been chosen if the caller might be led to them: whom the words
-    /// name, who has the conversation, whom the search and the model put forward first,
-    /// and the fallback.
-    pub(super) fn near(&self, state: &mut RoutingState) -> Result<Vec<Arc<Agent>>, Failure> {
-        let sentence = self.sentence(state);
-        let directory = &state.asked.directory;
-        let found = state.evidence.search.as_ref();
-        let is_found = |agent: &Agent| {
-            let candidates = found.iter().flat_map(|found| &found.candidates);
-            candidates
-                .map(|one| &one.agent)
-                .any(|name| *name == agent.name)
-        };
-        let mut limit = CANDIDATES;
-        let mut near: BTreeMap<String, Arc<Agent>> = loop {
-            let hits = directory.search(&state.asked.text, sentence.as_ref(), limit);
-            // As far as the search went until it found somebody.
-            if hits.len() < limit || hits.iter().any(|(agent, _)| is_found(agent)) {
-                let agents = hits.into_iter().map(|(agent, _)| Arc::clone(agent));
-                break agents.map(|agent| (agent.name.clone(), agent)).collect();
-            }
-            limit = limit.saturating_mul(FURTHER);
-        };
-        let holder = self.holder(&state.asked);
-        let fallback = self.parts.evidence.fallback();
-        let named = holder.as_deref().into_iter().chain(fallback);
-        let named = named.filter_map(|name| directory.agent(name));
-        let exact = directory.exact(&state.asked.normal).map(|(agent, _)| agent);
-        near.extend(
-            named
-                .chain(exact)
-                .map(|agent| (agent.name.clone(), Arc::clone(agent))),
-        );
-        if let Some((learnt, words)) = state.learnt.as_ref().zip(state.words.as_ref()) {
-            let mut vectors = words.vectors.clone();
-            vectors.sentence = sentence.map(|vector| vector.values().to_vec());
-            let ranked = learnt.router.rank(&vectors, RANKED).unwrap_or_default();
-            let routes = &learnt.model.tables.routes;
-            let routes = ranked
-                .iter()
-                .filter_map(|one| routes.get(one.route as usize));
-            let agents = routes.filter_map(|route| directory.agent(&route.agent));
-            near.extend(agents.map(|agent| (agent.name.clone(), Arc::clone(agent))));
-        }
-        Ok(near.into_values().collect())
     }
 
     fn fallback(&self, state: &RoutingState) -> Result<Option<String>, Failure> {

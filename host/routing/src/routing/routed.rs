@@ -1,6 +1,6 @@
-//! What came of a question: the decision, who answers by it, and its words in JSON.
+//! The result of routing: the decision, the agent that answers, and the REST representation.
 
-use super::eligibility::PassedOver;
+use super::eligibility::SkippedAgent;
 use super::history_record::is_named;
 use super::{Explanation, Routing, RoutingState};
 use crate::route_cache::{Basis, Decided, Flight};
@@ -56,10 +56,10 @@ impl Routing {
         &self,
         decision: Decision,
         state: &mut RoutingState,
-        lead: Option<Flight<'_>>,
+        flight: Option<Flight<'_>>,
     ) -> Result<Routed, Failure> {
         let passed = match state.asked.explain || decision.fallback {
-            true => self.passed_over(&state.asked)?,
+            true => self.skipped_agent(&state.asked)?,
             false => None,
         };
         let explanation = match state.asked.explain {
@@ -73,11 +73,11 @@ impl Routing {
         if decision.method == Method::Classifier && encoder.as_ref() == Some(&STATIC_ENCODER) {
             state.degraded = state.degraded.or(self.parts.evidence.encoder_failure());
         }
-        if let Some(lead) = lead {
-            keep(lead, &decision, state, encoder.clone());
+        if let Some(flight) = flight {
+            keep(flight, &decision, state, encoder.clone());
         }
         let chosen = state.chosen(&decision);
-        let (mut decision, agent) = self.answerer(decision, state)?;
+        let (mut decision, agent) = self.responder(decision, state)?;
         if let (Method::Cache, Some(served)) = (decision.method, &state.remembered) {
             decision.in_scope = decision.in_scope.max(served.decided().in_scope);
         }
@@ -103,7 +103,10 @@ impl Routing {
         };
         // The policies changed since the candidates were judged.
         if agent.is_some() && !judgement.allowed {
-            let failure = Failure::new(FailureKind::Unavailable, "the policies are changing");
+            let failure = Failure::new(
+                FailureKind::Unavailable,
+                "the policies changed during routing",
+            );
             return Err(failure.hint("try again"));
         }
         let had_conversation = state.evidence.conversation.iter().flatten().next();
@@ -124,7 +127,7 @@ impl Routing {
     /// The agent that answers by a decision: the chosen one, or the successor of one that is
     /// deprecated, which is said, and so is where there is none to be had. Who names an agent
     /// gets that one.
-    pub(super) fn answerer(
+    pub(super) fn responder(
         &self,
         mut decision: Decision,
         state: &RoutingState,
@@ -137,13 +140,13 @@ impl Routing {
         let mut agent = chosen;
         let is_named = decision.method == Method::Exact && is_named(&state.evidence, &chosen.name);
         if chosen.card.deprecated().is_some() && !is_named {
-            let why = match self.heir(asked, chosen)? {
+            let why = match self.usable_successor(asked, chosen)? {
                 Some(heir) => {
                     agent = heir;
                     let (old, new) = (&chosen.name, &heir.name);
                     format!("`{old}` is deprecated, and `{new}` takes over")
                 }
-                None => self.heirless(asked, chosen)?,
+                None => self.no_successor_reason(asked, chosen)?,
             };
             decision.reason = format!("{}; {why}", decision.reason);
         }
@@ -163,7 +166,7 @@ impl Routing {
     fn encoder_of(&self, decision: &Decision, state: &RoutingState) -> Option<Arc<str>> {
         let sentences = || self.parts.evidence.encoder().map(Arc::from);
         let classified = state.evidence.classifier.iter().flatten().next();
-        // Without evidence it was settled at once: see `Routing::settled`.
+        // Without evidence it was settled at once: see `Routing::fast_path`.
         let is_words = || classified.map_or(!state.has_sentence(), |of| of.tier == Tier::Words);
         match decision.method {
             Method::Exact | Method::Rule | Method::Conversation => None,
@@ -179,7 +182,7 @@ impl Routing {
 }
 
 /// The reason where somebody was passed over.
-fn instead(passed: &PassedOver, decision: &Decision) -> String {
+fn instead(passed: &SkippedAgent, decision: &Decision) -> String {
     match decision.agent {
         Some(_) => format!("{}; {}", passed.why, decision.reason),
         None => passed.why.clone(),
@@ -191,13 +194,13 @@ static STATIC_ENCODER: LazyLock<Arc<str>> = LazyLock::new(|| "kgents-static-64/i
 
 /// Remembers what may be remembered: what was weighed, with all that it should have
 /// been weighed by. A rule or a conversation is not the words' own.
-fn keep(lead: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Option<Arc<str>>) {
+fn keep(flight: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Option<Arc<str>>) {
     let basis = match decision.method {
         Method::Similar => Basis::Similar,
         Method::Classifier => Basis::Classifier,
         Method::Search => Basis::Search,
         Method::Exact | Method::Rule | Method::Conversation | Method::Cache | Method::Fallback => {
-            return lead.nothing();
+            return flight.nothing();
         }
     };
     let Some(agent) = decision
@@ -205,7 +208,7 @@ fn keep(lead: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Op
         .as_deref()
         .filter(|_| state.degraded.is_none())
     else {
-        return lead.nothing();
+        return flight.nothing();
     };
     let decided = Decided {
         agent: agent.into(),
@@ -217,46 +220,46 @@ fn keep(lead: Flight<'_>, decision: &Decision, state: &RoutingState, encoder: Op
         by_words_alone: state.is_by_words_alone(),
         encoder,
     };
-    lead.keep(decided, state.direction());
+    flight.keep(decided, state.direction());
 }
 
-/// Who would answer a question, and why.
+/// A routing decision: the agent that would answer a request, and why.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Decision")]
 pub struct ShownDecision<'a> {
-    /// Name of its audit event; feedback names the decision by it.
+    /// ID of the decision's audit event. Feedback refers to the decision by this ID.
     id: &'a str,
-    /// The agent that was chosen; null when nobody fits.
+    /// The chosen agent; null if none fits.
     agent: Option<&'a str>,
     /// The cluster that the agent runs in.
     cluster: Option<&'a str>,
-    /// How it was found: `exact`, `rule`, `conversation`, `cache`, `similar`, `classifier`,
-    /// `search` or `fallback`.
+    /// The stage that decided: `exact`, `rule`, `conversation`, `cache`, `similar`,
+    /// `classifier`, `search` or `fallback`.
     method: &'static str,
     /// Calibrated probability that the agent is the right one, 0.0 to 1.0.
     confidence: f64,
-    /// Probability that anybody here does this at all, 0.0 to 1.0.
+    /// Probability that any agent in the mesh handles the request, 0.0 to 1.0.
     in_scope: f64,
-    /// Whether nobody fitted, so that the configured fallback was taken, if there is one.
+    /// True if no agent fits. The fallback agent is then chosen, if one is configured.
     fallback: bool,
-    /// Why, in a sentence.
+    /// A one-sentence reason for the decision.
     reason: &'a str,
-    /// Revision of the registry in which it was decided.
+    /// The registry revision that the decision used.
     revision: u64,
-    /// The encoder whose vectors it rests on; null where words alone, or a name, decided.
+    /// The encoder whose vectors were used; null if keywords alone or a name decided.
     encoder: Option<&'a str>,
-    /// Who came next, best first.
+    /// The runners-up, best first.
     alternatives: Vec<ShownAlternative<'a>>,
-    /// What the policies say to leading the caller there.
+    /// The policy decision on routing the caller to the agent.
     policy: ShownPolicy<'a>,
-    /// Why it rests on less than it should; absent where it does not.
+    /// Why the decision used less evidence than usual; absent otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     degraded: Option<&'static str>,
-    /// The agent that the very words name, where nobody was found because policies keep the
-    /// caller from asking it; absent otherwise.
+    /// The agent that the request names, if none was chosen because policies deny the caller
+    /// access to it; absent otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     denied: Option<&'a str>,
-    /// What every rung said; there where `explain` asked for it.
+    /// The result of each stage; present if `explain` was set.
     #[serde(skip_serializing_if = "Option::is_none")]
     explanation: Option<&'a Explanation>,
 }
@@ -265,7 +268,7 @@ pub struct ShownDecision<'a> {
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Alternative")]
 struct ShownAlternative<'a> {
-    /// Its name.
+    /// Name of the agent.
     agent: &'a str,
     /// The cluster that it runs in.
     cluster: &'a str,
@@ -273,11 +276,11 @@ struct ShownAlternative<'a> {
     confidence: f64,
 }
 
-/// What the policies say.
+/// The result of policy evaluation.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "PolicyDecision")]
 struct ShownPolicy<'a> {
-    /// Whether it may be.
+    /// Whether the action is allowed.
     allowed: bool,
     /// The policy that decided, or `default-deny`.
     policy: &'a str,
