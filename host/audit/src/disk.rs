@@ -24,7 +24,7 @@ pub struct FileId {
 
 /// What a name stands for at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct FileStat {
     /// The file that has the name.
     pub file: FileId,
     /// Bytes in it.
@@ -51,7 +51,7 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// `NotFound`, or what the system says.
-    fn find(&self, name: &str) -> io::Result<Standing>;
+    fn find(&self, name: &str) -> io::Result<FileStat>;
     /// Gives a file another name, replacing what had it, in one step.
     ///
     /// # Errors
@@ -198,9 +198,9 @@ impl Disk for FsDisk {
         Ok(Box::new(options.open(self.dir.join(name))?))
     }
 
-    fn find(&self, name: &str) -> io::Result<Standing> {
+    fn find(&self, name: &str) -> io::Result<FileStat> {
         let found = fs::metadata(self.dir.join(name))?;
-        Ok(Standing {
+        Ok(FileStat {
             file: id_of(&found),
             length: found.len(),
         })
@@ -329,8 +329,8 @@ mod tests {
         let disk = FsDisk::open(dir.path()).unwrap();
         let mut file = disk.create("a").unwrap();
         file.append(b"hello").unwrap();
-        let standing = disk.find("a").unwrap();
-        assert_eq!((standing.file, standing.length), (file.id().unwrap(), 5));
+        let stat = disk.find("a").unwrap();
+        assert_eq!((stat.file, stat.length), (file.id().unwrap(), 5));
         disk.rename("a", "b").unwrap();
         assert_eq!(disk.find("a").unwrap_err().kind(), io::ErrorKind::NotFound);
         disk.create("a").unwrap();

@@ -19,12 +19,13 @@
 
 mod chain;
 pub mod config;
+mod derived_file;
 pub mod disk;
 mod error;
 pub mod event;
-mod examine;
 pub mod frame;
 mod heads;
+mod integrity;
 pub mod keys;
 pub mod log;
 pub mod merkle;
@@ -36,7 +37,6 @@ mod recovery;
 pub mod replay;
 mod scan;
 pub mod segment;
-mod sidecar;
 pub mod simulation;
 mod store;
 mod tail;

@@ -9,7 +9,7 @@ use crate::disk::Disk;
 use crate::frame;
 use crate::note::Head;
 use crate::queue::Shared;
-use crate::record::Glance;
+use crate::record::RecordSummary;
 use crate::recovery::{Recovery, recover};
 use crate::replay::Replay;
 use crate::store::Spans;
@@ -142,7 +142,10 @@ impl Log {
         record.encode(&mut payload)?;
         let mut framed = Vec::with_capacity(payload.len().saturating_add(frame::PREFIX_BYTES));
         frame::encode_record(&payload, &mut framed);
-        let (index, group) = self.inner.shared.append(&framed, Glance::of(record))?;
+        let (index, group) = self
+            .inner
+            .shared
+            .append(&framed, RecordSummary::of(record))?;
         Ok(Position { index, group })
     }
 

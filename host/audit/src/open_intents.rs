@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use serde_json::value::RawValue;
 
-use crate::record::Glance;
+use crate::record::RecordSummary;
 use crate::segment::OpenIntent;
 use crate::{Intent, Record};
 
@@ -19,8 +19,8 @@ impl OpenIntents {
         let mut intents = Self::default();
         for one in open {
             let payload = one.record.get().as_bytes();
-            match Glance::decode(payload).ok()? {
-                Glance::Outcome(_) => return None,
+            match RecordSummary::decode(payload).ok()? {
+                RecordSummary::Outcome(_) => return None,
                 intent => intents.note(intent, one.index, payload),
             }
         }
@@ -43,12 +43,12 @@ impl OpenIntents {
     }
 
     /// Takes note of a record.
-    pub(crate) fn note(&mut self, glance: Glance, index: u64, payload: &[u8]) {
-        match glance {
-            Glance::Intent(event) => {
+    pub(crate) fn note(&mut self, summary: RecordSummary, index: u64, payload: &[u8]) {
+        match summary {
+            RecordSummary::Intent(event) => {
                 self.by_event.insert(event, (index, payload.into()));
             }
-            Glance::Outcome(event) => {
+            RecordSummary::Outcome(event) => {
                 self.by_event.remove(&event);
             }
         }

@@ -13,7 +13,7 @@ use tokio::sync::futures::Notified;
 
 use crate::Error;
 use crate::note::Head;
-use crate::record::Glance;
+use crate::record::RecordSummary;
 use crate::store::{Group, Store};
 
 /// Failures remembered, each a run of groups without a success between.
@@ -49,7 +49,7 @@ pub(crate) struct Queue {
     /// Whether anyone waits for the group that gathers.
     pub(crate) wanted: bool,
     pub(crate) closing: bool,
-    failures: Vec<Episode>,
+    failures: Vec<FailedGroups>,
     /// Groups up to this number may have failed and been forgotten.
     forgotten: u64,
     pub(crate) head: Option<Head>,
@@ -68,7 +68,7 @@ pub(crate) enum State {
 }
 
 /// Groups that failed, one after another.
-struct Episode {
+struct FailedGroups {
     first: u64,
     last: u64,
     error: Error,
@@ -105,7 +105,11 @@ impl Shared {
     }
 
     /// Adds a framed record to the group that gathers: its index and group.
-    pub(crate) fn append(&self, framed: &[u8], glance: Glance) -> Result<(u64, u64), Error> {
+    pub(crate) fn append(
+        &self,
+        framed: &[u8],
+        summary: RecordSummary,
+    ) -> Result<(u64, u64), Error> {
         let mut queue = self.lock();
         if queue.closing {
             return Err(Error::Closed);
@@ -122,8 +126,8 @@ impl Shared {
             });
         }
         // Whoever appends an outcome waits for it next.
-        queue.wanted |= matches!(glance, Glance::Outcome(_));
-        queue.gathering.push(framed, glance);
+        queue.wanted |= matches!(summary, RecordSummary::Outcome(_));
+        queue.gathering.push(framed, summary);
         let at = (queue.next, queue.group);
         queue.next = queue.next.saturating_add(1);
         let wake = queue.rouse();
@@ -291,7 +295,7 @@ impl Queue {
                 episode.last = last;
                 episode.error = error;
             }
-            _ => self.failures.push(Episode { first, last, error }),
+            _ => self.failures.push(FailedGroups { first, last, error }),
         }
         if self.failures.len() > EPISODES {
             self.forgotten = self.failures.remove(0).last;

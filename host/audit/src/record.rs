@@ -119,12 +119,12 @@ impl Record {
 
 /// Whose intent or outcome a record is: all that the log itself looks at.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Glance {
+pub(crate) enum RecordSummary {
     Intent(Box<str>),
     Outcome(Box<str>),
 }
 
-impl Glance {
+impl RecordSummary {
     pub(crate) fn of(record: &Record) -> Self {
         match record {
             Record::Intent(intent) => Self::Intent(intent.event.as_str().into()),
@@ -164,8 +164,8 @@ impl Glance {
 /// The name of the event in bytes that may be damaged, as far as it can be
 /// made out: what stands between quotes after `evt-`.
 pub(crate) fn name_in(bytes: &[u8]) -> Option<String> {
-    if let Ok(glance) = Glance::decode(bytes) {
-        return Some(glance.event().to_owned());
+    if let Ok(summary) = RecordSummary::decode(bytes) {
+        return Some(summary.event().to_owned());
     }
     let start = bytes.windows(5).position(|five| five == b"\"evt-")?;
     let rest = bytes.get(start.checked_add(1)?..)?;
@@ -204,10 +204,13 @@ mod tests {
         };
         assert_eq!(back.carried.unwrap().get(), r#"{"spent": 1.50}"#);
         assert_eq!(
-            Glance::decode(&bytes).unwrap(),
-            Glance::Outcome("evt-1".into())
+            RecordSummary::decode(&bytes).unwrap(),
+            RecordSummary::Outcome("evt-1".into())
         );
-        assert_eq!(Glance::of(&outcome(0.5)), Glance::decode(&bytes).unwrap());
+        assert_eq!(
+            RecordSummary::of(&outcome(0.5)),
+            RecordSummary::decode(&bytes).unwrap()
+        );
     }
 
     #[test]
@@ -251,7 +254,7 @@ mod tests {
         #[test]
         fn no_bytes_make_the_decoders_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let _ = Record::decode(&bytes);
-            let _ = Glance::decode(&bytes);
+            let _ = RecordSummary::decode(&bytes);
             let _ = name_in(&bytes);
         }
 

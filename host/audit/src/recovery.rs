@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use crate::chain::{self, Chain, Link};
 use crate::config::Config;
+use crate::derived_file::DerivedFile;
 use crate::disk::{Disk, read_all};
-use crate::examine::{Examination, Exhibit, Leaves};
 use crate::heads::{self, History, Signed};
+use crate::integrity::{IntegrityCheck, Leaves, RecordView};
 use crate::note::{Head, NoteSigner, VerifierKey};
 use crate::open_intents::OpenIntents;
-use crate::record::{Glance, name_in};
+use crate::record::{RecordSummary, name_in};
 use crate::replay::Span;
-use crate::scan::{Found, Scan};
+use crate::scan::{Scan, ScanItem};
 use crate::segment::{Part, file_name};
-use crate::sidecar::Sidecar;
-use crate::store::{Current, Ledger, Store, begin};
+use crate::store::{CarriedState, Current, Store, begin};
 use crate::tail::is_torn;
 use crate::{Damage, Error, Failure, Intent, Keys};
 
@@ -52,9 +52,9 @@ pub(crate) fn recover(
     settle_key(&**disk, signer.verifier(), !chain.links.is_empty())?;
     let Some(last) = chain.links.pop() else {
         sweep(&**disk, &chain);
-        let mut ledger = Ledger {
+        let mut ledger = CarriedState {
             next_number: chain.next_number,
-            ..Ledger::default()
+            ..CarriedState::default()
         };
         let (current, span) = begin(&**disk, &mut ledger, None)?;
         let store = Store::new(
@@ -71,7 +71,7 @@ pub(crate) fn recover(
     let current = mend(&**disk, &last, &ended)?;
     sweep(&**disk, &chain);
     let recovery = Recovery {
-        records: ended.examination.tree().size(),
+        records: ended.integrity.tree().size(),
         repaired_bytes: ended.torn,
         open_intents: ended.open.intents(),
         head: ended.head.clone(),
@@ -81,8 +81,8 @@ pub(crate) fn recover(
         end: ended.durable,
         ..Span::of(&last)
     });
-    let ledger = Ledger {
-        tree: ended.examination.tree().clone(),
+    let ledger = CarriedState {
+        tree: ended.integrity.tree().clone(),
         open: ended.open,
         head: ended.head,
         next_number: chain.next_number,
@@ -136,8 +136,8 @@ pub(crate) fn stored_key(disk: &dyn Disk) -> Result<Option<String>, Failure> {
 }
 
 /// What the last segment holds.
-struct Ended {
-    examination: Examination,
+struct LastSegment {
+    integrity: IntegrityCheck,
     open: OpenIntents,
     head: Option<Head>,
     history: History,
@@ -158,7 +158,7 @@ fn read_end(
     last: &Link,
     chain: &Chain,
     key: &VerifierKey,
-) -> Result<Ended, Error> {
+) -> Result<LastSegment, Error> {
     let name = file_name(last.number, Part::Log);
     let fail = |error| Error::from(Failure::new("read", &name, error));
     let damaged = |why: &str| {
@@ -178,19 +178,19 @@ fn read_end(
     let mut known: Vec<Signed> = last_head_before(disk, chain, key)?.into_iter().collect();
     known.extend(history.heads.iter().cloned());
     let head = known.last().map(|last| last.head.clone());
-    let mut examination = Examination::new(tree);
-    examination.expect(known)?;
-    let signed = examination.signed();
+    let mut integrity = IntegrityCheck::new(tree);
+    integrity.expect(known)?;
+    let signed = integrity.signed();
     if let Some(before) = chain.links.last().filter(|_| signed < last.header.first) {
-        examination.end_sealed(before.number)?;
+        integrity.end_sealed(before.number)?;
     }
     let leaves = read_leaves(disk, last.number)?;
     let leaves = Leaves::new(last.number, last.header.first, leaves);
     let proved = leaves.count().min(signed.saturating_sub(last.header.first));
     let file = disk.open(&name).map_err(fail)?;
     let length = file.length().map_err(fail)?;
-    let mut ended = Ended {
-        examination,
+    let mut ended = LastSegment {
+        integrity,
         open,
         head,
         history,
@@ -207,13 +207,13 @@ fn read_end(
         last.header.first.saturating_add(proved),
     )?;
     if ended.history.absent {
-        ended.examination.end_without_heads(last.number)?;
+        ended.integrity.end_without_heads(last.number)?;
     }
     ended.torn = length.saturating_sub(ended.durable);
     Ok(ended)
 }
 
-impl Ended {
+impl LastSegment {
     /// Takes the segment's records up to its last whole one. The leaf hashes of
     /// those from index `unproved` on are to be written anew.
     fn read(
@@ -228,27 +228,27 @@ impl Ended {
         let fail = |error| Error::from(Failure::new("read", &name, error));
         loop {
             let bad = match scan.next().map_err(fail)? {
-                Found::End => break,
-                Found::Bad(bad) => bad,
-                Found::Record {
+                ScanItem::End => break,
+                ScanItem::Bad(bad) => bad,
+                ScanItem::Record {
                     index,
                     offset,
                     payload,
                 } => {
-                    let exhibit = Exhibit {
+                    let view = RecordView {
                         index,
                         segment,
                         offset,
                         payload,
                     };
-                    self.take(&exhibit, leaves)?;
+                    self.take(&view, leaves)?;
                     if index >= unproved {
-                        self.leaves.extend_from_slice(&self.examination.last_leaf());
+                        self.leaves.extend_from_slice(&self.integrity.last_leaf());
                     }
                     continue;
                 }
             };
-            if is_torn(&scan, segment, &bad, self.examination.signed()).map_err(fail)? {
+            if is_torn(&scan, segment, &bad, self.integrity.signed()).map_err(fail)? {
                 break;
             }
             let damage = Damage {
@@ -258,20 +258,20 @@ impl Ended {
                 offset: bad.offset,
                 why: bad.why,
             };
-            return Err(self.examination.earliest(damage).into());
+            return Err(self.integrity.earliest(damage).into());
         }
         self.durable = scan.offset();
-        self.examination.end(&name, self.durable)?;
+        self.integrity.end(&name, self.durable)?;
         Ok(())
     }
 
-    fn take(&mut self, exhibit: &Exhibit<'_>, leaves: &Leaves) -> Result<(), Damage> {
-        let glance = Glance::decode(exhibit.payload).map_err(|why| {
-            let damage = exhibit.damage(format!("it cannot be read: {why}"));
-            self.examination.earliest(damage)
+    fn take(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
+        let summary = RecordSummary::decode(view.payload).map_err(|why| {
+            let damage = view.damage(format!("it cannot be read: {why}"));
+            self.integrity.earliest(damage)
         })?;
-        self.examination.take(exhibit, leaves)?;
-        self.open.note(glance, exhibit.index, exhibit.payload);
+        self.integrity.take(view, leaves)?;
+        self.open.note(summary, view.index, view.payload);
         Ok(())
     }
 }
@@ -303,7 +303,7 @@ pub(crate) fn read_leaves(disk: &dyn Disk, number: u64) -> Result<Vec<u8>, Failu
 /// Cuts what is torn, and brings to the disk what may only have been in memory
 /// when the process before ended. Only then may more be written behind it: the
 /// next group's marker will say that everything before it is durable.
-fn mend(disk: &dyn Disk, last: &Link, ended: &Ended) -> Result<Current, Error> {
+fn mend(disk: &dyn Disk, last: &Link, ended: &LastSegment) -> Result<Current, Error> {
     let name = file_name(last.number, Part::Log);
     let fail = |operation| {
         let name = name.clone();
@@ -315,15 +315,15 @@ fn mend(disk: &dyn Disk, last: &Link, ended: &Ended) -> Result<Current, Error> {
     }
     file.sync().map_err(fail("sync"))?;
     let id = file.id().map_err(fail("read"))?;
-    let sidecar = |part, durable| match Sidecar::open(disk, last.number, part, durable) {
+    let derived_file = |part, durable| match DerivedFile::open(disk, last.number, part, durable) {
         Err(failure) if failure.source.kind() == std::io::ErrorKind::NotFound => {
-            Sidecar::create(disk, last.number, part)
+            DerivedFile::create(disk, last.number, part)
         }
         opened => opened,
     };
-    let mut leaves = sidecar(Part::Leaves, ended.leaf_bytes)?;
+    let mut leaves = derived_file(Part::Leaves, ended.leaf_bytes)?;
     leaves.push(&ended.leaves);
-    let heads = sidecar(Part::Heads, ended.history.bytes)?;
+    let heads = derived_file(Part::Heads, ended.history.bytes)?;
     disk.sync_dir().map_err(fail("sync the folder of"))?;
     Ok(Current {
         number: last.number,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use crate::chain::{self, Link};
 use crate::disk::Disk;
-use crate::examine::Exhibit;
+use crate::integrity::RecordView;
 use crate::log::Position;
 use crate::record::name_in;
-use crate::scan::{Found, Scan};
+use crate::scan::{Scan, ScanItem};
 use crate::segment::{Part, file_name};
 use crate::tail::is_torn;
 use crate::{Damage, Error, Failure, Record};
@@ -93,28 +93,28 @@ impl Replay {
             let segment = span.number;
             let fail = |error| Failure::new("read", &file_name(segment, Part::Log), error);
             let bad = match scan.next().map_err(fail)? {
-                Found::End => {
+                ScanItem::End => {
                     self.close()?;
                     continue;
                 }
-                Found::Record { index, .. } if index < self.from => continue,
-                Found::Record {
+                ScanItem::Record { index, .. } if index < self.from => continue,
+                ScanItem::Record {
                     index,
                     offset,
                     payload,
                 } => {
                     let record = Record::decode(payload).map_err(|why| {
-                        let exhibit = Exhibit {
+                        let view = RecordView {
                             index,
                             segment,
                             offset,
                             payload,
                         };
-                        exhibit.damage(format!("it cannot be read: {why}"))
+                        view.damage(format!("it cannot be read: {why}"))
                     })?;
                     return Ok(Some((Position::at(index), record)));
                 }
-                Found::Bad(bad) => bad,
+                ScanItem::Bad(bad) => bad,
             };
             if span.end == u64::MAX && is_torn(scan, segment, &bad, 0).map_err(fail)? {
                 self.scan = None;

@@ -11,7 +11,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 
 /// What stands next in a segment.
 #[derive(Debug)]
-pub(crate) enum Found<'a> {
+pub(crate) enum ScanItem<'a> {
     /// A record.
     Record {
         index: u64,
@@ -89,7 +89,7 @@ impl Scan {
     }
 
     /// The next record, or what stands in its place.
-    pub(crate) fn next(&mut self) -> io::Result<Found<'_>> {
+    pub(crate) fn next(&mut self) -> io::Result<ScanItem<'_>> {
         loop {
             let ahead = self.buffer.get(self.at..).unwrap_or_default();
             match frame::decode(ahead) {
@@ -99,7 +99,7 @@ impl Scan {
                     }
                     let left = self.buffer.get(self.at..).unwrap_or_default();
                     if left.is_empty() {
-                        return Ok(Found::End);
+                        return Ok(ScanItem::End);
                     }
                     return Ok(self.bad("it is cut off", true));
                 }
@@ -125,7 +125,7 @@ impl Scan {
                     self.pass(PREFIX_BYTES.saturating_add(length));
                     self.index = self.index.saturating_add(1);
                     let payload = self.buffer.get(from..self.at).unwrap_or_default();
-                    return Ok(Found::Record {
+                    return Ok(ScanItem::Record {
                         index,
                         offset,
                         payload,
@@ -140,9 +140,9 @@ impl Scan {
         self.offset = self.offset.saturating_add(bytes as u64);
     }
 
-    fn bad(&self, why: &str, may_be_torn: bool) -> Found<'static> {
+    fn bad(&self, why: &str, may_be_torn: bool) -> ScanItem<'static> {
         let bytes = self.buffer.get(self.at..).unwrap_or_default();
-        Found::Bad(Bad {
+        ScanItem::Bad(Bad {
             index: self.index,
             offset: self.offset,
             why: why.to_owned(),

@@ -12,7 +12,7 @@ mod loss;
 
 use loss::{Change, Content, NameChange, Random, write_at};
 
-use crate::disk::{FileId, Standing};
+use crate::disk::{FileId, FileStat};
 use crate::{Disk, DiskFile};
 
 /// A disk in memory. Clones are the same disk.
@@ -23,13 +23,13 @@ pub struct SimDisk {
 
 #[derive(Debug)]
 struct Shared {
-    world: Mutex<World>,
+    world: Mutex<SimState>,
     /// Wakes operations that are held, and those who wait for one to be.
     gate: Condvar,
 }
 
 #[derive(Debug)]
-struct World {
+struct SimState {
     files: Vec<Content>,
     /// Names as the process sees them.
     names: BTreeMap<String, usize>,
@@ -51,7 +51,7 @@ impl SimDisk {
     /// An empty disk whose accidents follow from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self::with(World {
+        Self::with(SimState {
             files: Vec::new(),
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
@@ -68,7 +68,7 @@ impl SimDisk {
         })
     }
 
-    fn with(world: World) -> Self {
+    fn with(world: SimState) -> Self {
         Self {
             shared: Arc::new(Shared {
                 world: Mutex::new(world),
@@ -151,7 +151,7 @@ impl SimDisk {
             content.now.clone_from(&content.durable);
             content
         };
-        Self::with(World {
+        Self::with(SimState {
             files: world.files.iter().map(survive).collect(),
             durable_names: names.clone(),
             names,
@@ -182,11 +182,11 @@ impl SimDisk {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, World> {
+    fn lock(&self) -> MutexGuard<'_, SimState> {
         self.world.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wait<'a>(&self, world: MutexGuard<'a, World>) -> MutexGuard<'a, World> {
+    fn wait<'a>(&self, world: MutexGuard<'a, SimState>) -> MutexGuard<'a, SimState> {
         self.gate
             .wait(world)
             .unwrap_or_else(PoisonError::into_inner)
@@ -194,7 +194,7 @@ impl Shared {
 
     /// Counts an operation that changes something. If the machine crashes in
     /// it, it happens in part, which nobody learns: `change` runs, and fails.
-    fn operate<T>(&self, change: impl FnOnce(&mut World) -> io::Result<T>) -> io::Result<T> {
+    fn operate<T>(&self, change: impl FnOnce(&mut SimState) -> io::Result<T>) -> io::Result<T> {
         let mut world = self.lock();
         while world.held && !world.crashed {
             world.waiting = world.waiting.saturating_add(1);
@@ -217,7 +217,7 @@ impl Shared {
     }
 }
 
-impl World {
+impl SimState {
     fn content_of(&mut self, name: &str) -> Option<&mut Content> {
         let id = *self.names.get(name)?;
         self.files.get_mut(id)
@@ -262,9 +262,9 @@ impl Disk for SimDisk {
         Ok(Box::new(SimFile { shared, id }))
     }
 
-    fn find(&self, name: &str) -> io::Result<Standing> {
+    fn find(&self, name: &str) -> io::Result<FileStat> {
         let file = self.open(name)?;
-        Ok(Standing {
+        Ok(FileStat {
             file: file.id()?,
             length: file.length()?,
         })

@@ -5,15 +5,15 @@ use std::io::{Error, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::config::Config;
+use crate::derived_file::DerivedFile;
 use crate::disk::{Disk, DiskFile, FileId};
 use crate::frame::{self, MARKER_BYTES, Marker, PREFIX_BYTES};
 use crate::merkle::{Tree, leaf};
 use crate::note::{Head, NoteSigner};
 use crate::open_intents::OpenIntents;
-use crate::record::Glance;
+use crate::record::RecordSummary;
 use crate::replay::Span;
 use crate::segment::{Follows, Header, Part, file_name};
-use crate::sidecar::Sidecar;
 use crate::{Failure, timestamp};
 
 /// How late a head must be to be signed before the next group is written: this
@@ -27,7 +27,7 @@ pub(crate) struct Group {
     /// Room for the marker, then the frames.
     bytes: Vec<u8>,
     /// Where each frame ends in `bytes`, and whose record it is.
-    entries: Vec<(usize, Glance)>,
+    entries: Vec<(usize, RecordSummary)>,
 }
 
 impl Group {
@@ -49,12 +49,12 @@ impl Group {
     }
 
     /// Adds a record, framed already.
-    pub(crate) fn push(&mut self, framed: &[u8], glance: Glance) {
+    pub(crate) fn push(&mut self, framed: &[u8], summary: RecordSummary) {
         if self.bytes.is_empty() {
             self.bytes.resize(MARKER_BYTES, 0);
         }
         self.bytes.extend_from_slice(framed);
-        self.entries.push((self.bytes.len(), glance));
+        self.entries.push((self.bytes.len(), summary));
     }
 
     fn mark(&mut self, marker: Marker) {
@@ -65,13 +65,13 @@ impl Group {
     }
 
     /// The payloads, taking the glances along.
-    fn drain(&mut self) -> impl Iterator<Item = (Glance, &[u8])> {
+    fn drain(&mut self) -> impl Iterator<Item = (RecordSummary, &[u8])> {
         let mut start = MARKER_BYTES;
         let bytes = &self.bytes;
-        self.entries.drain(..).map(move |(end, glance)| {
+        self.entries.drain(..).map(move |(end, summary)| {
             let from = start.saturating_add(PREFIX_BYTES);
             start = end;
-            (glance, bytes.get(from..end).unwrap_or_default())
+            (summary, bytes.get(from..end).unwrap_or_default())
         })
     }
 }
@@ -88,13 +88,13 @@ pub(crate) struct Current {
     /// False once a write or sync failed: what lies beyond `durable` is not
     /// known then, so nothing is ever written there again.
     pub(crate) usable: bool,
-    pub(crate) leaves: Sidecar,
-    pub(crate) heads: Sidecar,
+    pub(crate) leaves: DerivedFile,
+    pub(crate) heads: DerivedFile,
 }
 
 /// What is carried from segment to segment.
 #[derive(Default)]
-pub(crate) struct Ledger {
+pub(crate) struct CarriedState {
     /// Over all durable records.
     pub(crate) tree: Tree,
     pub(crate) open: OpenIntents,
@@ -112,7 +112,7 @@ pub(crate) struct Store {
     config: Config,
     signer: NoteSigner,
     current: Current,
-    ledger: Ledger,
+    ledger: CarriedState,
     spans: Spans,
     head_signed_ms: u64,
 }
@@ -123,7 +123,7 @@ impl Store {
         config: Config,
         signer: NoteSigner,
         current: Current,
-        ledger: Ledger,
+        ledger: CarriedState,
         spans: Vec<Span>,
     ) -> Self {
         Self {
@@ -188,9 +188,9 @@ impl Store {
     /// `commit`, so that nobody waits for the hashing.
     pub(crate) fn absorb(&mut self, group: &mut Group) {
         let ledger = &mut self.ledger;
-        for (glance, payload) in group.drain() {
+        for (summary, payload) in group.drain() {
             let hash = leaf(payload);
-            ledger.open.note(glance, ledger.tree.size(), payload);
+            ledger.open.note(summary, ledger.tree.size(), payload);
             ledger.tree.push(hash);
             self.current.leaves.push(&hash);
         }
@@ -261,15 +261,15 @@ impl Store {
         let current = &self.current;
         let name = file_name(current.number, Part::Log);
         let displaced = |why| Failure::displaced(&name, why);
-        let standing = self.disk.find(&name).map_err(|error| match error.kind() {
+        let stat = self.disk.find(&name).map_err(|error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::NotADirectory => displaced(error),
             _ => Failure::new("look for", &name, error),
         })?;
-        if standing.file != current.id {
+        if stat.file != current.id {
             return Err(displaced(Error::other("another file has its name")));
         }
-        if standing.length < current.durable {
-            let (length, durable) = (standing.length, current.durable);
+        if stat.length < current.durable {
+            let (length, durable) = (stat.length, current.durable);
             let why = format!("it was cut to {length} of {durable} bytes");
             return Err(displaced(Error::other(why)));
         }
@@ -307,7 +307,7 @@ impl Store {
 /// of it is torn by the time that the first group is written.
 pub(crate) fn begin(
     disk: &dyn Disk,
-    ledger: &mut Ledger,
+    ledger: &mut CarriedState,
     follows: Option<Follows>,
 ) -> Result<(Current, Span), Failure> {
     let number = ledger.next_number;
@@ -341,8 +341,8 @@ fn make(disk: &dyn Disk, header: &Header) -> Result<(Current, Span), Failure> {
     file.append(&bytes).map_err(fail("write"))?;
     file.sync().map_err(fail("sync"))?;
     let id = file.id().map_err(fail("read"))?;
-    let leaves = Sidecar::create(disk, number, Part::Leaves)?;
-    let heads = Sidecar::create(disk, number, Part::Heads)?;
+    let leaves = DerivedFile::create(disk, number, Part::Leaves)?;
+    let heads = DerivedFile::create(disk, number, Part::Heads)?;
     disk.sync_dir().map_err(fail("sync the folder of"))?;
     let durable = bytes.len() as u64;
     let current = Current {

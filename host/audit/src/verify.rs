@@ -15,14 +15,14 @@ use serde::Serialize;
 
 use crate::chain::{self, Link};
 use crate::disk::{Disk, FsDisk};
-use crate::examine::{Examination, Exhibit, Leaves};
 use crate::heads;
+use crate::integrity::{IntegrityCheck, Leaves, RecordView};
 use crate::merkle::Tree;
 use crate::note::{Head, VerifierKey};
 use crate::open_intents::OpenIntents;
-use crate::record::{Glance, name_in};
+use crate::record::{RecordSummary, name_in};
 use crate::recovery::{VERIFIER_FILE, read_leaves, stored_key};
-use crate::scan::{Bad, Found, Scan};
+use crate::scan::{Bad, Scan, ScanItem};
 use crate::segment::{Header, Part, file_name};
 use crate::tail::is_torn;
 use crate::{Damage, Error, Failure};
@@ -97,7 +97,7 @@ pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Rep
     })?;
     let mut walk = Walk {
         disk,
-        examination: Examination::new(Tree::default()),
+        integrity: IntegrityCheck::new(Tree::default()),
         open: OpenIntents::default(),
         events: 0,
         head: None,
@@ -108,7 +108,7 @@ pub fn verify_disk(disk: &dyn Disk, trusted: Option<&VerifierKey>) -> Result<Rep
         Err(Error::Corrupt(damage)) => Some(FirstBad::from(*damage)),
         Err(error) => return Err(error),
     };
-    let size = walk.examination.tree().size();
+    let size = walk.integrity.tree().size();
     Ok(Report {
         ok: first_bad.is_none(),
         events: walk.events,
@@ -143,7 +143,7 @@ fn key_of(stored: &str, trusted: Option<&VerifierKey>) -> Result<VerifierKey, Er
 
 struct Walk<'a> {
     disk: &'a dyn Disk,
-    examination: Examination,
+    integrity: IntegrityCheck,
     open: OpenIntents,
     events: u64,
     head: Option<Head>,
@@ -161,13 +161,13 @@ impl Walk<'_> {
             if let Some(last) = history.heads.last() {
                 self.head = Some(last.head.clone());
             }
-            self.examination.expect(history.heads)?;
+            self.integrity.expect(history.heads)?;
             self.records(link)?;
             if history.absent {
-                self.examination.end_without_heads(link.number)?;
+                self.integrity.end_without_heads(link.number)?;
             }
             if link.end.is_some() {
-                self.examination.end_sealed(link.number)?;
+                self.integrity.end_sealed(link.number)?;
             }
         }
         Ok(())
@@ -178,7 +178,7 @@ impl Walk<'_> {
         let Header {
             first, peaks, open, ..
         } = &link.header;
-        let tree = self.examination.tree();
+        let tree = self.integrity.tree();
         let why = if *first != tree.size() {
             format!(
                 "its header counts {first} records before it, there are {}",
@@ -191,7 +191,7 @@ impl Walk<'_> {
         } else {
             return Ok(());
         };
-        Err(self.examination.earliest(Damage {
+        Err(self.integrity.earliest(Damage {
             index: tree.size(),
             event: None,
             file: file_name(link.number, Part::Log),
@@ -212,15 +212,15 @@ impl Walk<'_> {
         let mut scan = Scan::new(file, link.number, link.header.first, link.start, link.end);
         loop {
             match scan.next().map_err(fail)? {
-                Found::End => break,
-                Found::Record {
+                ScanItem::End => break,
+                ScanItem::Record {
                     index,
                     offset,
                     payload,
                 } => {
                     let segment = link.number;
                     self.record(
-                        &Exhibit {
+                        &RecordView {
                             index,
                             segment,
                             offset,
@@ -229,16 +229,16 @@ impl Walk<'_> {
                         &leaves,
                     )?;
                 }
-                Found::Bad(bad) => {
+                ScanItem::Bad(bad) => {
                     self.bad(link, &scan, bad)?;
                     break;
                 }
             }
         }
-        self.examination.end(&name, scan.offset())?;
+        self.integrity.end(&name, scan.offset())?;
         match link.end {
             Some(end) if scan.offset() < end => Err(self
-                .examination
+                .integrity
                 .earliest(Damage {
                     index: scan.index(),
                     event: None,
@@ -251,16 +251,16 @@ impl Walk<'_> {
         }
     }
 
-    fn record(&mut self, exhibit: &Exhibit<'_>, leaves: &Leaves) -> Result<(), Damage> {
-        let glance = Glance::decode(exhibit.payload).map_err(|why| {
-            self.examination
-                .earliest(exhibit.damage(format!("it cannot be read: {why}")))
+    fn record(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
+        let summary = RecordSummary::decode(view.payload).map_err(|why| {
+            self.integrity
+                .earliest(view.damage(format!("it cannot be read: {why}")))
         })?;
-        self.examination.take(exhibit, leaves)?;
-        if matches!(glance, Glance::Outcome(_)) {
+        self.integrity.take(view, leaves)?;
+        if matches!(summary, RecordSummary::Outcome(_)) {
             self.events = self.events.saturating_add(1);
         }
-        self.open.note(glance, exhibit.index, exhibit.payload);
+        self.open.note(summary, view.index, view.payload);
         Ok(())
     }
 
@@ -269,7 +269,7 @@ impl Walk<'_> {
     fn bad(&mut self, link: &Link, scan: &Scan, bad: Bad) -> Result<(), Error> {
         let name = file_name(link.number, Part::Log);
         let fail = |error| Failure::new("read", &name, error);
-        let signed = self.examination.signed();
+        let signed = self.integrity.signed();
         if link.end.is_none() && is_torn(scan, link.number, &bad, signed).map_err(fail)? {
             let length = scan.file().length().map_err(fail)?;
             self.torn_bytes = length.saturating_sub(bad.offset);
@@ -282,6 +282,6 @@ impl Walk<'_> {
             offset: bad.offset,
             why: bad.why,
         };
-        Err(self.examination.earliest(damage).into())
+        Err(self.integrity.earliest(damage).into())
     }
 }

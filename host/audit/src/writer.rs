@@ -52,16 +52,16 @@ impl Writer {
 }
 
 /// Ends for all when the writer does, even by a panic.
-struct Ending<'a>(&'a Shared);
+struct ShutdownGuard<'a>(&'a Shared);
 
-impl Drop for Ending<'_> {
+impl Drop for ShutdownGuard<'_> {
     fn drop(&mut self) {
         self.0.end(Err(Error::Closed));
     }
 }
 
 fn run(shared: &Shared, mut store: Store, head_ms: u64) {
-    let _ending = Ending(shared);
+    let _ending = ShutdownGuard(shared);
     let mut group = Group::default();
     let ended = loop {
         match next(shared, &mut group, head_ms) {

@@ -56,7 +56,7 @@ impl Sketch {
 
 /// A query, made ready to be compared with sketches.
 #[derive(Debug, Clone)]
-pub(crate) struct Rough {
+pub(crate) struct CoarseQuery {
     /// At most [`STEP_MAX`] in magnitude.
     pub(crate) steps: Box<[i8; DIMENSIONS]>,
     /// 15 times the sum of all steps.
@@ -67,9 +67,9 @@ pub(crate) struct Rough {
     distance: f32,
 }
 
-impl Rough {
+impl CoarseQuery {
     /// Of a query of length 1, whose numbers are `steps` times `step`.
-    pub(crate) fn of(steps: &[i16; DIMENSIONS], step: f32) -> Rough {
+    pub(crate) fn of(steps: &[i16; DIMENSIONS], step: f32) -> CoarseQuery {
         let exact = steps.map(|value| f32::from(value) * step);
         let largest = exact.iter().fold(0.0f32, |max, value| max.max(value.abs()));
         let size = (largest / STEP_MAX).max(f32::MIN_POSITIVE);
@@ -78,7 +78,7 @@ impl Rough {
         let squares: f32 = rests
             .map(|(value, step)| (value - f32::from(*step) * size).powi(2))
             .sum();
-        Rough {
+        CoarseQuery {
             sum: steps.iter().map(|step| 15 * i32::from(*step)).sum(),
             steps: Box::new(steps),
             scale: size * LEVEL / 2.0,
@@ -90,14 +90,14 @@ impl Rough {
     /// and as much more as the two distances allow.
     #[inline(always)]
     pub(crate) fn bound(&self, product: i32, sketch: &Sketch) -> f32 {
-        let rough = (2 * product - self.sum) as f32 * self.scale;
-        rough + sketch.distance * (1.0 + self.distance) + (self.distance + ROUNDING)
+        let coarse = (2 * product - self.sum) as f32 * self.scale;
+        coarse + sketch.distance * (1.0 + self.distance) + (self.distance + ROUNDING)
     }
 }
 
 /// A query and sketches of what it is compared with.
 pub(crate) struct Bounds<'a> {
-    pub(crate) query: &'a Rough,
+    pub(crate) query: &'a CoarseQuery,
     pub(crate) sketches: &'a [Sketch],
     /// One for each.
     pub(crate) out: &'a mut [f32],

@@ -4,7 +4,7 @@ use crate::DIMENSIONS;
 use crate::arithmetic::to_unit;
 use crate::error::Error;
 use crate::kernel::Kernel;
-use crate::sketch::{Bounds, Rough, Sketch};
+use crate::sketch::{Bounds, CoarseQuery, Sketch};
 use std::sync::Arc;
 
 /// Largest magnitude of a stored value.
@@ -173,7 +173,7 @@ pub struct Query {
     steps: Box<[i16; DIMENSIONS]>,
     /// Size of a step, such that `steps` times it have length 1.
     step: f32,
-    rough: Rough,
+    coarse: CoarseQuery,
     kernel: Kernel,
 }
 
@@ -195,7 +195,7 @@ impl Query {
             0.0
         };
         Query {
-            rough: Rough::of(&steps, step),
+            coarse: CoarseQuery::of(&steps, step),
             steps: Box::new(steps),
             step,
             kernel,
@@ -244,7 +244,7 @@ impl Query {
         out.clear();
         out.resize(sketches.len(), 0.0);
         self.kernel.bounds(Bounds {
-            query: &self.rough,
+            query: &self.coarse,
             sketches,
             out,
         });

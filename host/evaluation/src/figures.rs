@@ -253,9 +253,9 @@ pub(crate) struct Routed {
 }
 
 /// Places of the routes, by name.
-pub(crate) struct Places(HashMap<String, u32>);
+pub(crate) struct RouteIndex(HashMap<String, u32>);
 
-impl Places {
+impl RouteIndex {
     pub(crate) fn of(fleet: &Fleet) -> Self {
         let names = fleet.directory().agents().map(|agent| agent.name.clone());
         Self(names.zip(0_u32..).collect())
@@ -288,7 +288,7 @@ pub(crate) fn route(
     step: Step,
     told: &dyn Told,
 ) -> Result<Routed, Error> {
-    let places = Places::of(trial.fleet());
+    let places = RouteIndex::of(trial.fleet());
     let agents = trial.fleet().directory().agents();
     let mut routed = Routed {
         names: agents.map(|agent| agent.name.clone()).collect(),

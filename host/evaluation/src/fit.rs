@@ -6,7 +6,7 @@ use kgents_learn::measures::wilson;
 use kgents_mesh::routing::Climb;
 use serde::Serialize;
 
-use crate::figures::Places;
+use crate::figures::RouteIndex;
 use crate::lines::Labelled;
 use crate::trial::ACCEPT;
 use crate::{Error, Step, Told, Trial};
@@ -72,8 +72,8 @@ pub fn fit(
     target: f64,
     told: &dyn Told,
 ) -> Result<Fit, Error> {
-    let places = Places::of(trial.fleet());
-    let mut tries = Tries::new(trial, &places, lines, told)?;
+    let places = RouteIndex::of(trial.fleet());
+    let mut tries = Sweep::new(trial, &places, lines, told)?;
     let (low, high, step) = TRIED;
     let mut found = Vec::new();
     let coarse: Vec<u16> = (low..=high).step_by(step).collect();
@@ -156,16 +156,16 @@ fn more(a: &Figures, b: &Figures) -> std::cmp::Ordering {
 }
 
 /// Lines with all evidence that was needed so far.
-struct Tries<'a> {
+struct Sweep<'a> {
     trial: &'a Trial,
-    places: &'a Places,
+    places: &'a RouteIndex,
     lines: Vec<(&'a Labelled, Climb)>,
 }
 
-impl<'a> Tries<'a> {
+impl<'a> Sweep<'a> {
     fn new(
         trial: &'a Trial,
-        places: &'a Places,
+        places: &'a RouteIndex,
         lines: &'a [Labelled],
         told: &dyn Told,
     ) -> Result<Self, Error> {

@@ -12,24 +12,20 @@
 //! Invariant: nothing here decides or gathers evidence. A figure is of the routing,
 //! the registry and the model of the mesh, or it is not worth knowing.
 
+pub mod allow_all;
 pub mod clock;
 pub mod error;
-pub mod everybody;
 pub mod figures;
 pub mod fit;
 pub mod fleet;
-mod learn;
-mod likeness;
 pub mod lines;
 pub mod lint;
-mod misplaced;
-mod names;
-pub mod rehearsal;
+pub mod reflex_replay;
 pub mod replay;
 pub mod trial;
 
+pub use allow_all::Everybody;
 pub use error::Error;
-pub use everybody::Everybody;
 pub use figures::{Evaluation, evaluate};
 pub use fit::{Fit, fit};
 pub use fleet::Fleet;

@@ -1,9 +1,9 @@
 //! The handle by which notes are taken, and the thread that writes them.
 
-use crate::book::Book;
 use crate::files::Limits;
 use crate::queue::{Note, Queue};
 use crate::record::Record;
+use crate::writer::Book;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
@@ -23,9 +23,9 @@ const DROP_EVERY: Duration = Duration::from_secs(60 * 60);
 /// The history that is written. Cheap to clone; it ends with the last clone, or with
 /// [`History::close`].
 #[derive(Clone)]
-pub struct History(Arc<Writer>);
+pub struct History(Arc<Inner>);
 
-struct Writer {
+struct Inner {
     queue: Arc<Queue>,
     now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     counters: Arc<Counters>,
@@ -45,9 +45,9 @@ pub struct Counts {
 
 #[derive(Default)]
 pub(crate) struct Counters {
-    pub(crate) records: Number,
-    pub(crate) lost: Number,
-    pub(crate) bytes: Number,
+    pub(crate) records: Counter,
+    pub(crate) lost: Counter,
+    pub(crate) bytes: Counter,
 }
 
 impl Counters {
@@ -61,9 +61,9 @@ impl Counters {
 }
 
 #[derive(Default)]
-pub(crate) struct Number(AtomicU64);
+pub(crate) struct Counter(AtomicU64);
 
-impl Number {
+impl Counter {
     pub(crate) fn add(&self, more: u64) {
         self.0.fetch_add(more, Ordering::Relaxed);
     }
@@ -95,7 +95,7 @@ impl History {
         let thread = std::thread::Builder::new()
             .name("history".to_owned())
             .spawn(move || write(&waiting, book, &*clock))?;
-        Ok(Self(Arc::new(Writer {
+        Ok(Self(Arc::new(Inner {
             queue,
             now_ms,
             counters,
@@ -137,7 +137,7 @@ impl History {
     }
 }
 
-impl Writer {
+impl Inner {
     fn close(&self) {
         self.queue.close();
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
@@ -151,7 +151,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for Inner {
     fn drop(&mut self) {
         self.close();
     }

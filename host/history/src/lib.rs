@@ -32,21 +32,21 @@
 //! (`kgents_mesh::reflexes`).
 //!
 //! Reading order: [`record`] (a line of a file), [`secret`] (texts that can be
-//! forgotten), `files` (how much is kept), `allowance`, [`book`] (what the writer's
+//! forgotten), `files` (how much is kept), `cpu_budget`, [`book`] (what the writer's
 //! thread does), `queue`, [`history`] (how notes get there), [`reader`].
 
-mod allowance;
-pub mod book;
+mod cpu_budget;
 mod files;
 pub mod history;
 mod queue;
 pub mod reader;
 pub mod record;
 pub mod secret;
+pub mod writer;
 
-pub use book::Book;
 pub use files::Limits;
 pub use history::{Counts, History};
 pub use reader::{Reader, Told, read};
 pub use record::{Again, Entry, Id, Record};
 pub use secret::{Sealed, Secrets};
+pub use writer::Book;

@@ -1,6 +1,6 @@
 //! The way from callers to the writer's thread: bounded, and never a wait.
 
-use crate::book::Book;
+use crate::writer::Book;
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,7 +25,7 @@ struct Waiting {
 }
 
 /// What the writer takes at once.
-pub(crate) struct Taken {
+pub(crate) struct Batch {
     pub(crate) notes: VecDeque<Note>,
     /// Notes that found no room before these.
     pub(crate) lost: u64,
@@ -57,14 +57,14 @@ impl Queue {
     }
 
     /// Everything that waits; waits for something for as long as `patience`.
-    pub(crate) fn take(&self, patience: Duration) -> Taken {
+    pub(crate) fn take(&self, patience: Duration) -> Batch {
         let mut waiting = self.lock();
         if waiting.notes.is_empty() && !waiting.is_closed {
             waiting.is_asleep = true;
             waiting = self.wait(waiting, patience);
             waiting.is_asleep = false;
         }
-        Taken {
+        Batch {
             notes: std::mem::take(&mut waiting.notes),
             lost: std::mem::take(&mut waiting.lost),
             is_closed: waiting.is_closed,

@@ -74,7 +74,7 @@ impl<'de> Deserialize<'de> for Id {
 
 /// A line as it is written.
 #[derive(Serialize)]
-struct Written<'a, W> {
+struct OutputLine<'a, W> {
     kind: &'a str,
     at: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -159,7 +159,7 @@ pub(crate) fn write<W: Serialize>(
 ) -> bool {
     let begin = lines.len();
     let at = at_ms;
-    let line = Written { kind, at, id, what };
+    let line = OutputLine { kind, at, id, what };
     let is_written = serde_json::to_writer(&mut *lines, &line).is_ok();
     let fits = is_written && lines.len() - begin < LINE_BYTES_MAX;
     if fits {

@@ -12,16 +12,16 @@ pub mod assumed;
 pub mod build;
 pub mod cel;
 pub mod cost;
+pub mod diagnostic;
 pub mod emit;
 pub mod examples;
 pub mod formats;
-pub mod mistake;
-pub mod place;
 pub mod program;
 pub mod rule;
-pub mod sight;
+pub mod source_map;
 pub mod spec;
 pub mod spin;
+pub mod static_analysis;
 pub mod time;
 pub mod words;
 
@@ -32,8 +32,8 @@ use kgents_engine::reflexes::{Deed, Manifest};
 use sha2::{Digest as _, Sha256};
 
 use cel::scope::Scope;
+pub use diagnostic::{Mistake, MistakeKind};
 pub use examples::Example;
-pub use mistake::{Mistake, MistakeKind};
 use program::{Action, Program};
 use rule::part::Part;
 use rule::trigger::meant;
@@ -74,9 +74,9 @@ pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
         document.value = Value::Map(Vec::new());
     }
     kgents_document::kubernetes::strip_server_fields(&mut document);
-    refused::complete(&mut document);
+    unsupported::complete(&mut document);
     let wrong = shape::check(&document, schema(), formats::check);
-    let mut reader = Reader::new(text, wrong.into_iter().map(refused::said).collect());
+    let mut reader = Reader::new(text, wrong.into_iter().map(unsupported::said).collect());
     let checked = read(&mut reader, &document);
     reader.mistakes.extend(hidden);
     let mut mistakes = reader.mistakes;
@@ -182,7 +182,7 @@ fn broken(text: &str, mistake: kgents_document::Mistake) -> Mistake {
 fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
     let whole = Part::whole(document);
     let spec = whole.get("spec")?;
-    for mistake in refused::needs(&spec) {
+    for mistake in unsupported::needs(&spec) {
         reader.say(mistake);
     }
     let part = spec.get("trigger");
@@ -280,9 +280,9 @@ fn manifest(program: &Program) -> Manifest {
         memory: program.memory.clone(),
         may,
         counts,
-        least: sight::least(program),
-        pause: sight::pause(program),
-        reads_words: sight::reads_words(program),
+        least: static_analysis::least(program),
+        pause: static_analysis::pause(program),
+        reads_words: static_analysis::reads_words(program),
         reads_skill: assumed::reads(program, program::Field::RequestSkill),
         cost: program.cost,
     }

@@ -1,9 +1,9 @@
 //! A block: neighbouring agents with everything that is searched, immutable.
 //! A change replaces the block it falls into and shares all others.
 
-use crate::best::greatest;
 use crate::document::{AgentDoc, AgentKey, Availability};
-use crate::postings::{Builder, Postings, Renumbered, Unfolded};
+use crate::postings::{Builder, ForwardIndex, Postings, Renumbered};
+use crate::top_k::greatest;
 use kgents_encoder::{Quantized, Query, Sketch};
 use std::ops::Range;
 use std::sync::Arc;
@@ -54,17 +54,17 @@ pub(crate) struct Block {
 
 /// What a block is made of: an agent of an old block or a new one.
 pub(crate) enum Source<'a> {
-    Kept { old: &'a Old<'a>, agent: usize },
+    Kept { old: &'a OldBlock<'a>, agent: usize },
     New(AgentDoc),
 }
 
 /// An old block, opened to be rebuilt.
-pub(crate) struct Old<'a> {
+pub(crate) struct OldBlock<'a> {
     block: &'a Block,
-    words: Unfolded<'a>,
+    words: ForwardIndex<'a>,
 }
 
-impl<'a> Old<'a> {
+impl<'a> OldBlock<'a> {
     pub(crate) fn new(block: &'a Block) -> Self {
         Self {
             block,
@@ -99,7 +99,7 @@ pub(crate) fn build(sources: Vec<Source<'_>>) -> Vec<Arc<Block>> {
         total.div_ceil(total.div_ceil(WEIGHT_AIM))
     };
     let mut blocks = Vec::new();
-    let mut making = Making::default();
+    let mut making = BlockBuilder::default();
     let mut so_far = 0;
     for source in sources {
         let more = source.weight();
@@ -118,7 +118,7 @@ pub(crate) fn build(sources: Vec<Source<'_>>) -> Vec<Arc<Block>> {
 
 /// A block in the making.
 #[derive(Default)]
-struct Making<'a> {
+struct BlockBuilder<'a> {
     agents: Vec<Arc<Agent>>,
     first_documents: Vec<u32>,
     first_rows: Vec<u32>,
@@ -129,7 +129,7 @@ struct Making<'a> {
     renumbered: Vec<(&'a Block, Renumbered)>,
 }
 
-impl<'a> Making<'a> {
+impl<'a> BlockBuilder<'a> {
     fn add(&mut self, source: Source<'a>) {
         self.first_documents.push(self.first_rows.len() as u32);
         match source {
@@ -154,7 +154,7 @@ impl<'a> Making<'a> {
         }));
     }
 
-    fn keep(&mut self, old: &'a Old<'a>, agent: usize) {
+    fn keep(&mut self, old: &'a OldBlock<'a>, agent: usize) {
         let Some(known) = old.block.agents.get(agent) else {
             return;
         };

@@ -1,11 +1,11 @@
 //! The index: blocks of neighbouring agents, in the order of their keys. A snapshot
 //! that never changes; a change makes another, which shares what it did not touch.
 
-use crate::block::{self, Block, Old, Source};
+use crate::block::{self, Block, OldBlock, Source};
 use crate::document::{AgentDoc, AgentKey};
 use crate::error::Error;
 use crate::postings::Corpus;
-use crate::search::{Hit, Searched};
+use crate::search::{Hit, SearchInput};
 use kgents_encoder::Embedding;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl Index {
     ///
     /// Reads the first 16 KiB of the text and their first 512 distinct words.
     pub fn search(&self, text: &str, query: Option<&Embedding>, limit: usize) -> Vec<Hit> {
-        let searched = Searched {
+        let searched = SearchInput {
             blocks: &self.blocks,
             corpus: Corpus::new(self.skills, self.words),
         };
@@ -214,8 +214,12 @@ impl<'a> Run<'a> {
         if !self.is_changed() {
             return self.blocks.into_iter().cloned().collect();
         }
-        let opened: Vec<Old<'_>> = self.blocks.iter().map(|block| Old::new(block)).collect();
-        let mut kept = opened.iter().flat_map(Old::agents).peekable();
+        let opened: Vec<OldBlock<'_>> = self
+            .blocks
+            .iter()
+            .map(|block| OldBlock::new(block))
+            .collect();
+        let mut kept = opened.iter().flat_map(OldBlock::agents).peekable();
         let mut sources = Vec::new();
         for (key, agent) in self.changes {
             while let Some((_, source)) = kept.next_if(|(known, _)| **known < key) {

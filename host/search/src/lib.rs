@@ -14,21 +14,21 @@
 //! `dictionary` and `postings` are the lexical half; `block` holds agents; `question`,
 //! `best` and `search` answer.
 
-mod best;
 mod block;
 mod dictionary;
 mod document;
 mod error;
-#[cfg(test)]
-mod history;
 mod index;
 mod postings;
-mod question;
+mod query;
 mod search;
+mod top_k;
+#[cfg(test)]
+mod update_tests;
 pub mod words;
 
 pub use document::{AgentDoc, AgentKey, Availability, SKILLS_MAX, SkillDoc, VECTORS_MAX};
 pub use error::Error;
 pub use index::{Index, Stats};
-pub use question::QUESTION_WORDS_MAX;
+pub use query::QUESTION_WORDS_MAX;
 pub use search::Hit;

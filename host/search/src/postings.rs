@@ -150,7 +150,7 @@ impl Postings {
     }
 
     /// The postings by text: what a block is rebuilt from.
-    pub(crate) fn unfolded(&self) -> Unfolded<'_> {
+    pub(crate) fn unfolded(&self) -> ForwardIndex<'_> {
         let mut ends = vec![0u32; self.lengths.len()];
         for document in &self.documents {
             if let Some(end) = ends.get_mut(usize::from(*document)) {
@@ -177,7 +177,7 @@ impl Postings {
                 *next += 1;
             }
         }
-        Unfolded {
+        ForwardIndex {
             postings: self,
             entries,
             ends,
@@ -201,14 +201,14 @@ struct Entry {
 }
 
 /// A block's postings, by text.
-pub(crate) struct Unfolded<'a> {
+pub(crate) struct ForwardIndex<'a> {
     postings: &'a Postings,
     entries: Vec<Entry>,
     /// Where each text's entries end.
     ends: Vec<u32>,
 }
 
-impl Unfolded<'_> {
+impl ForwardIndex<'_> {
     fn entries(&self, document: usize) -> &[Entry] {
         let before = document.checked_sub(1).and_then(|at| self.ends.get(at));
         let start = before.copied().unwrap_or(0) as usize;
@@ -266,7 +266,7 @@ impl Builder {
     }
 
     /// Adds a text of an old block as it was.
-    pub(crate) fn keep(&mut self, old: &Unfolded<'_>, document: usize, known: &mut Renumbered) {
+    pub(crate) fn keep(&mut self, old: &ForwardIndex<'_>, document: usize, known: &mut Renumbered) {
         for entry in old.entries(document) {
             let Some(known) = known.0.get_mut(entry.word as usize) else {
                 continue;

@@ -1,11 +1,11 @@
 //! From a question to hits: block by block the words' and the vectors' scores, the
 //! best agents of either kept.
 
-use crate::best::{Best, first_above, greatest};
 use crate::block::Block;
 use crate::document::AgentKey;
 use crate::postings::{Corpus, Span};
-use crate::question::Question;
+use crate::query::QueryTerms;
+use crate::top_k::{TopK, first_above, greatest};
 use kgents_encoder::{Embedding, Quantized, Query};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -62,12 +62,12 @@ impl Space {
 }
 
 /// What is searched.
-pub(crate) struct Searched<'a> {
+pub(crate) struct SearchInput<'a> {
     pub(crate) blocks: &'a [Arc<Block>],
     pub(crate) corpus: Corpus,
 }
 
-impl Searched<'_> {
+impl SearchInput<'_> {
     /// The best `limit` agents by words and the best `limit` by their vectors, each
     /// once, in the order of their keys.
     pub(crate) fn search(&self, text: &str, query: Option<&Embedding>, limit: usize) -> Vec<Hit> {
@@ -76,10 +76,10 @@ impl Searched<'_> {
         }
         let mut space = SPACE.take();
         let spans = std::mem::take(&mut space.spans);
-        let mut question = Question::new(text, self.blocks, self.corpus, spans);
+        let mut question = QueryTerms::new(text, self.blocks, self.corpus, spans);
         let tokens = query.map_or(&[][..], Embedding::tokens);
         let query = query.map(Query::new);
-        let mut found = Found::new(limit);
+        let mut found = TopHits::new(limit);
         for (number, block) in self.blocks.iter().enumerate() {
             question.leave_out(found.by_words.threshold());
             question.score(number, block, &mut space.lexical);
@@ -108,7 +108,7 @@ impl Searched<'_> {
     fn hit(
         &self,
         found: &Candidate,
-        question: &Question,
+        question: &QueryTerms,
         query: Option<&Query>,
         tokens: &[Quantized],
     ) -> Option<Hit> {
@@ -143,11 +143,11 @@ fn reranked(cosine: f32, row: &Quantized, tokens: &[Quantized]) -> f32 {
 }
 
 /// The best of what was seen so far.
-struct Found {
+struct TopHits {
     /// All that were ever among the best, in the order of the agents' keys.
     candidates: Vec<Candidate>,
-    by_words: Best,
-    by_meaning: Best,
+    by_words: TopK,
+    by_meaning: TopK,
     /// One agent's scores by all words.
     full: Vec<f32>,
 }
@@ -157,8 +157,8 @@ struct Scores<'a> {
     /// The block's number.
     number: usize,
     block: &'a Block,
-    question: &'a Question,
-    /// BM25 of each text, see [`Question::score`]; empty where none has a word.
+    question: &'a QueryTerms,
+    /// BM25 of each text, see [`QueryTerms::score`]; empty where none has a word.
     lexical: &'a [f32],
     /// Of each row, see [`Block::cosines_above`]; empty without a query vector.
     cosines: &'a [f32],
@@ -176,12 +176,12 @@ struct Candidate {
     by_meaning: Option<(usize, f32)>,
 }
 
-impl Found {
+impl TopHits {
     fn new(limit: usize) -> Self {
         Self {
             candidates: Vec::new(),
-            by_words: Best::new(limit, 0.0),
-            by_meaning: Best::new(limit, f32::NEG_INFINITY),
+            by_words: TopK::new(limit, 0.0),
+            by_meaning: TopK::new(limit, f32::NEG_INFINITY),
             full: Vec::new(),
         }
     }
@@ -191,13 +191,13 @@ impl Found {
     /// stride of scores at a time.
     fn take(&mut self, scores: &Scores<'_>) {
         let block = scores.block;
-        let by_words = |from: usize, best: &Best| {
+        let by_words = |from: usize, best: &TopK| {
             let from = block.documents(from).start;
             let threshold = scores.question.partial(best.threshold());
             let document = first_above(scores.lexical, from, threshold)?;
             Some(block.agent_of(document))
         };
-        let by_meaning = |from: usize, best: &Best| {
+        let by_meaning = |from: usize, best: &TopK| {
             let from = block.agent_rows(from).start;
             let row = first_above(scores.cosines, from, best.threshold())?;
             Some(block.agent_of(block.document_of(row)))

@@ -190,7 +190,7 @@ fn intents_stay_unknown_over_any_number_of_segments() {
     let record = intent(999);
     let mut framed = Vec::new();
     frame::encode_record(json(&record).as_bytes(), &mut framed);
-    first.push(&framed, Glance::of(&record));
+    first.push(&framed, RecordSummary::of(&record));
     store.commit(&mut first).unwrap();
     store.absorb(&mut first);
     for from in (0..40).step_by(4) {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use crate::chain;
 use crate::event::Spec;
 use crate::frame;
-use crate::record::Glance;
+use crate::record::RecordSummary;
 use crate::recovery::recover;
 use crate::replay::replay;
 use crate::simulation::SimDisk;
@@ -108,7 +108,7 @@ fn group(from: usize, to: usize) -> Group {
         let record = record(index);
         let mut framed = Vec::new();
         frame::encode_record(json(&record).as_bytes(), &mut framed);
-        group.push(&framed, Glance::of(&record));
+        group.push(&framed, RecordSummary::of(&record));
     }
     group
 }

@@ -7,19 +7,19 @@
 //! `weighed` (one question again, from its evidence), [`anew`] (from its words),
 //! `tally` (many, with their repetitions), [`report`].
 
-pub mod anew;
+mod from_evidence;
+pub mod overrides;
 pub mod report;
+pub mod reroute;
 pub mod rights;
 mod tally;
 #[cfg(test)]
 mod tests;
-pub mod tried;
-mod weighed;
 
-pub use anew::Anew;
+pub use overrides::Tried;
 pub use report::{Difference, Replay, Untold};
+pub use reroute::Anew;
 pub use rights::Rights;
-pub use tried::Tried;
 
 use crate::{Error, Step, Told};
 use kgents_history::{Secrets, Told as Line};
@@ -64,7 +64,7 @@ pub fn replay(
         match line {
             Line::Record(entry) => match entry.get::<KeptQuestion>() {
                 Some(Ok(question)) => {
-                    let outcome = weighed::decide(tried, &question)?;
+                    let outcome = from_evidence::decide(tried, &question)?;
                     tally.question(entry.at_ms, entry.id, &question, outcome);
                 }
                 Some(Err(_)) => tally.damaged(1),

@@ -13,7 +13,7 @@ const DIGITS: f64 = 10_000.0;
 
 /// A question that only its words can decide.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingQuestion {
     pub(super) who: String,
     pub(super) accept: f32,
     /// Who had its conversation.
@@ -44,7 +44,7 @@ impl Times {
 
 /// What became of a question; its repetitions went the same way.
 #[derive(Clone)]
-enum Fate {
+enum Outcome {
     Same,
     Elsewhere(Box<(Led, Led)>),
     Untold(Untold),
@@ -55,10 +55,10 @@ enum Fate {
 /// All counts.
 pub(super) struct Tally {
     span: Span,
-    fates: HashMap<Id, Fate>,
+    fates: HashMap<Id, Outcome>,
     /// Repetitions whose question has not come yet.
     early: HashMap<Id, Times>,
-    waiting: Vec<Asked>,
+    waiting: Vec<PendingQuestion>,
     same: u64,
     differences: BTreeMap<(Option<String>, Option<String>), Difference>,
     untold: BTreeMap<Untold, Times>,
@@ -94,7 +94,7 @@ impl Tally {
         let fate = match (outcome, &kept.text) {
             (Err(Untold::Words), Some(text)) => {
                 self.waiting.push(asked(kept, text.clone()));
-                Fate::Waits(self.waiting.len() - 1)
+                Outcome::Waits(self.waiting.len() - 1)
             }
             (outcome, _) => fate(&led(kept), outcome),
         };
@@ -140,20 +140,20 @@ impl Tally {
     }
 
     /// Those that only their words can decide.
-    pub(super) fn open(&mut self) -> Vec<Asked> {
+    pub(super) fn open(&mut self) -> Vec<PendingQuestion> {
         let mut waiting = std::mem::take(&mut self.waiting);
         waiting.retain(|asked| asked.times.count > 0);
         waiting
     }
 
     /// What became of one of them.
-    pub(super) fn told(&mut self, asked: &Asked, outcome: Result<Led, Untold>) {
+    pub(super) fn told(&mut self, asked: &PendingQuestion, outcome: Result<Led, Untold>) {
         self.count(&fate(&asked.led, outcome), &asked.times);
     }
 
     pub(super) fn report(mut self) -> Replay {
         for times in std::mem::take(&mut self.early).into_values() {
-            self.count(&Fate::Untold(Untold::Absent), &times);
+            self.count(&Outcome::Untold(Untold::Absent), &times);
         }
         let mut differences: Vec<Difference> = self.differences.into_values().collect();
         differences.sort_by_key(|one| std::cmp::Reverse(one.count));
@@ -185,22 +185,22 @@ impl Tally {
         (self.span.from_ms..=self.span.to_ms).contains(&at_ms)
     }
 
-    fn count(&mut self, fate: &Fate, times: &Times) {
+    fn count(&mut self, fate: &Outcome, times: &Times) {
         if times.count == 0 {
             return;
         }
         match fate {
-            Fate::Same => self.same += times.count,
-            Fate::Untold(why) => {
+            Outcome::Same => self.same += times.count,
+            Outcome::Untold(why) => {
                 let all = self.untold.entry(*why).or_default();
                 all.add(times.count, &times.event);
             }
-            Fate::Waits(place) => {
+            Outcome::Waits(place) => {
                 if let Some(asked) = self.waiting.get_mut(*place) {
                     asked.times.add(times.count, &times.event);
                 }
             }
-            Fate::Elsewhere(ways) => {
+            Outcome::Elsewhere(ways) => {
                 let (was, would_be) = &**ways;
                 let ways = (was.agent.clone(), would_be.agent.clone());
                 let one = self.differences.entry(ways).or_insert_with(|| Difference {
@@ -218,11 +218,11 @@ impl Tally {
     }
 }
 
-fn fate(was: &Led, outcome: Result<Led, Untold>) -> Fate {
+fn fate(was: &Led, outcome: Result<Led, Untold>) -> Outcome {
     match outcome {
-        Err(why) => Fate::Untold(why),
-        Ok(would_be) if would_be.agent == was.agent => Fate::Same,
-        Ok(would_be) => Fate::Elsewhere(Box::new((was.clone(), would_be))),
+        Err(why) => Outcome::Untold(why),
+        Ok(would_be) if would_be.agent == was.agent => Outcome::Same,
+        Ok(would_be) => Outcome::Elsewhere(Box::new((was.clone(), would_be))),
     }
 }
 
@@ -234,9 +234,9 @@ fn led(kept: &KeptQuestion) -> Led {
     }
 }
 
-fn asked(kept: &KeptQuestion, text: Sealed) -> Asked {
+fn asked(kept: &KeptQuestion, text: Sealed) -> PendingQuestion {
     let holder = kept.evidence.conversation.iter().flatten().next();
-    Asked {
+    PendingQuestion {
         who: kept.who.clone(),
         accept: kept.accept,
         holder: holder.map(|holder| holder.agent.clone()),

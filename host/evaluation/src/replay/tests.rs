@@ -161,7 +161,7 @@ fn names(names: &[&str]) -> BTreeSet<String> {
 
 #[track_caller]
 fn check(tried: Tried, kept: &KeptQuestion, expected: Result<Option<&str>, Untold>) {
-    let led = weighed::decide(&tried, kept).unwrap();
+    let led = from_evidence::decide(&tried, kept).unwrap();
     let agent = led.as_ref().map(|led| led.agent.as_deref());
     assert_eq!(agent.map_err(|untold| *untold), expected);
 }

@@ -7,13 +7,13 @@ const PARTS: usize = 36;
 
 /// A whole number of any length that occurs here, its least part first.
 #[derive(Clone, Copy)]
-struct Long {
+struct BigUint {
     parts: [u32; PARTS],
     /// Parts that may be other than zero.
     length: usize,
 }
 
-impl Long {
+impl BigUint {
     const fn new(number: u64) -> Self {
         let mut parts = [0; PARTS];
         parts[0] = number as u32;
@@ -128,8 +128,8 @@ pub fn shortest(number: f64) -> (Digits, i32) {
     let even = whole.is_multiple_of(2);
 
     // number = rest / unit; above / unit and below / unit are half the way to the next.
-    let (mut rest, mut unit) = (Long::new(whole), Long::new(1));
-    let (mut above, mut below) = (Long::new(1), Long::new(1));
+    let (mut rest, mut unit) = (BigUint::new(whole), BigUint::new(1));
+    let (mut above, mut below) = (BigUint::new(1), BigUint::new(1));
     let up = exponent.max(0) as u32;
     rest.double(up + 1 + u32::from(uneven));
     unit.double((-exponent).max(0) as u32 + 1 + u32::from(uneven));
@@ -158,7 +158,7 @@ pub fn shortest(number: f64) -> (Digits, i32) {
 }
 
 /// Whether the next number above is not below `unit`.
-fn reaches(rest: &Long, above: &Long, unit: &Long, even: bool) -> bool {
+fn reaches(rest: &BigUint, above: &BigUint, unit: &BigUint, even: bool) -> bool {
     let mut sum = *rest;
     sum.add(above);
     let order = sum.order(unit);
@@ -168,10 +168,10 @@ fn reaches(rest: &Long, above: &Long, unit: &Long, even: bool) -> bool {
 /// Digit by digit, until what is left is nearer to this number than to its neighbours.
 fn write(
     digits: &mut Digits,
-    mut rest: Long,
-    unit: &Long,
-    mut above: Long,
-    mut below: Long,
+    mut rest: BigUint,
+    unit: &BigUint,
+    mut above: BigUint,
+    mut below: BigUint,
     even: bool,
 ) {
     loop {

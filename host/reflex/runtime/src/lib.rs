@@ -2,14 +2,14 @@
 //! memory that is bounded and forgotten after each call.
 //!
 //! A rule becomes Rust that reads like itself: `now - memory.last` is
-//! `subtract(given.now, given.memory.timestamp("last")?)?`. This crate is compiled once
+//! `subtract(context.now, context.memory.timestamp("last")?)?`. This crate is compiled once
 //! per rustc on the machine that compiles reflexes, so it has no dependencies.
 //!
 //! In reading order:
 //! - `fault`: what an expression can come to instead of a value;
-//! - `room`: memory for one call, so that every value is `Copy`;
+//! - `arena`: memory for one call, so that every value is `Copy`;
 //! - `records`: the WIT package's records, laid out as the component model wants them;
-//! - `given`: what a rule sees, by what woke it;
+//! - `context`: what a rule sees, by what woke it;
 //! - `number`, `time`, `written` (times as texts), `text`, `show`, `decimal`: values, and
 //!   what can be done to them;
 //! - `logic`, `each`, `map`: `&&` and `||`, `filter` and its like, maps;
@@ -21,32 +21,34 @@
 #[cfg(test)]
 extern crate std;
 
-mod action;
-mod decimal;
 #[cfg(target_family = "wasm")]
-pub mod door;
-mod each;
+pub mod abi;
+mod action;
+mod arena;
+mod comprehension;
+mod context;
+mod decimal;
+mod display;
 mod fault;
-mod given;
 mod logic;
 mod map;
 mod matcher;
 mod number;
 mod records;
-mod room;
-mod show;
 #[cfg(test)]
 mod tests;
 mod text;
 mod time;
-mod written;
+mod time_parse;
 
 pub use action::{above_zero, finite, share, small, status};
-pub use each::{
+pub use arena::{Arena, ListBuilder, TextBuilder};
+pub use comprehension::{
     any, count, every, filter, index, map, one, try_any, try_count, try_every, try_one,
 };
+pub use context::{Call, HealthContext, Memory, RequestContext, ScheduleContext, SenseContext};
+pub use display::{Show, object, string};
 pub use fault::{At, Fault, Outcome};
-pub use given::{Asked, Call, Changed, Memory, Scheduled, Sensing};
 pub use logic::{and, or};
 pub use map::{Map, Pair};
 pub use matcher::{Automaton, matches};
@@ -55,12 +57,10 @@ pub use records::{
     Action, Allowance, Answer, Cause, Change, Count, Emission, Entry, Failure, Level, Limit, Line,
     Mark, Maybe, Message, Pheromone, Rate, Reaction, Request, Status, Stimulus, Value,
 };
-pub use room::{Gathering, Room, Writing};
-pub use show::{Show, object, string};
 pub use text::{
     bytes, concat, contains, hash, join, list, lower_ascii, replace, size, split, trim, upper_ascii,
 };
 pub use time::{
-    Calendar, Moment, Span, calendar, calendar_in, milliseconds, nanoseconds, seconds, utc,
+    Calendar, Span, Timestamp, calendar, calendar_in, milliseconds, nanoseconds, seconds, utc,
 };
-pub use written::{duration, timestamp};
+pub use time_parse::{duration, timestamp};

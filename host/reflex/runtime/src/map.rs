@@ -1,8 +1,8 @@
 //! Maps, as pairs behind one another: rules have small ones, and going through a few
 //! pairs is faster than a table.
 
+use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};
-use crate::room::Room;
 
 /// A key and its value.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -24,8 +24,8 @@ impl<'a, K: Copy + PartialEq, V: Copy> Map<'a, K, V> {
     ///
     /// # Errors
     /// When a key is there twice, or the memory is used up.
-    pub fn new<const N: usize>(room: &'a Room, pairs: [(K, V); N]) -> Outcome<Self> {
-        let mut all = room.list(N)?;
+    pub fn new<const N: usize>(arena: &'a Arena, pairs: [(K, V); N]) -> Outcome<Self> {
+        let mut all = arena.list(N)?;
         for (place, (key, value)) in pairs.iter().enumerate() {
             if pairs.iter().take(place).any(|(other, _)| other == key) {
                 return Err(Fault::Twice);

@@ -2,7 +2,7 @@
 //! (comparisons, and all that doubles do) is written with Rust's own operators.
 
 use crate::fault::{Fault, Outcome};
-use crate::time::{Moment, Span};
+use crate::time::{Span, Timestamp};
 
 /// What `+` takes.
 pub trait Plus<B = Self> {
@@ -181,7 +181,7 @@ impl Convert for &str {
     }
 }
 
-impl Convert for Moment {
+impl Convert for Timestamp {
     /// Seconds since the Unix epoch.
     fn int(self) -> Outcome<i64> {
         Ok(self.seconds)

@@ -7,7 +7,7 @@
 
 use crate::fault::{Fault, Outcome};
 use crate::map::Map;
-use crate::time::{Moment, Span};
+use crate::time::{Span, Timestamp};
 
 /// A reference to a slice, as the component model has it. Rust does not promise that
 /// its own are the same; this fails to compile where they are not.
@@ -64,7 +64,7 @@ pub enum Value<'a> {
     Uint(u64),
     Double(f64),
     String(&'a str),
-    Timestamp(Moment),
+    Timestamp(Timestamp),
     Duration(Span),
 }
 
@@ -91,7 +91,7 @@ pub struct Pheromone<'a> {
     /// 0.0 to 1.0.
     pub intensity: f64,
     /// When.
-    pub emitted_at: Moment,
+    pub emitted_at: Timestamp,
 }
 
 /// A request on its way through the mesh.
@@ -162,7 +162,7 @@ pub enum Cause<'a> {
 #[repr(C)]
 #[expect(missing_docs, reason = "documented in reflex.wit")]
 pub struct Stimulus<'a> {
-    pub now: Moment,
+    pub now: Timestamp,
     pub group: Maybe<&'a str>,
     pub cause: Cause<'a>,
 }

@@ -9,12 +9,12 @@ use std::vec::Vec;
 
 use crate::*;
 
-fn room(bytes: usize) -> Room {
-    Room::new(Box::leak(vec![0; bytes].into_boxed_slice()))
+fn arena(bytes: usize) -> Arena {
+    Arena::new(Box::leak(vec![0; bytes].into_boxed_slice()))
 }
 
 fn shown(value: impl Show) -> String {
-    string(&room(400), &[&value]).unwrap().to_string()
+    string(&arena(400), &[&value]).unwrap().to_string()
 }
 
 #[test]
@@ -89,16 +89,16 @@ fn values_as_text() {
 
 #[test]
 fn a_payload_is_json_whatever_is_in_it() {
-    let room = room(400);
+    let arena = arena(400);
     let text = "a \"quote\", a \\, a\nline, \u{1} and ☃";
     let object = object(
-        &room,
+        &arena,
         &[
             ("text", &text),
             ("n", &f64::INFINITY),
             (
                 "at",
-                &Moment {
+                &Timestamp {
                     seconds: 0,
                     nanoseconds: 0,
                 },
@@ -110,12 +110,12 @@ fn a_payload_is_json_whatever_is_in_it() {
         "{\"text\":\"a \\\"quote\\\", a \\\\, a\\nline, \\u0001 and ☃\",\
          \"n\":\"Infinity\",\"at\":\"1970-01-01T00:00:00Z\"}"
     );
-    assert_eq!(crate::object(&room, &[]).unwrap(), "{}");
+    assert_eq!(crate::object(&arena, &[]).unwrap(), "{}");
 }
 
 #[test]
 fn every_day_of_ten_thousand_years_is_on_the_calendar() {
-    let mut day = Moment {
+    let mut day = Timestamp {
         seconds: -62_135_596_800,
         nanoseconds: 0,
     };
@@ -187,7 +187,7 @@ fn times_are_read_as_they_are_written() {
         assert_eq!(duration(text), expected, "{text}");
     }
     let at = |seconds, nanoseconds| {
-        Ok(Moment {
+        Ok(Timestamp {
             seconds,
             nanoseconds,
         })
@@ -217,7 +217,7 @@ fn times_add_up_to_the_edge_of_their_range() {
     assert_eq!(subtract(first, nanoseconds(1)), Err(Fault::Range));
     assert_eq!(subtract(last, first), Err(Fault::Range));
     for span in [0, 1, -1, 999_999_999, i64::MAX, i64::MIN] {
-        let zero = Moment {
+        let zero = Timestamp {
             seconds: 0,
             nanoseconds: 7,
         };
@@ -273,39 +273,39 @@ fn what_decides_absorbs_the_fault_beside_it() {
 
 #[test]
 fn texts_are_cut_and_joined() {
-    let room = room(4_000);
+    let arena = arena(4_000);
     for (text, by) in [("a,b,,c", ","), ("ñañ", "ñ"), ("", ","), ("abc", "abc")] {
         let expected: Vec<_> = text.split(by).collect();
-        assert_eq!(split(&room, text, by), Ok(&expected[..]));
-        assert_eq!(join(&room, &expected, by), Ok(text));
-        assert_eq!(replace(&room, text, by, "-"), Ok(&*text.replace(by, "-")));
+        assert_eq!(split(&arena, text, by), Ok(&expected[..]));
+        assert_eq!(join(&arena, &expected, by), Ok(text));
+        assert_eq!(replace(&arena, text, by, "-"), Ok(&*text.replace(by, "-")));
     }
-    assert_eq!(split(&room, "ñaß", ""), Ok(&["ñ", "a", "ß"][..]));
-    assert_eq!(split(&room, "", ""), Ok(&[][..]));
-    assert_eq!(replace(&room, "ñaß", "", "-"), Ok("-ñ-a-ß-"));
-    assert_eq!(upper_ascii(&room, "tacoCαt"), Ok("TACOCαT"));
+    assert_eq!(split(&arena, "ñaß", ""), Ok(&["ñ", "a", "ß"][..]));
+    assert_eq!(split(&arena, "", ""), Ok(&[][..]));
+    assert_eq!(replace(&arena, "ñaß", "", "-"), Ok("-ñ-a-ß-"));
+    assert_eq!(upper_ascii(&arena, "tacoCαt"), Ok("TACOCαT"));
     assert_eq!(size("fiance\u{301}"), 7);
 }
 
 #[test]
 fn used_up_memory_is_a_fault_and_what_was_written_stays() {
-    let room = room(16);
-    let kept = room.keep([1_u8, 2, 3]).unwrap();
+    let arena = arena(16);
+    let kept = arena.keep([1_u8, 2, 3]).unwrap();
     assert_eq!(
-        string(&room, &[&"more than there is room for"]),
+        string(&arena, &[&"more than there is room for"]),
         Err(Fault::Memory)
     );
-    assert_eq!(room.keep([0_u64; 2]), Err(Fault::Memory));
+    assert_eq!(arena.keep([0_u64; 2]), Err(Fault::Memory));
     assert_eq!(kept, [1, 2, 3]);
     // A list gives back what it did not need.
-    assert_eq!(filter(&room, kept, |byte| Ok(byte > 2)), Ok(&[3][..]));
-    assert_eq!(string(&room, &[&"12 bytes fit"]), Ok("12 bytes fit"));
+    assert_eq!(filter(&arena, kept, |byte| Ok(byte > 2)), Ok(&[3][..]));
+    assert_eq!(string(&arena, &[&"12 bytes fit"]), Ok("12 bytes fit"));
 }
 
 #[test]
 fn two_texts_can_be_written_at_once() {
-    let room = room(64);
-    let (mut a, mut b) = (room.text(), room.text());
+    let arena = arena(64);
+    let (mut a, mut b) = (arena.text(), arena.text());
     for word in ["one ", "two ", "three"] {
         a.add(word).unwrap();
         b.add(word).unwrap();
@@ -315,13 +315,13 @@ fn two_texts_can_be_written_at_once() {
 
 #[test]
 fn memory_changes_only_where_something_is_new() {
-    let room = room(4_000);
+    let arena = arena(4_000);
     let entry = |name, value| Entry {
         name,
         value: Value::Int(value),
     };
     let old = [entry("a", 1), entry("b", 2)];
-    let with = |news: &[_]| Memory(&old).with(&room, news).unwrap();
+    let with = |news: &[_]| Memory(&old).with(&arena, news).unwrap();
     assert_eq!(with(&[]), Maybe::None);
     assert_eq!(with(&[entry("a", 1)]), Maybe::None);
     assert_eq!(with(&[entry("a", 5), entry("a", 1)]), Maybe::None);
@@ -334,12 +334,12 @@ fn memory_changes_only_where_something_is_new() {
 
 #[test]
 fn maps_are_equal_whatever_their_order() {
-    let room = room(4_000);
-    let map = |pairs| Map::new(&room, pairs).unwrap();
+    let arena = arena(4_000);
+    let map = |pairs| Map::new(&arena, pairs).unwrap();
     let one = map([("a", 1), ("b", 2)]);
     assert_eq!(one, map([("b", 2), ("a", 1)]));
     assert_ne!(one, map([("b", 2), ("c", 1)]));
     assert_eq!((one.get("b"), one.get("c")), (Ok(2), Err(Fault::Key)));
-    let twice = Map::new(&room, [("a", 1), ("a", 2)]);
+    let twice = Map::new(&arena, [("a", 1), ("a", 2)]);
     assert_eq!(twice.unwrap_err(), Fault::Twice);
 }

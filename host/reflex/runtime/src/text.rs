@@ -1,8 +1,8 @@
 //! Texts and bytes. Texts are counted in Unicode code points.
 
+use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};
 use crate::map::Map;
-use crate::room::Room;
 
 /// What has a size.
 pub trait Measure {
@@ -40,26 +40,26 @@ pub const fn list<T>(items: &[T]) -> &[T] {
 }
 
 /// What can be put behind another of its kind.
-pub trait Chain<'a>: Copy {
+pub trait Concat<'a>: Copy {
     /// `self + other`
     ///
     /// # Errors
     /// When the memory is used up.
-    fn chain(self, room: &'a Room, other: Self) -> Outcome<Self>;
+    fn chain(self, arena: &'a Arena, other: Self) -> Outcome<Self>;
 }
 
-impl<'a> Chain<'a> for &'a str {
-    fn chain(self, room: &'a Room, other: Self) -> Outcome<Self> {
-        let mut text = room.text();
+impl<'a> Concat<'a> for &'a str {
+    fn chain(self, arena: &'a Arena, other: Self) -> Outcome<Self> {
+        let mut text = arena.text();
         text.add(self)?;
         text.add(other)?;
         Ok(text.done())
     }
 }
 
-impl<'a, T: Copy> Chain<'a> for &'a [T] {
-    fn chain(self, room: &'a Room, other: Self) -> Outcome<Self> {
-        let mut list = room.list(self.len() + other.len())?;
+impl<'a, T: Copy> Concat<'a> for &'a [T] {
+    fn chain(self, arena: &'a Arena, other: Self) -> Outcome<Self> {
+        let mut list = arena.list(self.len() + other.len())?;
         for item in self.iter().chain(other) {
             list.add(*item)?;
         }
@@ -71,8 +71,8 @@ impl<'a, T: Copy> Chain<'a> for &'a [T] {
 ///
 /// # Errors
 /// When the memory is used up.
-pub fn concat<'a, T: Chain<'a>>(room: &'a Room, a: T, b: T) -> Outcome<T> {
-    a.chain(room, b)
+pub fn concat<'a, T: Concat<'a>>(arena: &'a Arena, a: T, b: T) -> Outcome<T> {
+    a.chain(arena, b)
 }
 
 /// `text.contains(part)`
@@ -84,20 +84,20 @@ pub fn contains(text: &str, part: &str) -> bool {
 ///
 /// # Errors
 /// When the memory is used up.
-pub fn lower_ascii<'a>(room: &'a Room, text: &str) -> Outcome<&'a str> {
-    each_ascii(room, text, |byte| byte.to_ascii_lowercase())
+pub fn lower_ascii<'a>(arena: &'a Arena, text: &str) -> Outcome<&'a str> {
+    each_ascii(arena, text, |byte| byte.to_ascii_lowercase())
 }
 
 /// `text.upperAscii()`
 ///
 /// # Errors
 /// When the memory is used up.
-pub fn upper_ascii<'a>(room: &'a Room, text: &str) -> Outcome<&'a str> {
-    each_ascii(room, text, |byte| byte.to_ascii_uppercase())
+pub fn upper_ascii<'a>(arena: &'a Arena, text: &str) -> Outcome<&'a str> {
+    each_ascii(arena, text, |byte| byte.to_ascii_uppercase())
 }
 
-fn each_ascii<'a>(room: &'a Room, text: &str, change: fn(&u8) -> u8) -> Outcome<&'a str> {
-    let mut bytes = room.list(text.len())?;
+fn each_ascii<'a>(arena: &'a Arena, text: &str, change: fn(&u8) -> u8) -> Outcome<&'a str> {
+    let mut bytes = arena.list(text.len())?;
     for byte in text.as_bytes() {
         bytes.add(change(byte))?;
     }
@@ -114,19 +114,19 @@ pub fn trim(text: &str) -> &str {
 ///
 /// # Errors
 /// When the memory is used up.
-pub fn replace<'a>(room: &'a Room, text: &str, old: &str, new: &str) -> Outcome<&'a str> {
-    joined(room, text.split(old), new)
+pub fn replace<'a>(arena: &'a Arena, text: &str, old: &str, new: &str) -> Outcome<&'a str> {
+    joined(arena, text.split(old), new)
 }
 
 /// `text.split(by)`; by nothing: its code points.
 ///
 /// # Errors
 /// When the memory is used up.
-pub fn split<'a>(room: &'a Room, text: &'a str, by: &str) -> Outcome<&'a [&'a str]> {
+pub fn split<'a>(arena: &'a Arena, text: &'a str, by: &str) -> Outcome<&'a [&'a str]> {
     // The empty text is found before the first code point and behind the last one, too.
     let ends = usize::from(by.is_empty());
     let pieces = text.split(by).count() - 2 * ends;
-    let mut list = room.list(pieces)?;
+    let mut list = arena.list(pieces)?;
     for piece in text.split(by).skip(ends).take(pieces) {
         list.add(piece)?;
     }
@@ -137,16 +137,16 @@ pub fn split<'a>(room: &'a Room, text: &'a str, by: &str) -> Outcome<&'a [&'a st
 ///
 /// # Errors
 /// When the memory is used up.
-pub fn join<'a>(room: &'a Room, list: &[&str], between: &str) -> Outcome<&'a str> {
-    joined(room, list.iter().copied(), between)
+pub fn join<'a>(arena: &'a Arena, list: &[&str], between: &str) -> Outcome<&'a str> {
+    joined(arena, list.iter().copied(), between)
 }
 
 fn joined<'a, 't>(
-    room: &'a Room,
+    arena: &'a Arena,
     pieces: impl Iterator<Item = &'t str>,
     between: &str,
 ) -> Outcome<&'a str> {
-    let mut joined = room.text();
+    let mut joined = arena.text();
     for (place, piece) in pieces.enumerate() {
         if place > 0 {
             joined.add(between)?;

@@ -12,7 +12,7 @@ const LAST: i64 = 253_402_300_799;
 /// A point in time: CEL's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C)]
-pub struct Moment {
+pub struct Timestamp {
     /// Since the Unix epoch; below zero before it.
     pub seconds: i64,
     /// 0 to 999,999,999, always counted forwards.
@@ -64,7 +64,7 @@ impl Span {
     }
 }
 
-impl Moment {
+impl Timestamp {
     /// This second and so many nanoseconds, which may be more than one second or below
     /// zero; none out of range.
     pub(crate) fn new(seconds: i64, nanoseconds: i64) -> Option<Self> {
@@ -76,7 +76,7 @@ impl Moment {
     }
 }
 
-impl Plus<Span> for Moment {
+impl Plus<Span> for Timestamp {
     type Sum = Self;
     fn plus(self, span: Span) -> Option<Self> {
         let rest = i64::from(self.nanoseconds) + span.0 % SECOND;
@@ -84,14 +84,14 @@ impl Plus<Span> for Moment {
     }
 }
 
-impl Plus<Moment> for Span {
-    type Sum = Moment;
-    fn plus(self, moment: Moment) -> Option<Moment> {
+impl Plus<Timestamp> for Span {
+    type Sum = Timestamp;
+    fn plus(self, moment: Timestamp) -> Option<Timestamp> {
         moment.plus(self)
     }
 }
 
-impl Minus<Span> for Moment {
+impl Minus<Span> for Timestamp {
     type Difference = Self;
     fn minus(self, span: Span) -> Option<Self> {
         let rest = i64::from(self.nanoseconds) - span.0 % SECOND;
@@ -99,7 +99,7 @@ impl Minus<Span> for Moment {
     }
 }
 
-impl Minus for Moment {
+impl Minus for Timestamp {
     type Difference = Span;
     fn minus(self, other: Self) -> Option<Span> {
         // Both within 64 bits: moments are within 10,000 years.
@@ -159,7 +159,7 @@ pub struct Calendar {
 /// A moment on the calendar and the clock of a zone, by its seconds east of Greenwich.
 /// Source: the proleptic Gregorian calendar, counted in years that begin in March, so
 /// that a leap day is the last.
-pub const fn calendar(moment: Moment, zone: i64) -> Calendar {
+pub const fn calendar(moment: Timestamp, zone: i64) -> Calendar {
     let seconds = moment.seconds.saturating_add(zone);
     let (days, time) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
     // Since 0000-03-01, in rounds of 400 years.
@@ -191,7 +191,7 @@ pub const fn calendar(moment: Moment, zone: i64) -> Calendar {
 
 /// The same in a zone whose offset changes. Each 12 bytes of `table` are the second from which
 /// an offset applies (`i64`) and that offset (`i32`), little-endian and in order of time.
-pub fn calendar_in(moment: Moment, table: &[u8]) -> Calendar {
+pub fn calendar_in(moment: Timestamp, table: &[u8]) -> Calendar {
     let (rows, _) = table.as_chunks::<12>();
     let has_begun =
         |[from @ .., _, _, _, _]: &[u8; 12]| i64::from_le_bytes(*from) <= moment.seconds;
@@ -216,10 +216,10 @@ const fn days_before(year: i64, month: i64, date: i64) -> i64 {
 }
 
 /// A moment by its date and time in UTC; month 1 to 12.
-pub const fn utc(date: [i64; 3], time: [i64; 3], nanoseconds: u32) -> Moment {
+pub const fn utc(date: [i64; 3], time: [i64; 3], nanoseconds: u32) -> Timestamp {
     let [year, month, day] = date;
     let [hour, minute, second] = time;
-    Moment {
+    Timestamp {
         seconds: days_before(year, month, day) * DAY + hour * 3_600 + minute * 60 + second,
         nanoseconds,
     }

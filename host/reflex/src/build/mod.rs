@@ -5,8 +5,8 @@
 //! here the two steps.
 
 mod cache;
-mod confined;
 mod error;
+mod sandbox;
 #[cfg(test)]
 mod tests;
 mod toolchain;
@@ -26,29 +26,35 @@ pub use error::Error;
 use crate::emit;
 use crate::program::Program;
 use cache::{Cache, Key};
-use confined::End;
 use error::at;
+use sandbox::Exit;
 use toolchain::Toolchain;
 
 /// The runtime's sources, by the names they have beside each other.
 const RUNTIME: &[(&str, &str)] = &[
+    ("abi.rs", include_str!("../../runtime/src/abi.rs")),
     ("action.rs", include_str!("../../runtime/src/action.rs")),
+    ("arena.rs", include_str!("../../runtime/src/arena.rs")),
+    (
+        "comprehension.rs",
+        include_str!("../../runtime/src/comprehension.rs"),
+    ),
+    ("context.rs", include_str!("../../runtime/src/context.rs")),
     ("decimal.rs", include_str!("../../runtime/src/decimal.rs")),
-    ("door.rs", include_str!("../../runtime/src/door.rs")),
-    ("each.rs", include_str!("../../runtime/src/each.rs")),
+    ("display.rs", include_str!("../../runtime/src/display.rs")),
     ("fault.rs", include_str!("../../runtime/src/fault.rs")),
-    ("given.rs", include_str!("../../runtime/src/given.rs")),
     ("lib.rs", include_str!("../../runtime/src/lib.rs")),
     ("logic.rs", include_str!("../../runtime/src/logic.rs")),
     ("map.rs", include_str!("../../runtime/src/map.rs")),
     ("matcher.rs", include_str!("../../runtime/src/matcher.rs")),
     ("number.rs", include_str!("../../runtime/src/number.rs")),
     ("records.rs", include_str!("../../runtime/src/records.rs")),
-    ("room.rs", include_str!("../../runtime/src/room.rs")),
-    ("show.rs", include_str!("../../runtime/src/show.rs")),
     ("text.rs", include_str!("../../runtime/src/text.rs")),
     ("time.rs", include_str!("../../runtime/src/time.rs")),
-    ("written.rs", include_str!("../../runtime/src/written.rs")),
+    (
+        "time_parse.rs",
+        include_str!("../../runtime/src/time_parse.rs"),
+    ),
 ];
 
 /// How both crates are compiled. Measured: `s` is the smallest and the fastest to
@@ -205,17 +211,17 @@ impl Builder {
         }
         command.args(["lib.rs", "-o", made]);
         let rustc = PathBuf::from(command.get_program());
-        let end = confined::run(command, folder, readable).map_err(at(&rustc))?;
+        let end = sandbox::run(command, folder, readable).map_err(at(&rustc))?;
         match end {
             None => Err(Error::Slow {
-                seconds: confined::LIMIT.as_secs(),
+                seconds: sandbox::LIMIT.as_secs(),
             }),
             // A signal ended it: it used more than it may, or than there is.
             Some(end) if end.status.code().is_none() => Err(Error::Stopped {
                 status: end.status.to_string(),
                 is_at_bounds: end.is_at_bounds(),
             }),
-            Some(End { status, said }) if !status.success() => {
+            Some(Exit { status, said }) if !status.success() => {
                 Err(self.refused(name, sources, format!("{said}{status}")))
             }
             Some(_) => {

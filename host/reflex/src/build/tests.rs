@@ -6,7 +6,7 @@ use std::path::Path;
 use kgents_engine::reflexes::{Reflex, ReflexConfig, ReflexEngine};
 
 use super::*;
-use crate::examples::prove;
+use crate::examples::run;
 use crate::semantics::folder;
 
 /// Compiles a specification, whose examples must hold.

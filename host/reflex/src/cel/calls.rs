@@ -5,13 +5,13 @@ use std::ops::Range;
 use kgents_engine::reflexes::offset;
 
 use super::Problem;
+use super::ast::{Kind as Node, Name, Tree};
 use super::check::Checker;
 use super::functions::{self, ALONE, METHODS};
-use super::tree::{Kind as Node, Name, Tree};
 use super::types::{a, instead, moment, of_literal, settle, span, unknown};
 use super::{impossible, pattern, zone};
+use crate::diagnostic::AN_AGENT;
 use crate::formats;
-use crate::mistake::AN_AGENT;
 use crate::program::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Type};
 
 /// Macros over lists, by the names they go by.

@@ -3,9 +3,9 @@
 //! is not.
 
 use super::Problem;
+use super::ast::{Kind as Node, Name, Tree};
 use super::functions::METHODS;
 use super::scope::{self, Scope};
-use super::tree::{Kind as Node, Name, Tree};
 use super::types::{a, adopt, fits, instead, of_literal, unknown};
 use crate::program::{Expr, Function, Kind, Literal, Type};
 

@@ -2,7 +2,7 @@
 //! table for all. Source: "List of Standard Definitions" of the CEL language
 //! definition, and of its strings extension what is named below.
 
-use crate::mistake::NO_MODEL;
+use crate::diagnostic::NO_MODEL;
 use crate::program::{Function, Type};
 
 /// Functions that are called on a value: `text.contains("x")`.

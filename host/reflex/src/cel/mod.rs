@@ -6,19 +6,19 @@
 //! [`functions`] and [`types`]), [`value`] (the values of actions, with `${…}` in them), [`pattern`]
 //! (regular expressions to tables, by way of a `dialect`; states that are alike `merge`).
 
+pub mod ast;
 mod calls;
 pub mod check;
 mod cursor;
-mod dialect;
 pub mod functions;
 mod impossible;
-mod merge;
+mod minimize;
 pub mod parse;
 pub mod pattern;
-pub mod quoted;
+mod re2;
 pub mod scope;
+pub mod string_literal;
 pub mod token;
-pub mod tree;
 pub mod types;
 pub mod value;
 mod zone;

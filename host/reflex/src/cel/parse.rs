@@ -5,9 +5,9 @@
 use std::ops::Range;
 
 use super::Problem;
+use super::ast::{Kind, Name, Tree};
 use super::cursor::Cursor;
 use super::token::{Kind as Token, tokens};
-use super::tree::{Kind, Name, Tree};
 use crate::program::{Function, Literal};
 
 /// Levels of an expression. CEL asks for 32; whoever reads more is lost, and so may

@@ -10,8 +10,8 @@ use regex_automata::nfa::thompson;
 use regex_automata::util::primitives::StateID;
 use regex_automata::util::syntax;
 
-use super::dialect::as_rust;
-use super::merge::merged;
+use super::minimize::merged;
+use super::re2::as_rust;
 use crate::program::Automaton;
 
 /// Longest pattern, in bytes.

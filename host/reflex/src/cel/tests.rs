@@ -9,7 +9,7 @@ use super::Problem;
 use super::check::Checker;
 use super::parse::parse;
 use super::scope::Scope;
-use super::value::{Want, value};
+use super::value::{ExpectedType, value};
 use crate::program::{Expr, Type};
 
 /// Runs `read` where a rule senses, groups, and remembers one thing of each type.
@@ -305,7 +305,7 @@ fn ten_thousand_terms_are_no_deeper_than_they_must_be() {
 
 #[test]
 fn values_are_text_in_which_cel_may_stand() {
-    use Want::{Exactly, Scalar, Text};
+    use ExpectedType::{Exactly, Scalar, Text};
     for (text, want, expected) in [
         ("${group}", Exactly(Type::String), "string"),
         ("${1 + 1}", Scalar, "int"),
@@ -380,6 +380,6 @@ proptest! {
                 }
             }
         }
-        let _ = with(|checker| value(&format!("${{{text}}} $"), &Want::Text, checker));
+        let _ = with(|checker| value(&format!("${{{text}}} $"), &ExpectedType::Text, checker));
     }
 }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use super::Problem;
-use super::quoted;
+use super::string_literal;
 
 /// A token and the bytes it stands on.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,7 +43,7 @@ const MARKS: [&str; 24] = [
 ];
 
 /// What people write out of habit, and what CEL writes.
-const HABITS: [(char, &str); 9] = [
+const CHARACTER_HINTS: [(char, &str); 9] = [
     ('=', "`==` compares"),
     ('&', "`&&` is \"and\""),
     ('|', "`||` is \"or\""),
@@ -109,7 +109,7 @@ fn past_space(text: &str, mut place: usize) -> Result<usize, Problem> {
 
 /// The token at `place`, where `rest` begins, and its end.
 fn token(text: &str, place: usize, rest: &str) -> Result<(Kind, usize), Problem> {
-    if let Some(read) = quoted::read(text, place) {
+    if let Some(read) = string_literal::read(text, place) {
         return read;
     }
     let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
@@ -133,7 +133,9 @@ fn token(text: &str, place: usize, rest: &str) -> Result<(Kind, usize), Problem>
         place..place + first.len_utf8(),
         format!("`{}` means nothing here", first.escape_debug()),
     );
-    let habit = HABITS.into_iter().find(|(habit, _)| *habit == first);
+    let habit = CHARACTER_HINTS
+        .into_iter()
+        .find(|(habit, _)| *habit == first);
     Err(match habit {
         Some((_, hint)) => problem.hint(hint),
         None => problem,

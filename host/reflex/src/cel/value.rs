@@ -2,16 +2,16 @@
 //! in longer text it is `string(e)`, and `$${` is a literal `${`.
 
 use super::Problem;
+use super::ast::Tree;
 use super::check::Checker;
 use super::functions;
 use super::parse::parse;
-use super::tree::Tree;
 use super::types::{moment, of_literal, span};
 use crate::program::{Expr, Function, Kind, Literal, Type};
 
 /// What a value has to be.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Want {
+pub enum ExpectedType {
     /// Of this type; text as written is read as one.
     Exactly(Type),
     /// Text for people: whatever is no text is written as one.
@@ -29,7 +29,7 @@ enum Piece {
 
 /// The expression that a text stands for; without one something is in
 /// [`Checker::found`].
-pub fn value(text: &str, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
+pub fn value(text: &str, want: &ExpectedType, checker: &mut Checker<'_>) -> Option<Expr> {
     let mut pieces = match pieces(text) {
         Ok(pieces) => pieces,
         Err(problem) => {
@@ -86,8 +86,8 @@ fn pieces(text: &str) -> Result<Vec<Piece>, Problem> {
 }
 
 /// `"${e}"`
-fn whole(tree: &Tree, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
-    if let Want::Exactly(of) = want {
+fn whole(tree: &Tree, want: &ExpectedType, checker: &mut Checker<'_>) -> Option<Expr> {
+    if let ExpectedType::Exactly(of) = want {
         return checker.typed(tree, of);
     }
     let expr = checker.expr(tree)?;
@@ -95,7 +95,7 @@ fn whole(tree: &Tree, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
         checker.found.push(no_text(tree, &expr));
         return None;
     }
-    Some(if *want == Want::Text {
+    Some(if *want == ExpectedType::Text {
         text_of(expr)
     } else {
         expr
@@ -116,12 +116,19 @@ fn text_of(expr: Expr) -> Expr {
 }
 
 /// Text without CEL.
-fn as_written(text: &str, written: String, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
+fn as_written(
+    text: &str,
+    written: String,
+    want: &ExpectedType,
+    checker: &mut Checker<'_>,
+) -> Option<Expr> {
     let literal = match want {
-        Want::Text | Want::Scalar | Want::Exactly(Type::String) => Ok(Literal::String(written)),
-        Want::Exactly(Type::Duration) => span(&written),
-        Want::Exactly(Type::Timestamp) => moment(&written),
-        Want::Exactly(of) => Err(format!(
+        ExpectedType::Text | ExpectedType::Scalar | ExpectedType::Exactly(Type::String) => {
+            Ok(Literal::String(written))
+        }
+        ExpectedType::Exactly(Type::Duration) => span(&written),
+        ExpectedType::Exactly(Type::Timestamp) => moment(&written),
+        ExpectedType::Exactly(of) => Err(format!(
             "this is text, and a value of type {of} is wanted; for CEL write \"${{…}}\""
         )),
     };
@@ -135,7 +142,12 @@ fn as_written(text: &str, written: String, want: &Want, checker: &mut Checker<'_
 }
 
 /// Text with CEL in it.
-fn joined(text: &str, pieces: &[Piece], want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
+fn joined(
+    text: &str,
+    pieces: &[Piece],
+    want: &ExpectedType,
+    checker: &mut Checker<'_>,
+) -> Option<Expr> {
     let parts = pieces.iter().map(|piece| match piece {
         Piece::Text(text) => Some(of_literal(Literal::String(text.clone()))),
         Piece::Code(tree) => {
@@ -151,11 +163,11 @@ fn joined(text: &str, pieces: &[Piece], want: &Want, checker: &mut Checker<'_>) 
     let parts = parts.into_iter().collect::<Option<_>>()?;
     let joined = Expr::new(Kind::Join(parts), Type::String);
     match want {
-        Want::Exactly(of @ (Type::Duration | Type::Timestamp)) => {
+        ExpectedType::Exactly(of @ (Type::Duration | Type::Timestamp)) => {
             let kind = Kind::Call(Function::Convert, vec![joined]);
             Some(Expr::new(kind, of.clone()))
         }
-        Want::Exactly(of) if *of != Type::String => {
+        ExpectedType::Exactly(of) if *of != Type::String => {
             let message = format!("this is text, and a value of type {of} is wanted");
             let problem = Problem::new(0..text.len(), message);
             checker

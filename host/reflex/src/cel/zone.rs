@@ -37,7 +37,7 @@ mod tests {
             seconds in 0..TABLE_END_SECONDS,
         ) {
             let expected = Timestamp::from_second(seconds).unwrap().in_tz(name).unwrap();
-            let moment = runtime::Moment { seconds, nanoseconds: 0 };
+            let moment = runtime::Timestamp { seconds, nanoseconds: 0 };
             let found = runtime::calendar_in(moment, &offsets(name).unwrap());
             prop_assert_eq!((found.hour, found.minute), (expected.hour().into(), expected.minute().into()));
         }

@@ -37,19 +37,19 @@ impl Actions {
 
 /// What a value must be, beyond its type.
 #[derive(Clone, Copy)]
-enum Must {
+enum Constraint {
     /// Nothing more.
-    Be,
+    Any,
     /// Between 0.0 and 1.0.
     Share,
     /// Neither infinite nor `NaN`.
     Finite,
     /// Above zero.
-    Last,
+    Positive,
     /// 32 bits.
-    Small,
+    FitsU32,
     /// The name of an agent's state.
-    State,
+    HealthStatus,
 }
 
 /// Writes one step.
@@ -63,17 +63,17 @@ impl At<'_, '_> {
         match action {
             Action::Emit { .. } => self.emission(action),
             Action::Call { agent, text } => {
-                let agent = self.value("call.agent", agent, Must::Be);
-                let text = self.value("call.text", text, Must::Be);
+                let agent = self.value("call.agent", agent, Constraint::Any);
+                let text = self.value("call.text", text, Constraint::Any);
                 quote!(Action::Call(Message { agent: #agent, text: #text }))
             }
             Action::Route { agent } => {
-                let agent = self.value("route.agent", agent, Must::Be);
+                let agent = self.value("route.agent", agent, Constraint::Any);
                 quote!(Action::Route(#agent))
             }
             Action::Allow => quote!(Action::Allow),
             Action::Deny { reason } => {
-                let reason = self.value("deny.reason", reason, Must::Be);
+                let reason = self.value("deny.reason", reason, Constraint::Any);
                 quote!(Action::Deny(#reason))
             }
             Action::Limit { .. } => self.limit(action),
@@ -83,10 +83,10 @@ impl At<'_, '_> {
                 lasts,
                 reason,
             } => {
-                let agent = self.value("mark.agent", agent, Must::Be);
-                let status = self.value("mark.status", status, Must::State);
-                let lasts = self.value("mark.for", lasts, Must::Last);
-                let reason = self.value("mark.reason", reason, Must::Be);
+                let agent = self.value("mark.agent", agent, Constraint::Any);
+                let status = self.value("mark.status", status, Constraint::HealthStatus);
+                let lasts = self.value("mark.for", lasts, Constraint::Positive);
+                let reason = self.value("mark.reason", reason, Constraint::Any);
                 quote! {
                     Action::Mark(Mark {
                         agent: #agent,
@@ -97,7 +97,7 @@ impl At<'_, '_> {
                 }
             }
             Action::Log { level, text } => {
-                let text = self.value("log.text", text, Must::Be);
+                let text = self.value("log.text", text, Constraint::Any);
                 let level = match level {
                     Level::Debug => quote!(Debug),
                     Level::Info => quote!(Info),
@@ -107,7 +107,7 @@ impl At<'_, '_> {
                 quote!(Action::Log(Line { level: Level::#level, text: #text }))
             }
             Action::Count { name, by } => {
-                let by = self.value("count.by", by, Must::Be);
+                let by = self.value("count.by", by, Constraint::Any);
                 quote!(Action::Count(Count { name: #name, by: #by }))
             }
             // Not an action for the host: it is part of the answer.
@@ -128,11 +128,11 @@ impl At<'_, '_> {
         else {
             return quote!();
         };
-        let kind = self.value("emit.type", kind, Must::Be);
-        let target = self.maybe("emit.target", target.as_ref(), Must::Be);
-        let intensity = self.maybe("emit.intensity", intensity.as_ref(), Must::Share);
-        let half_life = self.maybe("emit.half_life", half_life.as_ref(), Must::Last);
-        let ttl = self.maybe("emit.ttl", ttl.as_ref(), Must::Last);
+        let kind = self.value("emit.type", kind, Constraint::Any);
+        let target = self.maybe("emit.target", target.as_ref(), Constraint::Any);
+        let intensity = self.maybe("emit.intensity", intensity.as_ref(), Constraint::Share);
+        let half_life = self.maybe("emit.half_life", half_life.as_ref(), Constraint::Positive);
+        let ttl = self.maybe("emit.ttl", ttl.as_ref(), Constraint::Positive);
         let payload = self.payload(payload);
         quote! {
             Action::Emit(Emission {
@@ -157,10 +157,10 @@ impl At<'_, '_> {
         else {
             return quote!();
         };
-        let agent = self.maybe("limit.agent", agent.as_ref(), Must::Be);
-        let caller = self.maybe("limit.caller", caller.as_ref(), Must::Be);
+        let agent = self.maybe("limit.agent", agent.as_ref(), Constraint::Any);
+        let caller = self.maybe("limit.caller", caller.as_ref(), Constraint::Any);
         let allowance = self.allowance(allowance);
-        let lasts = self.value("limit.for", lasts, Must::Last);
+        let lasts = self.value("limit.for", lasts, Constraint::Positive);
         quote! {
             Action::Limit(Limit {
                 agent: #agent,
@@ -174,7 +174,7 @@ impl At<'_, '_> {
     fn allowance(&mut self, allowance: &Allowance) -> TokenStream {
         match allowance {
             Allowance::Factor(factor) => {
-                let factor = self.value("limit.factor", factor, Must::Share);
+                let factor = self.value("limit.factor", factor, Constraint::Share);
                 quote!(Allowance::Factor(#factor))
             }
             Allowance::Rate {
@@ -182,12 +182,12 @@ impl At<'_, '_> {
                 per,
                 burst,
             } => {
-                let requests = self.value("limit.rate.requests", requests, Must::Small);
-                let per = self.value("limit.rate.per", per, Must::Last);
+                let requests = self.value("limit.rate.requests", requests, Constraint::FitsU32);
+                let per = self.value("limit.rate.per", per, Constraint::Positive);
                 let Some(burst) = burst else {
                     return quote!(Allowance::Rate(Rate::steady(#requests, #per)));
                 };
-                let burst = self.value("limit.rate.burst", burst, Must::Small);
+                let burst = self.value("limit.rate.burst", burst, Constraint::FitsU32);
                 quote!(Allowance::Rate(Rate { requests: #requests, per: #per, burst: #burst }))
             }
         }
@@ -211,12 +211,12 @@ impl At<'_, '_> {
                 _ => "String",
             };
             let case = format_ident!("{case}");
-            let must = if value.of == Type::Double {
-                Must::Finite
+            let constraint = if value.of == Type::Double {
+                Constraint::Finite
             } else {
-                Must::Be
+                Constraint::Any
             };
-            let value = self.value(&format!("remember.{name}"), value, must);
+            let value = self.value(&format!("remember.{name}"), value, constraint);
             entries.push(quote!(Entry { name: #name, value: Value::#case(#value) }));
         }
         entries
@@ -232,10 +232,10 @@ impl At<'_, '_> {
         quote!(Maybe::Some(#payload))
     }
 
-    fn maybe(&mut self, name: &str, value: Option<&Expr>, must: Must) -> TokenStream {
+    fn maybe(&mut self, name: &str, value: Option<&Expr>, constraint: Constraint) -> TokenStream {
         match value {
             Some(value) => {
-                let value = self.value(name, value, must);
+                let value = self.value(name, value, constraint);
                 quote!(Maybe::Some(#value))
             }
             None => quote!(Maybe::None),
@@ -243,18 +243,18 @@ impl At<'_, '_> {
     }
 
     /// A value of an action, and what it must be.
-    fn value(&mut self, name: &str, value: &Expr, must: Must) -> TokenStream {
+    fn value(&mut self, name: &str, value: &Expr, constraint: Constraint) -> TokenStream {
         let place = format!("{}.{name}", self.place);
-        if let Some(fixed) = fixed(value, must) {
+        if let Some(fixed) = fixed(value, constraint) {
             return fixed;
         }
-        let check = match must {
-            Must::Be => return self.writer.part(&place, value),
-            Must::Share => quote!(share),
-            Must::Finite => quote!(finite),
-            Must::Last => quote!(above_zero),
-            Must::Small => quote!(small),
-            Must::State => quote!(status),
+        let check = match constraint {
+            Constraint::Any => return self.writer.part(&place, value),
+            Constraint::Share => quote!(share),
+            Constraint::Finite => quote!(finite),
+            Constraint::Positive => quote!(above_zero),
+            Constraint::FitsU32 => quote!(small),
+            Constraint::HealthStatus => quote!(status),
         };
         let code = self.writer.part_code(&place, value);
         let (whole, plain) = (code.whole(), code.value());
@@ -267,26 +267,26 @@ impl At<'_, '_> {
 }
 
 /// A literal that is what it must be, as it stands in an action.
-fn fixed(value: &Expr, must: Must) -> Option<TokenStream> {
+fn fixed(value: &Expr, constraint: Constraint) -> Option<TokenStream> {
     let Kind::Literal(literal) = &value.kind else {
         return None;
     };
-    match (must, literal) {
-        (Must::Share, Literal::Double(share)) if (0.0..=1.0).contains(share) => {
+    match (constraint, literal) {
+        (Constraint::Share, Literal::Double(share)) if (0.0..=1.0).contains(share) => {
             Some(super::literal::double(*share).value())
         }
-        (Must::Finite, Literal::Double(number)) if number.is_finite() => {
+        (Constraint::Finite, Literal::Double(number)) if number.is_finite() => {
             Some(super::literal::double(*number).value())
         }
-        (Must::Last, Literal::Duration(seconds, rest)) if *seconds > 0 || *rest > 0 => {
+        (Constraint::Positive, Literal::Duration(seconds, rest)) if *seconds > 0 || *rest > 0 => {
             Some(super::literal::literal(literal).value())
         }
-        (Must::Small, Literal::Uint(number)) => {
+        (Constraint::FitsU32, Literal::Uint(number)) => {
             let number = u32::try_from(*number).ok()?;
             let number = proc_macro2::Literal::u32_unsuffixed(number);
             Some(quote!(#number))
         }
-        (Must::State, Literal::String(name)) => {
+        (Constraint::HealthStatus, Literal::String(name)) => {
             let state = match name.as_str() {
                 "unknown" => quote!(Unknown),
                 "healthy" => quote!(Healthy),

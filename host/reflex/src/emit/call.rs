@@ -24,41 +24,45 @@ impl Writer<'_> {
                 self.join(&parts)
             }
             (F::Add, [a, b]) if matches!(a.of, Type::Bytes | Type::List(_)) => {
-                self.plain(&quote!(concat), &[a, b], Gives::Made)
+                self.plain(&quote!(concat), &[a, b], Returns::Allocated)
             }
             (F::Add | F::Subtract | F::Multiply | F::Divide | F::Modulo, [a, b]) => {
                 self.calculate(function, a, b)
             }
             (F::Negate, [a]) if a.of == Type::Double => self.unary(&quote!(-), a),
-            (F::Negate, [a]) => self.plain(&quote!(negate), &[a], Gives::Perhaps),
+            (F::Negate, [a]) => self.plain(&quote!(negate), &[a], Returns::Fallible),
             (F::Not, [a]) => self.unary(&quote!(!), a),
             (F::In, [item, all]) => self.within(item, all),
             (F::Index, [all, place]) => self.index(all, place),
             (F::Size, [of]) => match self.count(of) {
                 Some(count) => count,
-                None => self.plain(&quote!(size), &[of], Gives::Always),
+                None => self.plain(&quote!(size), &[of], Returns::Value),
             },
             (F::Contains, [text, part]) => {
-                self.plain(&quote!(contains), &[text, part], Gives::Always)
+                self.plain(&quote!(contains), &[text, part], Returns::Value)
             }
             (F::StartsWith, [text, part]) => self.method("starts_with", text, Some(part)),
             (F::EndsWith, [text, part]) => self.method("ends_with", text, Some(part)),
             (F::Convert, [value]) => self.convert(value, of),
-            (F::LowerAscii, [text]) => self.plain(&quote!(lower_ascii), &[text], Gives::Made),
-            (F::UpperAscii, [text]) => self.plain(&quote!(upper_ascii), &[text], Gives::Made),
-            (F::Hash, [text]) => self.plain(&quote!(hash), &[text], Gives::Always),
-            (F::Trim, [text]) => self.plain(&quote!(trim), &[text], Gives::Always),
-            (F::Replace, [text, old, new]) => {
-                self.plain(&quote!(replace), &[text, old, new], Gives::Made)
+            (F::LowerAscii, [text]) => {
+                self.plain(&quote!(lower_ascii), &[text], Returns::Allocated)
             }
-            (F::Split, [text, by]) => self.plain(&quote!(split), &[text, by], Gives::Made),
+            (F::UpperAscii, [text]) => {
+                self.plain(&quote!(upper_ascii), &[text], Returns::Allocated)
+            }
+            (F::Hash, [text]) => self.plain(&quote!(hash), &[text], Returns::Value),
+            (F::Trim, [text]) => self.plain(&quote!(trim), &[text], Returns::Value),
+            (F::Replace, [text, old, new]) => {
+                self.plain(&quote!(replace), &[text, old, new], Returns::Allocated)
+            }
+            (F::Split, [text, by]) => self.plain(&quote!(split), &[text, by], Returns::Allocated),
             (F::JoinWith, [texts]) => {
                 let texts = self.code(texts);
                 let value = texts.value();
-                Code::outcome(quote!(join(given.room, #value, ""))).of(&[&texts])
+                Code::outcome(quote!(join(ctx.arena, #value, ""))).of(&[&texts])
             }
             (F::JoinWith, [texts, between]) => {
-                self.plain(&quote!(join), &[texts, between], Gives::Made)
+                self.plain(&quote!(join), &[texts, between], Returns::Allocated)
             }
             (part, [time, zone @ ..]) => self.part_of_time(part, time, zone.first()),
             // The checker makes no call without operands.
@@ -67,13 +71,13 @@ impl Writer<'_> {
     }
 
     /// A call of a function of the runtime.
-    fn plain(&mut self, function: &TokenStream, operands: &[&Expr], gives: Gives) -> Code {
+    fn plain(&mut self, function: &TokenStream, operands: &[&Expr], returns: Returns) -> Code {
         let operands: Vec<_> = operands.iter().map(|operand| self.code(operand)).collect();
         let values = operands.iter().map(Code::value);
-        let call = match gives {
-            Gives::Always => Code::tight(quote!(#function(#(#values),*))),
-            Gives::Perhaps => Code::outcome(quote!(#function(#(#values),*))),
-            Gives::Made => Code::outcome(quote!(#function(given.room, #(#values),*))),
+        let call = match returns {
+            Returns::Value => Code::tight(quote!(#function(#(#values),*))),
+            Returns::Fallible => Code::outcome(quote!(#function(#(#values),*))),
+            Returns::Allocated => Code::outcome(quote!(#function(ctx.arena, #(#values),*))),
         };
         call.of(&operands.iter().collect::<Vec<_>>())
     }
@@ -150,7 +154,7 @@ impl Writer<'_> {
             _ => (quote!(remainder), quote!(%), Level::Product),
         };
         if a.of != Type::Double {
-            return self.plain(&name, &[a, b], Gives::Perhaps);
+            return self.plain(&name, &[a, b], Returns::Fallible);
         }
         let [a, b] = [a, b].map(|side| self.code(side));
         // What is right of it must hold together more tightly: `a - (b - c)`.
@@ -189,7 +193,7 @@ impl Writer<'_> {
     /// `all[place]`
     fn index(&mut self, all: &Expr, place: &Expr) -> Code {
         if matches!(all.of, Type::List(_)) {
-            return self.plain(&quote!(index), &[all, place], Gives::Perhaps);
+            return self.plain(&quote!(index), &[all, place], Returns::Fallible);
         }
         let [all, place] = [all, place].map(|part| self.code(part));
         let (map, key) = (all.at(Level::Tight), place.value());
@@ -202,18 +206,18 @@ impl Writer<'_> {
         }
         match (&value.of, to) {
             (_, Type::String) => self.join(&[value]),
-            (_, Type::Bytes) => self.plain(&quote!(bytes), &[value], Gives::Always),
-            (_, Type::Bool) => self.plain(&quote!(boolean), &[value], Gives::Perhaps),
-            (_, Type::Int) => self.plain(&quote!(int), &[value], Gives::Perhaps),
-            (_, Type::Uint) => self.plain(&quote!(uint), &[value], Gives::Perhaps),
+            (_, Type::Bytes) => self.plain(&quote!(bytes), &[value], Returns::Value),
+            (_, Type::Bool) => self.plain(&quote!(boolean), &[value], Returns::Fallible),
+            (_, Type::Int) => self.plain(&quote!(int), &[value], Returns::Fallible),
+            (_, Type::Uint) => self.plain(&quote!(uint), &[value], Returns::Fallible),
             (Type::Int | Type::Uint, Type::Double) => {
                 let code = self.code(value);
                 let number = code.at(Level::Unary);
                 Code::new(quote!(#number as f64), Level::Loose).of(&[&code])
             }
-            (_, Type::Double) => self.plain(&quote!(double), &[value], Gives::Perhaps),
-            (_, Type::Duration) => self.plain(&quote!(duration), &[value], Gives::Perhaps),
-            _ => self.plain(&quote!(timestamp), &[value], Gives::Perhaps),
+            (_, Type::Double) => self.plain(&quote!(double), &[value], Returns::Fallible),
+            (_, Type::Duration) => self.plain(&quote!(duration), &[value], Returns::Fallible),
+            _ => self.plain(&quote!(timestamp), &[value], Returns::Fallible),
         }
     }
 
@@ -271,13 +275,13 @@ impl Writer<'_> {
 
 /// What a function of the runtime gives.
 #[derive(Clone, Copy)]
-enum Gives {
+enum Returns {
     /// A value.
-    Always,
+    Value,
     /// A value or a fault.
-    Perhaps,
+    Fallible,
     /// The same, in memory of this call, which it takes first.
-    Made,
+    Allocated,
 }
 
 const fn number(of: &Type) -> bool {

@@ -7,7 +7,7 @@ use quote::{format_ident, quote};
 
 use super::code::{Code, Level};
 use super::literal::literal;
-use super::{function, given, names};
+use super::{context_type, function, names};
 use crate::program::{Automaton, Expr, Kind, Literal, Program, Type};
 
 /// Writes the expressions of one rule, and remembers the items that they need.
@@ -51,17 +51,22 @@ impl<'p> Writer<'p> {
         let values: Vec<_> = members.iter().map(|(_, value)| self.code(value)).collect();
         let names = members.iter().map(|(name, _)| name);
         let shown = values.iter().map(|value| value.at(Level::Unary));
-        let object = Code::outcome(quote!(object(given.room, &[#((#names, &#shown)),*])))
+        let object = Code::outcome(quote!(object(ctx.arena, &[#((#names, &#shown)),*])))
             .of(&values.iter().collect::<Vec<_>>());
         let lines = members
             .iter()
             .map(|(name, value)| format!("{name}: {}", value.text));
         let text = lines.collect::<Vec<_>>().join("\n");
-        let given = given(&self.program.trigger);
-        self.items
-            .push(function(place, &text, &given, &object, &Type::String));
+        let context_type = context_type(&self.program.trigger);
+        self.items.push(function(
+            place,
+            &text,
+            &context_type,
+            &object,
+            &Type::String,
+        ));
         let name = names::function(place);
-        quote!(#name(given).at(#place)?)
+        quote!(#name(ctx).at(#place)?)
     }
 
     /// The same, before it is said where it stands.
@@ -72,14 +77,14 @@ impl<'p> Writer<'p> {
         if short && !code.can_fail() {
             return code;
         }
-        let given = given(&self.program.trigger);
-        let item = function(place, &expr.text, &given, &code, &expr.of);
+        let context_type = context_type(&self.program.trigger);
+        let item = function(place, &expr.text, &context_type, &code, &expr.of);
         self.items.push(item);
         let name = names::function(place);
         if code.can_fail() {
-            Code::outcome(quote!(#name(given)))
+            Code::outcome(quote!(#name(ctx)))
         } else {
-            Code::tight(quote!(#name(given)))
+            Code::tight(quote!(#name(ctx)))
         }
     }
 
@@ -87,11 +92,11 @@ impl<'p> Writer<'p> {
     pub(super) fn code(&mut self, expr: &Expr) -> Code {
         match &expr.kind {
             Kind::Literal(value) => literal(value),
-            Kind::Now => Code::tight(quote!(given.now)),
-            Kind::Group => Code::tight(quote!(given.group)),
-            Kind::Sensed => Code::tight(quote!(given.sensed)),
-            Kind::Request => Code::new(quote!(*given.request), Level::Unary),
-            Kind::Health => Code::new(quote!(*given.health), Level::Unary),
+            Kind::Now => Code::tight(quote!(ctx.now)),
+            Kind::Group => Code::tight(quote!(ctx.group)),
+            Kind::Sensed => Code::tight(quote!(ctx.sensed)),
+            Kind::Request => Code::new(quote!(*ctx.request), Level::Unary),
+            Kind::Health => Code::new(quote!(*ctx.health), Level::Unary),
             Kind::Local(number) => {
                 let name = self.local(*number);
                 Code::tight(quote!(#name))
@@ -99,7 +104,7 @@ impl<'p> Writer<'p> {
             Kind::Memory(place) => self.memory(*place, &expr.of),
             Kind::HasMemory(place) => {
                 let name = self.cell(*place);
-                Code::tight(quote!(given.memory.has(#name)))
+                Code::tight(quote!(ctx.memory.has(#name)))
             }
             Kind::Field(of, field) => self.field(of, *field),
             Kind::HasField(of, field) => self.has_field(of, *field),
@@ -151,7 +156,7 @@ impl<'p> Writer<'p> {
             _ => "string",
         };
         let read = format_ident!("{read}");
-        Code::outcome(quote!(given.memory.#read(#name)))
+        Code::outcome(quote!(ctx.memory.#read(#name)))
     }
 
     fn list(&mut self, items: &[Expr], of: &Type) -> Code {
@@ -169,7 +174,7 @@ impl<'p> Writer<'p> {
             Code::tight(quote!(list(&[#(#values),*])))
         } else {
             let parts: Vec<_> = items.iter().collect();
-            Code::outcome(quote!(given.room.keep([#(#values),*]))).of(&parts)
+            Code::outcome(quote!(ctx.arena.keep([#(#values),*]))).of(&parts)
         }
     }
 
@@ -201,7 +206,7 @@ impl<'p> Writer<'p> {
             return Code::tight(quote!(Map::of(&[#(Pair { key: #keys, value: #values }),*])));
         }
         let all: Vec<_> = parts.iter().collect();
-        Code::outcome(quote!(Map::new(given.room, [#((#keys, #values)),*]))).of(&all)
+        Code::outcome(quote!(Map::new(ctx.arena, [#((#keys, #values)),*]))).of(&all)
     }
 
     fn matches(&mut self, text: &Expr, automaton: &Automaton) -> Code {
@@ -240,7 +245,7 @@ impl<'p> Writer<'p> {
         }
         let values = codes.iter().map(|code| code.at(Level::Unary));
         let all: Vec<_> = codes.iter().collect();
-        Code::outcome(quote!(string(given.room, &[#(&#values),*]))).of(&all)
+        Code::outcome(quote!(string(ctx.arena, &[#(&#values),*]))).of(&all)
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) fn double(value: f64) -> Code {
 
 fn moment(seconds: i64, nanoseconds: u32) -> Code {
     let date = runtime::calendar(
-        runtime::Moment {
+        runtime::Timestamp {
             seconds,
             nanoseconds,
         },

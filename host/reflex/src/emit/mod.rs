@@ -8,11 +8,11 @@
 mod action;
 mod call;
 mod code;
+mod comprehension;
 mod expression;
 mod literal;
 mod logic;
 mod names;
-mod over;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -33,7 +33,7 @@ const STACK_BYTES: usize = 16 * 1024 * 1024;
 /// The rule as a Rust module: `react` and what it calls, without unsafe code. The
 /// crate `runtime` has all that it names.
 pub fn module(program: &Program) -> String {
-    with_room(&|| {
+    with_large_stack(&|| {
         let mut writer = Writer::new(program);
         let react = react(&mut writer);
         let items = [head(program), react].into_iter().chain(writer.items());
@@ -43,7 +43,7 @@ pub fn module(program: &Program) -> String {
 
 /// Runs it on a stack on which the deepest rule can be formatted: each level of brackets
 /// is some kilobytes there, and callers may have a small one.
-fn with_room(write: &(dyn Fn() -> String + Sync)) -> String {
+fn with_large_stack(write: &(dyn Fn() -> String + Sync)) -> String {
     thread::scope(|scope| {
         let roomy = thread::Builder::new().stack_size(STACK_BYTES);
         match roomy.spawn_scoped(scope, write) {
@@ -58,21 +58,21 @@ fn with_room(write: &(dyn Fn() -> String + Sync)) -> String {
 
 /// The crate around that module: exports it as `wit/reflex` wants it.
 pub fn root(program: &Program) -> String {
-    let given = given(&program.trigger);
+    let context_type = context_type(&program.trigger);
     print(quote! {
         #![no_std]
         mod rule;
-        runtime::export!(#given, rule::react);
+        runtime::export!(#context_type, rule::react);
     })
 }
 
 /// What a rule sees, by what wakes it: a type of the runtime.
-pub(crate) fn given(trigger: &Trigger) -> TokenStream {
+pub(crate) fn context_type(trigger: &Trigger) -> TokenStream {
     match trigger {
-        Trigger::Sense { .. } => quote!(Sensing),
-        Trigger::Request { .. } => quote!(Asked),
-        Trigger::Schedule(_) => quote!(Scheduled),
-        Trigger::Health { .. } => quote!(Changed),
+        Trigger::Sense { .. } => quote!(SenseContext),
+        Trigger::Request { .. } => quote!(RequestContext),
+        Trigger::Schedule(_) => quote!(ScheduleContext),
+        Trigger::Health { .. } => quote!(HealthContext),
     }
 }
 
@@ -104,17 +104,17 @@ fn react(writer: &mut Writer<'_>) -> TokenStream {
     let (mut before, mut parts) = (Vec::new(), [quote!(&[]), quote!(Maybe::None)]);
     if !actions.is_empty() {
         before.push(quote!(let actions = [#(#actions),*];));
-        parts[0] = quote!(given.room.keep(actions).at("then")?);
+        parts[0] = quote!(ctx.arena.keep(actions).at("then")?);
     }
     if !memory.is_empty() {
-        before.push(quote!(let news = [#(#memory),*];));
-        parts[1] = quote!(given.memory.with(given.room, &news).at("then")?);
+        before.push(quote!(let updates = [#(#memory),*];));
+        parts[1] = quote!(ctx.memory.with(ctx.arena, &updates).at("then")?);
     }
     let [actions, memory] = parts;
-    let given = given(&program.trigger);
+    let context_type = context_type(&program.trigger);
     quote! {
         /// What it makes of what happened.
-        pub fn react<'a>(given: &#given<'a>) -> Answer<'a> {
+        pub fn react<'a>(ctx: &#context_type<'a>) -> Answer<'a> {
             #condition
             #(#before)*
             Ok(Reaction {
@@ -130,7 +130,7 @@ fn react(writer: &mut Writer<'_>) -> TokenStream {
 fn function(
     place: &str,
     text: &str,
-    given: &TokenStream,
+    context_type: &TokenStream,
     code: &code::Code,
     of: &Type,
 ) -> TokenStream {
@@ -144,7 +144,7 @@ fn function(
     };
     quote! {
         #(#[doc = #about])*
-        fn #name<'a>(given: &#given<'a>) -> #of {
+        fn #name<'a>(ctx: &#context_type<'a>) -> #of {
             #body
         }
     }

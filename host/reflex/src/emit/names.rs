@@ -40,7 +40,7 @@ pub(super) fn of(of: &Type) -> TokenStream {
         Type::Double => quote!(f64),
         Type::String => quote!(&'a str),
         Type::Bytes => quote!(&'a [u8]),
-        Type::Timestamp => quote!(Moment),
+        Type::Timestamp => quote!(Timestamp),
         Type::Duration => quote!(Span),
         Type::List(item) => {
             let item = self::of(item);

@@ -41,8 +41,8 @@ impl Writer<'_> {
     /// A record whose member is wanted, without copying the record.
     fn record(&mut self, of: &Expr) -> Code {
         match of.kind {
-            Kind::Request => Code::tight(quote!(given.request)),
-            Kind::Health => Code::tight(quote!(given.health)),
+            Kind::Request => Code::tight(quote!(ctx.request)),
+            Kind::Health => Code::tight(quote!(ctx.health)),
             _ => self.code(of),
         }
     }

@@ -40,37 +40,37 @@ spec:
 use runtime::*;
 
 /// What it makes of what happened.
-pub fn react<'a>(given: &Sensing<'a>) -> Answer<'a> {
-    if !when(given).at(\"when\")? {
+pub fn react<'a>(ctx: &SenseContext<'a>) -> Answer<'a> {
+    if !when(ctx).at(\"when\")? {
         return Ok(Reaction::NONE);
     }
     let actions = [
         Action::Limit(Limit {
-            agent: Maybe::Some(given.group),
+            agent: Maybe::Some(ctx.group),
             caller: Maybe::None,
             allowance: Allowance::Factor(0.5),
             lasts: seconds(60),
         }),
     ];
-    let news = [
+    let updates = [
         Entry {
             name: \"last\",
-            value: Value::Timestamp(given.now),
+            value: Value::Timestamp(ctx.now),
         },
     ];
     Ok(Reaction {
         fired: true,
-        actions: given.room.keep(actions).at(\"then\")?,
-        memory: given.memory.with(given.room, &news).at(\"then\")?,
+        actions: ctx.arena.keep(actions).at(\"then\")?,
+        memory: ctx.memory.with(ctx.arena, &updates).at(\"then\")?,
     })
 }
 
 /// sensed.filter(p, p.intensity > 0.5).size() >= 3 && (!has(memory.last) || now - memory.last >= duration(\"60s\"))
-fn when<'a>(given: &Sensing<'a>) -> Outcome<bool> {
+fn when<'a>(ctx: &SenseContext<'a>) -> Outcome<bool> {
     Ok(
-        count(given.sensed, |p_0| p_0.intensity > 0.5) >= 3
-            && (!given.memory.has(\"last\")
-                || subtract(given.now, given.memory.timestamp(\"last\")?)? >= seconds(60)),
+        count(ctx.sensed, |p_0| p_0.intensity > 0.5) >= 3
+            && (!ctx.memory.has(\"last\")
+                || subtract(ctx.now, ctx.memory.timestamp(\"last\")?)? >= seconds(60)),
     )
 }
 ";
@@ -155,5 +155,5 @@ spec:
   then: [ {{ allow: {{}} }} ]
 "
     )));
-    assert_eq!(rust.matches("given.request.text == \"a\"").count(), 4_700);
+    assert_eq!(rust.matches("ctx.request.text == \"a\"").count(), 4_700);
 }

@@ -3,11 +3,11 @@
 use kgents_engine::reflexes::{Level, Reaction};
 
 use super::Example;
+use super::action_view::{Seen, Shown};
 use super::given::status;
-use super::seen::{Seen, Shown};
 use crate::cel::scope::Scope;
+use crate::diagnostic::Mistake;
 use crate::formats;
-use crate::mistake::Mistake;
 use crate::rule::Reader;
 use crate::rule::part::Part;
 use crate::spec::{self, Expect, Expected, ExpectedRate, Fact};

@@ -9,8 +9,8 @@ use kgents_engine::reflexes::{
 
 use crate::cel::scope::Scope;
 use crate::cel::types::unknown;
+use crate::diagnostic::Mistake;
 use crate::formats;
-use crate::mistake::Mistake;
 use crate::rule::Reader;
 use crate::rule::part::Part;
 use crate::spec::{self, Fact};
@@ -78,7 +78,7 @@ impl Reader<'_> {
         }
         let cause = match scope.trigger {
             Trigger::Sense { kind, group_by, .. } => {
-                let own = Own {
+                let own = PheromoneDefaults {
                     kind,
                     source: group.clone().filter(|_| *group_by == Some(GroupBy::Source)),
                     target: group.clone().filter(|_| *group_by == Some(GroupBy::Target)),
@@ -195,14 +195,14 @@ fn moment(text: &str) -> Moment {
 }
 
 /// What pheromones have that say nothing of it.
-struct Own<'a> {
+struct PheromoneDefaults<'a> {
     kind: &'a str,
     source: Option<String>,
     target: Option<String>,
     now: Moment,
 }
 
-impl Own<'_> {
+impl PheromoneDefaults<'_> {
     fn pheromone(&self, sensed: spec::Sensed) -> Pheromone {
         let source = sensed.source.or_else(|| self.source.clone());
         Pheromone {
@@ -215,7 +215,7 @@ impl Own<'_> {
     }
 }
 
-fn request_of(asked: spec::Asked, to: Option<&String>, from: Option<&String>) -> Request {
+fn request_of(asked: spec::GivenRequest, to: Option<&String>, from: Option<&String>) -> Request {
     let caller = asked.caller.or_else(|| from.cloned());
     Request {
         method: asked.method.unwrap_or_else(|| "SendMessage".to_owned()),

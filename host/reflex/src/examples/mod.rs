@@ -4,23 +4,23 @@
 //! Reading order: [`given`] (what is so when the rule is woken), [`expected`] (what
 //! must come of it), [`seen`] (actions as both sides compare them), [`prove`] (runs them).
 
+mod action_view;
 mod expected;
 mod given;
-mod prove;
-mod seen;
+mod run;
 
 use kgents_document::{Key, Node, Value, schema_of, shape};
 use kgents_engine::reflexes::{Entry, Stimulus};
 
-pub use prove::{Unmet, prove};
+pub use run::{Unmet, prove};
 
 use crate::cel::scope::Scope;
-use crate::mistake::Mistake;
+use crate::diagnostic::Mistake;
 use crate::program::Program;
 use crate::rule::Reader;
 use crate::rule::part::Part;
 use crate::{formats, spec};
-pub use seen::{Seen, Shown};
+pub use action_view::{Seen, Shown};
 
 /// An example, ready to be run.
 #[derive(Clone, Debug, PartialEq)]

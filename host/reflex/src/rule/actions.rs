@@ -7,9 +7,9 @@ use super::Reader;
 use super::part::Part;
 use crate::cel::scope::Scope;
 use crate::cel::types::{of_literal, unknown};
-use crate::cel::value::{Want, is_code};
+use crate::cel::value::{ExpectedType, is_code};
+use crate::diagnostic::Mistake;
 use crate::formats;
-use crate::mistake::Mistake;
 use crate::program::{Action, Allowance, Expr, Kind, Level, Literal, Step, Type};
 
 /// What an agent's health can be.
@@ -95,7 +95,7 @@ impl Values<'_, '_> {
                 let kind = self.checked("type", formats::pheromone);
                 Action::Emit {
                     target: self.name("target"),
-                    intensity: self.may("intensity", &Want::Exactly(Type::Double)),
+                    intensity: self.may("intensity", &ExpectedType::Exactly(Type::Double)),
                     half_life: self.span("half_life", FADES_HOURS_MAX),
                     ttl: self.span("ttl", FADES_HOURS_MAX),
                     payload: self.payload(),
@@ -103,7 +103,7 @@ impl Values<'_, '_> {
                 }
             }
             "call" => {
-                let (agent, text) = (self.name("agent"), self.may("text", &Want::Text));
+                let (agent, text) = (self.name("agent"), self.may("text", &ExpectedType::Text));
                 Action::Call {
                     agent: agent?,
                     text: text?,
@@ -114,7 +114,7 @@ impl Values<'_, '_> {
             },
             "allow" => Action::Allow,
             "deny" => Action::Deny {
-                reason: self.may("reason", &Want::Text)?,
+                reason: self.may("reason", &ExpectedType::Text)?,
             },
             "limit" => {
                 let (agent, caller) = (self.name("agent"), self.name("caller"));
@@ -130,7 +130,7 @@ impl Values<'_, '_> {
                 let (agent, status) = (self.name("agent"), self.checked("status", status));
                 let (lasts, reason) = (
                     self.span("for", LASTS_HOURS_MAX),
-                    self.may("reason", &Want::Text),
+                    self.may("reason", &ExpectedType::Text),
                 );
                 Action::Mark {
                     agent: agent?,
@@ -142,10 +142,10 @@ impl Values<'_, '_> {
             "remember" => Action::Remember(self.remembered()),
             "log" => Action::Log {
                 level: self.level(),
-                text: self.may("text", &Want::Text)?,
+                text: self.may("text", &ExpectedType::Text)?,
             },
             "count" => {
-                let by = self.may("by", &Want::Exactly(Type::Uint));
+                let by = self.may("by", &ExpectedType::Exactly(Type::Uint));
                 let name = self.of.get("name")?.node.text()?.to_owned();
                 Action::Count {
                     name,
@@ -157,12 +157,12 @@ impl Values<'_, '_> {
     }
 
     /// The value called `name`, if it is there.
-    fn may(&mut self, name: &str, want: &Want) -> Option<Expr> {
+    fn may(&mut self, name: &str, want: &ExpectedType) -> Option<Expr> {
         let part = self.of.get(name)?;
         self.value(&part, want)
     }
 
-    fn value(&mut self, part: &Part<'_>, want: &Want) -> Option<Expr> {
+    fn value(&mut self, part: &Part<'_>, want: &ExpectedType) -> Option<Expr> {
         let value = if self.reader.sound(part) {
             self.reader.value(part, want, self.scope)
         } else {
@@ -179,7 +179,7 @@ impl Values<'_, '_> {
 
     /// A length of time that something can last, where it is written and not computed.
     fn lasting(&mut self, part: &Part<'_>, hours_max: i64) -> Option<Expr> {
-        let value = self.value(part, &Want::Exactly(Type::Duration))?;
+        let value = self.value(part, &ExpectedType::Exactly(Type::Duration))?;
         if let Kind::Literal(Literal::Duration(seconds, nanos)) = value.kind
             && !((0, 1)..=(hours_max * 3_600, 0)).contains(&(seconds, nanos))
         {
@@ -200,7 +200,7 @@ impl Values<'_, '_> {
     /// A text that has a form, where it is written and not computed.
     fn checked(&mut self, name: &str, form: fn(&str) -> Result<(), String>) -> Option<Expr> {
         let part = self.of.get(name)?;
-        let value = self.value(&part, &Want::Exactly(Type::String))?;
+        let value = self.value(&part, &ExpectedType::Exactly(Type::String))?;
         if let Kind::Literal(Literal::String(text)) = &value.kind
             && let Err(message) = form(text)
         {
@@ -217,7 +217,7 @@ impl Values<'_, '_> {
             .get("payload")
             .map_or_else(Vec::new, |part| part.entries());
         let value = |(key, part): (&kgents_document::Key, Part<'_>)| {
-            Some((key.name.clone(), self.value(&part, &Want::Scalar)?))
+            Some((key.name.clone(), self.value(&part, &ExpectedType::Scalar)?))
         };
         entries.into_iter().filter_map(value).collect()
     }
@@ -242,7 +242,7 @@ impl Values<'_, '_> {
                 self.whole = false;
                 continue;
             };
-            let value = self.value(&part, &Want::Exactly(of));
+            let value = self.value(&part, &ExpectedType::Exactly(of));
             found.extend(value.map(|value| (place, value)));
         }
         found
@@ -252,7 +252,7 @@ impl Values<'_, '_> {
         let (factor, rate) = (self.of.get("factor"), self.of.get("rate"));
         match (factor, rate) {
             (Some(factor), None) => {
-                let factor = self.value(&factor, &Want::Exactly(Type::Double))?;
+                let factor = self.value(&factor, &ExpectedType::Exactly(Type::Double))?;
                 Some(Allowance::Factor(factor))
             }
             (None, Some(rate)) => self.rate(&rate),
@@ -279,7 +279,7 @@ impl Values<'_, '_> {
         }
         let mut part = |name: &str, of: Type| {
             let part = rate.get(name)?;
-            self.value(&part, &Want::Exactly(of))
+            self.value(&part, &ExpectedType::Exactly(of))
         };
         let requests = part("requests", Type::Uint);
         let burst = part("burst", Type::Uint);
@@ -314,7 +314,7 @@ fn status(text: &str) -> Result<(), String> {
 
 impl Reader<'_> {
     /// A value of an action: as written, or text with `${…}` in it.
-    fn value(&mut self, part: &Part<'_>, want: &Want, scope: Scope<'_>) -> Option<Expr> {
+    fn value(&mut self, part: &Part<'_>, want: &ExpectedType, scope: Scope<'_>) -> Option<Expr> {
         if let Some(text) = part.node.text() {
             let mut value = self.text(
                 part,
@@ -329,8 +329,8 @@ impl Reader<'_> {
         let literal = literal(part.node, want);
         if literal.is_none() {
             let wanted = match want {
-                Want::Exactly(of) => format!("a value of type {of}"),
-                Want::Text | Want::Scalar => "text".to_owned(),
+                ExpectedType::Exactly(of) => format!("a value of type {of}"),
+                ExpectedType::Text | ExpectedType::Scalar => "text".to_owned(),
             };
             let message = format!("this is {}, and {wanted} is wanted", part.node.kind());
             self.say(Mistake::at(part.node, &*part.path, message));
@@ -340,10 +340,10 @@ impl Reader<'_> {
 }
 
 /// What YAML itself read, as one of the type that is wanted.
-fn literal(node: &Node, want: &Want) -> Option<Literal> {
+fn literal(node: &Node, want: &ExpectedType) -> Option<Literal> {
     let of = match want {
-        Want::Exactly(of) => Some(of),
-        Want::Text | Want::Scalar => None,
+        ExpectedType::Exactly(of) => Some(of),
+        ExpectedType::Text | ExpectedType::Scalar => None,
     };
     Some(match (&node.value, of) {
         (Value::Truth(truth), None | Some(Type::Bool)) => Literal::Bool(*truth),

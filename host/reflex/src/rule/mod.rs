@@ -6,8 +6,8 @@
 
 pub mod actions;
 pub mod part;
-pub mod refused;
 pub mod trigger;
+pub mod unsupported;
 
 use serde::de::DeserializeOwned;
 
@@ -16,7 +16,7 @@ use crate::cel::check::Checker;
 use crate::cel::parse::parse;
 use crate::cel::scope::Scope;
 use crate::cel::types::of_literal;
-use crate::mistake::Mistake;
+use crate::diagnostic::Mistake;
 use crate::program::{Expr, Literal, Type};
 use part::Part;
 

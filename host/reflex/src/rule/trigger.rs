@@ -7,7 +7,7 @@ use kgents_engine::reflexes::{Cell, GroupBy, Schedule, Trigger};
 
 use super::Reader;
 use super::part::Part;
-use crate::mistake::Mistake;
+use crate::diagnostic::Mistake;
 use crate::{formats, spec, time};
 
 /// Shortest and longest time between two looks: what a timer can keep, and what is

@@ -89,7 +89,7 @@ impl Batch {
         // Here every value is wanted, also what no rule may remember.
         let finite = "fn finite(number: f64) -> Outcome<f64> { Ok(number) }";
         writeln!(self.rules, "mod case_{number} {{\n{rule}\n{finite}}}").unwrap();
-        writeln!(self.choice, "{number} => case_{number}::react(given),").unwrap();
+        writeln!(self.choice, "{number} => case_{number}::react(ctx),").unwrap();
         Ok(number)
     }
 
@@ -105,10 +105,10 @@ impl Batch {
             cost: 0,
         };
         let root = emit::root(&program);
-        let given = emit::given(&self.trigger);
+        let context_type = emit::context_type(&self.trigger);
         let rules = format!(
-            "{}\npub fn react<'a>(given: &runtime::{given}<'a>) -> runtime::Answer<'a> {{
-                match given.now.nanoseconds {{ {} _ => Ok(runtime::Reaction::NONE) }}
+            "{}\npub fn react<'a>(ctx: &runtime::{context_type}<'a>) -> runtime::Answer<'a> {{
+                match ctx.now.nanoseconds {{ {} _ => Ok(runtime::Reaction::NONE) }}
             }}",
             self.rules, self.choice
         );
@@ -148,8 +148,8 @@ impl Compiled {
         stimulus.now.nanoseconds = number;
         let answer = self.0.react(&stimulus, memory);
         let reaction = answer.unwrap_or_else(|error| panic!("case {number}: {error}"))?;
-        let news = reaction.memory.expect("every case remembers something");
-        let entry = news.into_iter().find(|entry| entry.name == RESULT);
+        let updates = reaction.memory.expect("every case remembers something");
+        let entry = updates.into_iter().find(|entry| entry.name == RESULT);
         Ok(entry.expect("its value").value)
     }
 }

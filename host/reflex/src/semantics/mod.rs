@@ -4,7 +4,7 @@
 
 mod batch;
 mod peer;
-mod sight;
+mod static_analysis;
 mod vectors;
 
 pub use batch::folder;

@@ -41,10 +41,10 @@ pub struct Given {
     pub sensed: Option<Vec<Sensed>>,
     /// For rules that a `request` wakes.
     #[serde(default)]
-    pub request: Option<Asked>,
+    pub request: Option<GivenRequest>,
     /// For rules that an agent's `health` wakes.
     #[serde(default)]
-    pub health: Option<Changed>,
+    pub health: Option<GivenHealth>,
 }
 
 /// A value as it is; nothing is computed in examples.
@@ -86,7 +86,7 @@ pub struct Sensed {
 /// A request on its way.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Asked {
+pub struct GivenRequest {
     /// What is wanted; without it `SendMessage`.
     #[serde(default)]
     pub method: Option<String>,
@@ -112,7 +112,7 @@ pub struct Asked {
 /// A change of an agent's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Changed {
+pub struct GivenHealth {
     /// Whose; without it whom the trigger names, or `somebody`.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name"))]

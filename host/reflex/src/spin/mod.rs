@@ -5,8 +5,8 @@
 //! Reading order: this file, `face` (one of those that the build made), `texts` (the
 //! manifests).
 
-mod face;
-mod texts;
+mod http_adapter;
+mod manifests;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -167,14 +167,17 @@ pub fn application(
         }
         manifests.push(manifest);
     }
-    let face = face::of(faces, reflexes.len()).ok_or(Error::Faces)?;
+    let face = http_adapter::of(faces, reflexes.len()).ok_or(Error::Faces)?;
     let file = |name: &str, bytes: Vec<u8>| File {
         name: name.to_owned(),
         bytes,
     };
     let mut files = vec![
-        file("spin.toml", texts::manifest(name, &manifests).into_bytes()),
-        file("spinapp.yaml", texts::spinapp(name, image).into_bytes()),
+        file(
+            "spin.toml",
+            manifests::manifest(name, &manifests).into_bytes(),
+        ),
+        file("spinapp.yaml", manifests::spinapp(name, image).into_bytes()),
         file(FACE, face),
     ];
     for (manifest, (_, component)) in manifests.iter().zip(reflexes) {

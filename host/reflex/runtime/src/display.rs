@@ -1,9 +1,9 @@
 //! Values as text: `string(x)`, and JSON for payloads.
 
+use crate::arena::{Arena, TextBuilder};
 use crate::decimal;
 use crate::fault::{Fault, Outcome};
-use crate::room::{Room, Writing};
-use crate::time::{Moment, Span, calendar};
+use crate::time::{Span, Timestamp, calendar};
 
 /// What can be written as text.
 pub trait Show {
@@ -11,13 +11,13 @@ pub trait Show {
     ///
     /// # Errors
     /// When it is no text, or the memory is used up.
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()>;
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()>;
 
     /// Writes it as a JSON value.
     ///
     /// # Errors
     /// When it is no text, or the memory is used up.
-    fn json(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn json(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         self.show(to)
     }
 }
@@ -26,8 +26,8 @@ pub trait Show {
 ///
 /// # Errors
 /// When one is no text, or the memory is used up.
-pub fn string<'a>(room: &'a Room, all: &[&dyn Show]) -> Outcome<&'a str> {
-    let mut text = room.text();
+pub fn string<'a>(arena: &'a Arena, all: &[&dyn Show]) -> Outcome<&'a str> {
+    let mut text = arena.text();
     for one in all {
         one.show(&mut text)?;
     }
@@ -38,8 +38,8 @@ pub fn string<'a>(room: &'a Room, all: &[&dyn Show]) -> Outcome<&'a str> {
 ///
 /// # Errors
 /// When the memory is used up.
-pub fn object<'a>(room: &'a Room, members: &[(&str, &dyn Show)]) -> Outcome<&'a str> {
-    let mut text = room.text();
+pub fn object<'a>(arena: &'a Arena, members: &[(&str, &dyn Show)]) -> Outcome<&'a str> {
+    let mut text = arena.text();
     let mut before = "{";
     for (name, value) in members {
         text.add(before)?;
@@ -53,11 +53,11 @@ pub fn object<'a>(room: &'a Room, members: &[(&str, &dyn Show)]) -> Outcome<&'a 
 }
 
 impl Show for &str {
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         to.add(self)
     }
 
-    fn json(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn json(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         to.add("\"")?;
         let mut rest = *self;
         while let Some(place) = rest.bytes().position(special) {
@@ -88,25 +88,25 @@ const fn special(byte: u8) -> bool {
 }
 
 /// One hexadecimal digit.
-fn digit(to: &mut Writing<'_>, value: u8) -> Outcome<()> {
+fn digit(to: &mut TextBuilder<'_>, value: u8) -> Outcome<()> {
     let place = usize::from(value);
     to.add("0123456789abcdef".get(place..=place).unwrap_or("?"))
 }
 
 impl Show for bool {
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         to.add(if *self { "true" } else { "false" })
     }
 }
 
 impl Show for u64 {
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         padded(to, *self, 1)
     }
 }
 
 impl Show for i64 {
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         if *self < 0 {
             to.add("-")?;
         }
@@ -115,7 +115,7 @@ impl Show for i64 {
 }
 
 /// In at least so many digits, at most 20.
-fn padded(to: &mut Writing<'_>, mut number: u64, digits: usize) -> Outcome<()> {
+fn padded(to: &mut TextBuilder<'_>, mut number: u64, digits: usize) -> Outcome<()> {
     let mut text = [b'0'; 20];
     let mut first = text.len();
     for (place, digit) in text.iter_mut().enumerate().rev() {
@@ -140,7 +140,7 @@ fn ascii(digits: &[u8]) -> &str {
 
 impl Show for f64 {
     /// As few digits as tell it from all others; `1.5e+21` from 21 digits on.
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         if self.is_nan() {
             return to.add("NaN");
         }
@@ -179,7 +179,7 @@ impl Show for f64 {
     }
 
     /// What is no number in JSON either is a text there.
-    fn json(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn json(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         if self.is_finite() {
             return self.show(to);
         }
@@ -187,32 +187,32 @@ impl Show for f64 {
     }
 }
 
-fn zeros(to: &mut Writing<'_>, count: i32) -> Outcome<()> {
+fn zeros(to: &mut TextBuilder<'_>, count: i32) -> Outcome<()> {
     for _ in 0..count {
         to.add("0")?;
     }
     Ok(())
 }
 
-fn quoted(value: &impl Show, to: &mut Writing<'_>) -> Outcome<()> {
+fn quoted(value: &impl Show, to: &mut TextBuilder<'_>) -> Outcome<()> {
     to.add("\"")?;
     value.show(to)?;
     to.add("\"")
 }
 
 impl Show for &[u8] {
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         to.add(str::from_utf8(self).map_err(|_| Fault::NoText)?)
     }
 
-    fn json(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn json(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         str::from_utf8(self).map_err(|_| Fault::NoText)?.json(to)
     }
 }
 
-impl Show for Moment {
+impl Show for Timestamp {
     /// RFC 3339, in UTC.
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         let date = calendar(*self, 0);
         let parts = [
             (date.year, 4, "-"),
@@ -230,14 +230,14 @@ impl Show for Moment {
         to.add("Z")
     }
 
-    fn json(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn json(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         quoted(self, to)
     }
 }
 
 impl Show for Span {
     /// In seconds: `90s`, `0.5s`.
-    fn show(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn show(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         const SECOND: u64 = 1_000_000_000;
         if self.0 < 0 {
             to.add("-")?;
@@ -248,13 +248,13 @@ impl Show for Span {
         to.add("s")
     }
 
-    fn json(&self, to: &mut Writing<'_>) -> Outcome<()> {
+    fn json(&self, to: &mut TextBuilder<'_>) -> Outcome<()> {
         quoted(self, to)
     }
 }
 
 /// Nanoseconds behind a point, without zeros at their end.
-fn fraction(to: &mut Writing<'_>, mut nanoseconds: u32) -> Outcome<()> {
+fn fraction(to: &mut TextBuilder<'_>, mut nanoseconds: u32) -> Outcome<()> {
     if nanoseconds == 0 {
         return Ok(());
     }

@@ -3,9 +3,9 @@
 
 use core::ptr;
 
-use crate::given::Call;
+use crate::arena::Arena;
+use crate::context::Call;
 use crate::records::{Answer, Entry, Failure, Reaction, Stimulus};
-use crate::room::Room;
 
 /// The arguments of `react`, as they lie in memory.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +18,7 @@ pub struct Arguments<'a> {
 /// WIT's `result<reaction, fault>`.
 #[derive(Clone, Copy, Debug)]
 #[repr(C, u8)]
-pub enum Answered<'a> {
+pub enum AbiResult<'a> {
     /// The rule had an answer.
     Ok(Reaction<'a>),
     /// An expression had no value.
@@ -26,7 +26,7 @@ pub enum Answered<'a> {
 }
 
 struct Memory {
-    room: Room,
+    arena: Arena,
     /// A call has ended: what it left may be forgotten when the next begins.
     over: core::cell::Cell<bool>,
 }
@@ -35,12 +35,12 @@ struct Memory {
 unsafe impl Sync for Memory {}
 
 static MEMORY: Memory = Memory {
-    room: Room::EMPTY,
+    arena: Arena::EMPTY,
     over: core::cell::Cell::new(true),
 };
 
 /// Answered when there is not even room for an answer.
-static FULL: Answered<'static> = Answered::Err(Failure {
+static FULL: AbiResult<'static> = AbiResult::Err(Failure {
     place: "trigger",
     reason: crate::Fault::Memory.reason(),
 });
@@ -59,11 +59,11 @@ pub fn realloc(old: *const u8, old_length: usize, align: usize, length: usize) -
         // prepares the next; behind `__heap_base` nobody else keeps anything.
         unsafe {
             MEMORY
-                .room
+                .arena
                 .start_again(start, core::arch::wasm32::memory_size(0) * PAGE);
         }
     }
-    let Ok(start) = MEMORY.room.take(length, align) else {
+    let Ok(start) = MEMORY.arena.take(length, align) else {
         // The ABI has no other word for no.
         core::arch::wasm32::unreachable()
     };
@@ -80,35 +80,37 @@ pub fn realloc(old: *const u8, old_length: usize, align: usize, length: usize) -
 pub unsafe fn enter(
     arguments: *const Arguments<'static>,
     rule: impl for<'a> Fn(&Call<'a>) -> Answer<'a>,
-) -> *const Answered<'static> {
-    let room = &MEMORY.room;
+) -> *const AbiResult<'static> {
+    let arena = &MEMORY.arena;
     // SAFETY: the caller's promise.
     let arguments = unsafe { &*arguments };
     let answer = rule(&Call {
-        room,
+        arena,
         stimulus: &arguments.stimulus,
         memory: arguments.memory,
     });
     MEMORY.over.set(true);
     let answered = match answer {
-        Ok(reaction) => Answered::Ok(reaction),
-        Err(failure) => Answered::Err(failure),
+        Ok(reaction) => AbiResult::Ok(reaction),
+        Err(failure) => AbiResult::Err(failure),
     };
-    room.keep([answered]).map_or(&raw const FULL, <[_]>::as_ptr)
+    arena
+        .keep([answered])
+        .map_or(&raw const FULL, <[_]>::as_ptr)
 }
 
-/// Exports a rule: `export!(Sensing, rule::react)`, with the type of what it sees.
+/// Exports a rule: `export!(SenseContext, rule::react)`, with the type of what it sees.
 #[macro_export]
 macro_rules! export {
-    ($given:ident, $react:path) => {
+    ($context:ident, $react:path) => {
         #[unsafe(export_name = "kgents:reflex/react@0.1.0#react")]
         unsafe extern "C" fn react(
-            arguments: *const $crate::door::Arguments<'static>,
-        ) -> *const $crate::door::Answered<'static> {
+            arguments: *const $crate::abi::Arguments<'static>,
+        ) -> *const $crate::abi::AbiResult<'static> {
             fn rule<'a>(call: &$crate::Call<'a>) -> $crate::Answer<'a> {
-                $react(&$crate::At::at($crate::$given::of(call), "trigger")?)
+                $react(&$crate::At::at($crate::$context::of(call), "trigger")?)
             }
-            unsafe { $crate::door::enter(arguments, rule) }
+            unsafe { $crate::abi::enter(arguments, rule) }
         }
 
         #[unsafe(export_name = "cabi_realloc")]
@@ -118,7 +120,7 @@ macro_rules! export {
             align: usize,
             length: usize,
         ) -> *mut u8 {
-            $crate::door::realloc(old, old_length, align, length)
+            $crate::abi::realloc(old, old_length, align, length)
         }
     };
 }

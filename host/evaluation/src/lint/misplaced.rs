@@ -7,8 +7,8 @@ use kgents_gateway::Skill;
 use kgents_learn::Table;
 use kgents_mesh::registry::Agent;
 
-use crate::likeness::{description, dot, mean, unit};
-use crate::lint::{Finding, Kind};
+use super::similarity::{description, dot, mean, unit};
+use super::{Finding, Kind};
 
 /// Examples of a skill from which on they tell something together.
 const EXAMPLES_MIN: usize = 3;

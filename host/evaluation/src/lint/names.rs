@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kgents_mesh::registry::{Agent, Directory};
 use kgents_search::words::normalise;
 
-use crate::lint::{Finding, Kind, some_of};
+use super::{Finding, Kind, some_of};
 
 /// One finding of each agent with names that are none.
 pub(crate) fn no_names(directory: &Directory, agents: &[&Arc<Agent>]) -> Vec<Finding> {

@@ -26,13 +26,13 @@ const BOUNDS: [(rustix::process::Resource, u64); 3] = [
 ];
 
 /// What a process left behind.
-pub(super) struct End {
+pub(super) struct Exit {
     pub(super) status: ExitStatus,
     /// What it wrote to its error stream.
     pub(super) said: String,
 }
 
-impl End {
+impl Exit {
     /// Whether it ended at its bounds: by a signal that it brought upon itself. The kernel
     /// that lacks memory, or a person, sends others.
     #[cfg(target_os = "linux")]
@@ -60,7 +60,7 @@ pub(super) fn run(
     mut command: Command,
     folder: &Path,
     readable: &[&Path],
-) -> io::Result<Option<End>> {
+) -> io::Result<Option<Exit>> {
     command
         .env_clear()
         .env("TMPDIR", folder)
@@ -83,7 +83,7 @@ pub(super) fn run(
     wait(&mut child)
 }
 
-fn wait(child: &mut Child) -> io::Result<Option<End>> {
+fn wait(child: &mut Child) -> io::Result<Option<Exit>> {
     let mut stream = child.stderr.take();
     let (sender, receiver) = mpsc::channel();
     // Ends with the process, which holds the other end.
@@ -101,7 +101,7 @@ fn wait(child: &mut Child) -> io::Result<Option<End>> {
         return Ok(None);
     };
     let status = child.wait()?;
-    Ok(Some(End {
+    Ok(Some(Exit {
         status,
         said: String::from_utf8_lossy(&said).into_owned(),
     }))
@@ -172,7 +172,7 @@ fn fence(_folder: &Path, _readable: &[&Path]) {}
 mod tests {
     use super::*;
 
-    fn shell(script: &str, folder: &Path) -> End {
+    fn shell(script: &str, folder: &Path) -> Exit {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", script]);
         run(command, folder, &[]).unwrap().unwrap()

@@ -5,7 +5,7 @@ use crate::Failure;
 use crate::disk::{Disk, DiskFile};
 use crate::segment::{Part, file_name};
 
-pub(crate) struct Sidecar {
+pub(crate) struct DerivedFile {
     name: String,
     file: Box<dyn DiskFile>,
     /// Bytes that are on the disk for sure.
@@ -16,7 +16,7 @@ pub(crate) struct Sidecar {
     unsure: bool,
 }
 
-impl Sidecar {
+impl DerivedFile {
     pub(crate) fn create(disk: &dyn Disk, segment: u64, part: Part) -> Result<Self, Failure> {
         let name = file_name(segment, part);
         let file = disk.create(&name);

@@ -8,8 +8,8 @@ use kgents_gateway::Skill;
 use kgents_learn::RouteReport;
 use kgents_mesh::registry::Agent;
 
+use super::{Finding, Kind, some_of};
 use crate::lines::clipped;
-use crate::lint::{Finding, Kind, some_of};
 use crate::{Step, Told, Trial};
 
 /// Cosine of what two agents say of themselves from which on they are alike. Chosen

@@ -4,7 +4,7 @@
 use kgents_document::{Node, Value, distance};
 
 use super::part::Part;
-use crate::mistake::{AN_AGENT, Mistake, NO_MODEL};
+use crate::diagnostic::{AN_AGENT, Mistake, NO_MODEL};
 
 /// Reaches that a reflex may have.
 const REACHES: [&str; 3] = ["none", "mesh-only", "k8s-api"];

@@ -1,38 +1,38 @@
 //! Points in time and lengths of time as texts: RFC 3339, and numbers with units.
 
 use crate::fault::{Fault, Outcome};
-use crate::time::{Moment, SECOND, Span, utc};
+use crate::time::{SECOND, Span, Timestamp, utc};
 
 /// What converts to a point in time.
-pub trait Timely {
+pub trait ToTimestamp {
     /// `timestamp(self)`
     ///
     /// # Errors
     /// When it says none, or one out of range.
-    fn timestamp(self) -> Outcome<Moment>;
+    fn timestamp(self) -> Outcome<Timestamp>;
 }
 
 /// `timestamp(x)`: of seconds since the epoch, or a text by RFC 3339.
 ///
 /// # Errors
 /// When it says none, or one out of range.
-pub fn timestamp(x: impl Timely) -> Outcome<Moment> {
+pub fn timestamp(x: impl ToTimestamp) -> Outcome<Timestamp> {
     x.timestamp()
 }
 
-impl Timely for i64 {
-    fn timestamp(self) -> Outcome<Moment> {
-        Moment::new(self, 0).ok_or(Fault::Range)
+impl ToTimestamp for i64 {
+    fn timestamp(self) -> Outcome<Timestamp> {
+        Timestamp::new(self, 0).ok_or(Fault::Range)
     }
 }
 
-impl Timely for &str {
-    fn timestamp(self) -> Outcome<Moment> {
+impl ToTimestamp for &str {
+    fn timestamp(self) -> Outcome<Timestamp> {
         let mut text = Reader(self.as_bytes());
         let parts = read_moment(&mut text).ok_or(Fault::Unreadable)?;
         let (date, time, nanoseconds, zone) = parts;
         let moment = utc(date, time, 0);
-        Moment::new(moment.seconds - zone, nanoseconds).ok_or(Fault::Range)
+        Timestamp::new(moment.seconds - zone, nanoseconds).ok_or(Fault::Range)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Lists, and what can be asked of each member; over a map it goes over the keys.
 //! Where a condition may have no value, its `try_` form is used.
 
+use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};
 use crate::map::Map;
-use crate::room::Room;
 
 /// What can be gone through.
 pub trait Each {
@@ -109,11 +109,11 @@ pub fn try_count<E: Each>(over: E, mut test: impl FnMut(E::Item) -> Outcome<bool
 /// # Errors
 /// The first there was, or when the memory is used up.
 pub fn filter<E: Each>(
-    room: &Room,
+    arena: &Arena,
     over: E,
     mut test: impl FnMut(E::Item) -> Outcome<bool>,
 ) -> Outcome<&[E::Item]> {
-    map(room, over, |item| Ok(test(item)?.then_some(item)))
+    map(arena, over, |item| Ok(test(item)?.then_some(item)))
 }
 
 /// `over.map(x, test, each)`: of those that are given something.
@@ -121,12 +121,12 @@ pub fn filter<E: Each>(
 /// # Errors
 /// The first there was, or when the memory is used up.
 pub fn map<E: Each, T: Copy>(
-    room: &Room,
+    arena: &Arena,
     over: E,
     mut each: impl FnMut(E::Item) -> Outcome<Option<T>>,
 ) -> Outcome<&[T]> {
     let items = over.each();
-    let mut list = room.list(items.len())?;
+    let mut list = arena.list(items.len())?;
     for item in items {
         if let Some(item) = each(item)? {
             list.add(item)?;

@@ -1,7 +1,7 @@
 //! What the writer's thread does with a note: it becomes a line, or one more of what
 //! was written before.
 
-use crate::allowance::Allowance;
+use crate::cpu_budget::CpuBudget;
 use crate::files::{Files, Limits};
 use crate::history::Counters;
 use crate::record::{self, AGAIN, Again, Id, LOST, Lost, Record};
@@ -31,12 +31,12 @@ pub struct Book {
     /// Whole lines that are not in a file yet.
     lines: Vec<u8>,
     now_ms: u64,
-    known: HashMap<Id, Known>,
+    known: HashMap<Id, WrittenAt>,
     again: HashMap<Id, (u64, Again)>,
     /// Since when something in `again` waits.
     again_since_ms: Option<u64>,
     written: u64,
-    allowance: Allowance,
+    cpu_budget: CpuBudget,
     /// Makes ids that nobody can find by guessing what they are of.
     salt: [u8; 32],
     /// Set once it is closed: until when the rest may take its time.
@@ -46,7 +46,7 @@ pub struct Book {
 }
 
 /// When, and after how many bytes in all, a record was written.
-struct Known {
+struct WrittenAt {
     at_ms: u64,
     written: u64,
 }
@@ -71,7 +71,7 @@ impl Book {
             again: HashMap::new(),
             again_since_ms: None,
             written: 0,
-            allowance: Allowance::new(Instant::now()),
+            cpu_budget: CpuBudget::new(Instant::now()),
             salt,
             closes_at: None,
             is_failing: false,
@@ -110,7 +110,7 @@ impl Book {
         if self.known.len() >= KNOWN_MAX {
             self.known.clear();
         }
-        let known = Known {
+        let known = WrittenAt {
             at_ms: self.now_ms,
             written: self.written,
         };
@@ -158,7 +158,7 @@ impl Book {
         let now = Instant::now();
         match self.closes_at {
             Some(closes_at) => now < closes_at,
-            None => self.allowance.has_some(now),
+            None => self.cpu_budget.has_some(now),
         }
     }
 
@@ -168,7 +168,7 @@ impl Book {
         self.now_ms = now_ms;
         let begun = Instant::now();
         note(self);
-        self.allowance.spend(begun.elapsed());
+        self.cpu_budget.spend(begun.elapsed());
     }
 
     /// So many notes did not get here, or came to nothing.

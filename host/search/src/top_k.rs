@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 /// The best `limit` of all scores offered; among equals those that came first.
 #[derive(Debug)]
-pub(crate) struct Best {
+pub(crate) struct TopK {
     limit: usize,
     /// What a score has to be above, however few there are yet.
     floor: f32,
@@ -19,7 +19,7 @@ struct Scored {
     number: usize,
 }
 
-impl Best {
+impl TopK {
     /// Of scores above `floor` only.
     pub(crate) fn new(limit: usize, floor: f32) -> Self {
         Self {
@@ -121,7 +121,7 @@ mod tests {
             limit in 1usize..20,
         ) {
             let scores: Vec<f32> = scores.into_iter().map(f32::from).collect();
-            let mut best = Best::new(limit, 0.0);
+            let mut best = TopK::new(limit, 0.0);
             for (number, score) in scores.iter().enumerate() {
                 best.offer(*score, number);
             }

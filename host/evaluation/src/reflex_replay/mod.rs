@@ -5,10 +5,10 @@
 //! In reading order: [`past`] (what there was to wake it, moment by moment), this file,
 //! [`report`].
 
-pub mod past;
 pub mod report;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
 
 pub use report::{Beside, Came, Case, Difference, Rehearsal};
 
@@ -19,10 +19,10 @@ use kgents_audit::timestamp;
 use kgents_engine::Pheromones;
 use kgents_engine::reflexes::{Fault, Stimulus};
 use kgents_mesh::reflexes::{DryRun, Rule};
-use past::{Past, Woken};
 use report::Cases;
 use std::path::Path;
 use std::sync::Arc;
+use timeline::{Past, Woken};
 
 /// Runs a rule over what woke reflexes, or would have woken this one, in some part of the
 /// past; beside it `in_force`, if there is one. Both begin without a memory.

@@ -5,7 +5,7 @@
 use super::Tried;
 use super::report::{Led, Untold};
 use super::rights::principal;
-use super::tally::Asked;
+use super::tally::PendingQuestion;
 use crate::trial::Question;
 use crate::{Error, Trial};
 use kgents_mesh::routing::{Rule, method_name};
@@ -24,7 +24,7 @@ impl Anew {
     pub(super) fn decide(
         &self,
         tried: &Tried,
-        asked: &Asked,
+        asked: &PendingQuestion,
         text: &str,
     ) -> Result<Result<Led, Untold>, Error> {
         let Some(who) = principal(&asked.who, &self.home) else {

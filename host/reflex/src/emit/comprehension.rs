@@ -21,8 +21,7 @@ impl Writer<'_> {
             Macro::Exists => (quote!(any), quote!(try_any)),
             Macro::ExistsOne => (quote!(one), quote!(try_one)),
             Macro::Filter => {
-                return Code::outcome(quote!(filter(given.room, #all, |#item| #holds)))
-                    .of(&[&list]);
+                return Code::outcome(quote!(filter(ctx.arena, #all, |#item| #holds))).of(&[&list]);
             }
             Macro::Map => {
                 let each = each.map_or_else(|| quote!(#item), |each| each.value());
@@ -32,8 +31,7 @@ impl Writer<'_> {
                 } else {
                     quote!(Some(#each))
                 };
-                return Code::outcome(quote!(map(given.room, #all, |#item| Ok(#each))))
-                    .of(&[&list]);
+                return Code::outcome(quote!(map(ctx.arena, #all, |#item| Ok(#each)))).of(&[&list]);
             }
         };
         asked(&sure, &maybe, &item, &list, &test)

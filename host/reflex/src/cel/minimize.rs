@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 /// Last in a row is what it says at the end of a text, 0 or 1.
 pub fn merged(next: &[usize], width: usize) -> Vec<usize> {
     let rows = || next.chunks_exact(width);
-    let mut parts = Parts::new(rows().filter_map(|row| row.last().copied()).collect());
+    let mut parts = Partition::new(rows().filter_map(|row| row.last().copied()).collect());
     // By state: on which class of bytes which others lead to it.
     let mut arrows: Vec<Vec<(usize, usize)>> = vec![Vec::new(); parts.of.len()];
     for (state, row) in rows().enumerate() {
@@ -32,7 +32,7 @@ pub fn merged(next: &[usize], width: usize) -> Vec<usize> {
 }
 
 /// States by what they are taken for.
-struct Parts {
+struct Partition {
     /// The part of each state.
     of: Vec<usize>,
     /// The states of each part.
@@ -41,7 +41,7 @@ struct Parts {
     waiting: Vec<usize>,
 }
 
-impl Parts {
+impl Partition {
     /// Begins with two, 0 and 1.
     fn new(of: Vec<usize>) -> Self {
         let states_of = |part: usize| {

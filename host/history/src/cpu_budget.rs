@@ -9,12 +9,12 @@ const PART: u32 = 20;
 const SAVED_MAX: Duration = Duration::from_secs(2);
 
 /// Time that may be spent; grows with the time that passes.
-pub(crate) struct Allowance {
+pub(crate) struct CpuBudget {
     saved: Duration,
     counted: Instant,
 }
 
-impl Allowance {
+impl CpuBudget {
     /// Begins with all that can be saved up.
     pub(crate) fn new(now: Instant) -> Self {
         Self {
@@ -46,13 +46,13 @@ mod tests {
     fn what_is_spent_comes_back_with_time_and_no_more_than_that() {
         let begun = Instant::now();
         let at = |seconds| begun + Duration::from_secs(seconds);
-        let mut allowance = Allowance::new(begun);
-        assert!(allowance.has_some(at(0)));
-        allowance.spend(SAVED_MAX);
-        assert!(!allowance.has_some(at(0)));
-        assert!(allowance.has_some(at(1)));
-        assert_eq!(allowance.saved, Duration::from_millis(50));
-        assert!(allowance.has_some(at(100_000)));
-        assert_eq!(allowance.saved, SAVED_MAX);
+        let mut cpu_budget = CpuBudget::new(begun);
+        assert!(cpu_budget.has_some(at(0)));
+        cpu_budget.spend(SAVED_MAX);
+        assert!(!cpu_budget.has_some(at(0)));
+        assert!(cpu_budget.has_some(at(1)));
+        assert_eq!(cpu_budget.saved, Duration::from_millis(50));
+        assert!(cpu_budget.has_some(at(100_000)));
+        assert_eq!(cpu_budget.saved, SAVED_MAX);
     }
 }

@@ -6,7 +6,7 @@ use kgents_document::Node;
 
 /// A place in a file, both 1-based, in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct Location {
     /// Line.
     pub line: u64,
     /// Column.
@@ -15,21 +15,21 @@ pub struct Place {
 
 /// Where the characters of one text of a file stand.
 #[derive(Debug)]
-pub struct Places {
+pub struct SourceMap {
     /// Byte in the text and place in the file of everything that is no white space.
-    known: Vec<(usize, Place)>,
+    known: Vec<(usize, Location)>,
     /// Where the text begins in the file.
-    start: Place,
+    start: Location,
 }
 
-impl Places {
+impl SourceMap {
     /// Looks up `text`, which `node` of `file` holds.
     pub fn new(file: &str, node: &Node, text: &str) -> Self {
-        let start = Place {
+        let start = Location {
             line: node.line.max(1),
             column: node.column.max(1),
         };
-        let written = Written::new(file, start);
+        let written = SourceChars::new(file, start);
         let solid = |c: &char| !c.is_whitespace();
         let mut known = Vec::new();
         let mut letters = text.char_indices().filter(|(_, c)| solid(c));
@@ -49,7 +49,7 @@ impl Places {
 
     /// The place of the byte `at`, and how many characters from there on to `end` stand
     /// on the same line; at least one.
-    pub fn find(&self, at: usize, end: usize) -> (Place, u64) {
+    pub fn find(&self, at: usize, end: usize) -> (Location, u64) {
         let first = self.known.partition_point(|(byte, _)| *byte < at);
         let past = self
             .known
@@ -68,14 +68,14 @@ impl Places {
 }
 
 /// The characters of a scalar as its file writes it, with escapes read.
-struct Written<'a> {
+struct SourceChars<'a> {
     rest: std::iter::Peekable<std::str::Chars<'a>>,
-    next: Place,
+    next: Location,
     quote: Option<char>,
 }
 
-impl<'a> Written<'a> {
-    fn new(file: &'a str, start: Place) -> Self {
+impl<'a> SourceChars<'a> {
+    fn new(file: &'a str, start: Location) -> Self {
         let skip = |count: u64| usize::try_from(count.saturating_sub(1)).unwrap_or(usize::MAX);
         let line = file.split_inclusive('\n').skip(skip(start.line));
         let before: usize = file
@@ -106,7 +106,7 @@ impl<'a> Written<'a> {
     }
 
     /// The next character as it stands in the file.
-    fn step(&mut self) -> Option<(char, Place)> {
+    fn step(&mut self) -> Option<(char, Location)> {
         let place = self.next;
         let letter = self.rest.next()?;
         if letter == '\n' {
@@ -140,8 +140,8 @@ impl<'a> Written<'a> {
     }
 }
 
-impl Iterator for Written<'_> {
-    type Item = (char, Place);
+impl Iterator for SourceChars<'_> {
+    type Item = (char, Location);
 
     fn next(&mut self) -> Option<Self::Item> {
         let (letter, place) = self.step()?;
@@ -167,7 +167,7 @@ mod tests {
         let node = document.get("a").unwrap();
         let text = node.text().unwrap();
         let at = text.find(wanted).unwrap();
-        let (place, width) = Places::new(file, node, text).find(at, at + wanted.len());
+        let (place, width) = SourceMap::new(file, node, text).find(at, at + wanted.len());
         assert_eq!((place.line, place.column, width), expected, "{file}");
     }
 
@@ -203,10 +203,10 @@ mod tests {
                 && let Some(node) = document.get("a")
             {
                 let text = node.text().unwrap_or_default();
-                let _ = Places::new(&file, node, text).find(at, end);
+                let _ = SourceMap::new(&file, node, text).find(at, end);
             }
             let lost = Node { value: kgents_document::Value::Null, line: at as u64, column: end as u64 };
-            let _ = Places::new(&file, &lost, "a b").find(at, end);
+            let _ = SourceMap::new(&file, &lost, "a b").find(at, end);
         }
     }
 }

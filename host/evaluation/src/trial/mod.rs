@@ -1,6 +1,8 @@
 //! One question on its way: the mesh's own routing, among agents that need not exist,
 //! with a model of them in force.
 
+mod train;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,11 +21,11 @@ use kgents_mesh::registry::{Encode, EncodeError};
 use kgents_mesh::routing::{Asking, Climb, Parts, Routed, Routing, Rule};
 use kgents_mesh::tasks::{TaskStore, Tasks};
 
+use self::train::learn;
 use crate::clock::{Timed, Times};
 use crate::fleet::CLUSTER;
-use crate::learn::learn;
-use crate::likeness::unit;
 use crate::lines::Labelled;
+use crate::vector::unit;
 use crate::{Error, Fleet, Told};
 
 /// The threshold of a mesh that says nothing of it. Source: mesh.yaml,

@@ -1,6 +1,6 @@
 //! What came of a rehearsal.
 
-use super::past::Woken;
+use super::timeline::Woken;
 use crate::replay::report::Open;
 use kgents_audit::timestamp;
 use kgents_engine::reflexes::{Action, Fault, worded};

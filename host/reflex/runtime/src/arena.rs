@@ -11,14 +11,14 @@ use crate::fault::{Fault, Outcome};
 
 /// Memory for one call.
 #[derive(Debug)]
-pub struct Room {
+pub struct Arena {
     /// Address of what is free.
     next: Cell<usize>,
     /// Address behind the last byte that there is for now.
     end: Cell<usize>,
 }
 
-impl Room {
+impl Arena {
     /// A room that has nothing yet.
     #[cfg(target_family = "wasm")]
     pub(crate) const EMPTY: Self = Self {
@@ -78,24 +78,24 @@ impl Room {
     ///
     /// # Errors
     /// When the memory is used up.
-    pub fn list<T: Copy>(&self, most: usize) -> Outcome<Gathering<'_, T>> {
+    pub fn list<T: Copy>(&self, most: usize) -> Outcome<ListBuilder<'_, T>> {
         let bytes = most.checked_mul(size_of::<T>()).ok_or(Fault::Memory)?;
         let start = self.take(bytes, align_of::<T>())?;
         // SAFETY: `take` gives each byte once, aligned; whatever it holds is fine for
         // `MaybeUninit`, and it lives as long as this room is borrowed.
         let slots =
             unsafe { slice::from_raw_parts_mut(ptr::with_exposed_provenance_mut(start), most) };
-        Ok(Gathering {
-            room: self,
+        Ok(ListBuilder {
+            arena: self,
             slots,
             length: 0,
         })
     }
 
     /// A text that is yet to be written.
-    pub const fn text(&self) -> Writing<'_> {
-        Writing {
-            room: self,
+    pub const fn text(&self) -> TextBuilder<'_> {
+        TextBuilder {
+            arena: self,
             start: 0,
             length: 0,
         }
@@ -125,13 +125,13 @@ const fn more(_to: usize) -> Option<usize> {
 
 /// A list that is being filled.
 #[derive(Debug)]
-pub struct Gathering<'a, T> {
-    room: &'a Room,
+pub struct ListBuilder<'a, T> {
+    arena: &'a Arena,
     slots: &'a mut [MaybeUninit<T>],
     length: usize,
 }
 
-impl<'a, T: Copy> Gathering<'a, T> {
+impl<'a, T: Copy> ListBuilder<'a, T> {
     /// Puts one more at its end.
     ///
     /// # Errors
@@ -147,8 +147,8 @@ impl<'a, T: Copy> Gathering<'a, T> {
     pub fn done(self) -> &'a [T] {
         let start = self.slots.as_ptr();
         let end = self.slots.as_ptr_range().end.addr();
-        if self.room.next.get() == end {
-            self.room
+        if self.arena.next.get() == end {
+            self.arena
                 .next
                 .set(start.addr() + self.length * size_of::<T>());
         }
@@ -159,24 +159,24 @@ impl<'a, T: Copy> Gathering<'a, T> {
 
 /// A text that is being written.
 #[derive(Debug)]
-pub struct Writing<'a> {
-    room: &'a Room,
+pub struct TextBuilder<'a> {
+    arena: &'a Arena,
     start: usize,
     length: usize,
 }
 
-impl<'a> Writing<'a> {
+impl<'a> TextBuilder<'a> {
     /// Writes this behind what is there.
     ///
     /// # Errors
     /// When the memory is used up.
     pub fn add(&mut self, text: &str) -> Outcome<()> {
         let behind = self.start + self.length;
-        if self.length > 0 && behind == self.room.next.get() {
-            self.room.take(text.len(), 1)?;
+        if self.length > 0 && behind == self.arena.next.get() {
+            self.arena.take(text.len(), 1)?;
         } else {
             // Begins, or something was put behind it: all of it goes where there is room.
-            let start = self.room.take(self.length + text.len(), 1)?;
+            let start = self.arena.take(self.length + text.len(), 1)?;
             copy(self.start, start, self.length);
             self.start = start;
         }

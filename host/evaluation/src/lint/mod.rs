@@ -1,5 +1,9 @@
 //! Which skills will nobody reach, and what has to be added to which card?
 
+mod misplaced;
+mod names;
+mod similarity;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,9 +14,9 @@ use kgents_mesh::learning::lesson::EXAMPLES_TAUGHT;
 use kgents_mesh::registry::{Agent, Directory};
 use serde::Serialize;
 
-use crate::likeness::{self, Profiles};
-use crate::misplaced::misplaced;
-use crate::names::no_names;
+use self::misplaced::misplaced;
+use self::names::no_names;
+use self::similarity::{self, Profiles};
 use crate::{Told, Trial};
 
 /// Share of a skill's held-out examples that one neighbour has to take.
@@ -110,7 +114,7 @@ pub fn lint(trial: &Trial, told: &dyn Told) -> Lint {
         let other = finding.other.as_ref();
         other.is_none_or(|other| !are_one(directory, &finding.agent, other))
     });
-    findings.extend(likeness::told(&alike, routes));
+    findings.extend(similarity::told(&alike, routes));
     findings.extend(no_names(directory, &agents));
     findings.sort();
     Lint {

@@ -55,8 +55,8 @@ impl Leaves {
 }
 
 /// A record that is not the one whose leaf hash is kept.
-struct Suspect {
-    at: Place,
+struct Mismatch {
+    at: Location,
     /// How many records further on its leaf hash stands, if it does.
     distance: Option<usize>,
     /// Whether the record after it has the leaf hash kept for this one.
@@ -67,7 +67,7 @@ struct Suspect {
 
 /// Where a record stands.
 #[derive(Clone, Debug)]
-struct Place {
+struct Location {
     index: u64,
     event: Option<String>,
     segment: u64,
@@ -75,14 +75,14 @@ struct Place {
 }
 
 /// One record, as the examination takes it.
-pub(crate) struct Exhibit<'a> {
+pub(crate) struct RecordView<'a> {
     pub(crate) index: u64,
     pub(crate) segment: u64,
     pub(crate) offset: u64,
     pub(crate) payload: &'a [u8],
 }
 
-impl Exhibit<'_> {
+impl RecordView<'_> {
     /// That something is wrong with it.
     pub(crate) fn damage(&self, why: String) -> Damage {
         Damage {
@@ -96,7 +96,7 @@ impl Exhibit<'_> {
 }
 
 /// The examination so far.
-pub(crate) struct Examination {
+pub(crate) struct IntegrityCheck {
     tree: Tree,
     last_leaf: Hash,
     /// Heads that are still to come, smallest first.
@@ -106,14 +106,14 @@ pub(crate) struct Examination {
     /// Records covered by the last head that held.
     good: u64,
     /// The first record after those.
-    first_unproved: Option<Place>,
+    first_unproved: Option<Location>,
     /// The first record that no head covers, and how long such records waited.
-    first_unsigned: Option<Place>,
+    first_unsigned: Option<Location>,
     unsigned: Unsigned,
-    suspect: Option<Suspect>,
+    suspect: Option<Mismatch>,
 }
 
-impl Examination {
+impl IntegrityCheck {
     /// Goes on from `tree`.
     pub(crate) fn new(tree: Tree) -> Self {
         Self {
@@ -163,35 +163,35 @@ impl Examination {
     }
 
     /// Takes the next record.
-    pub(crate) fn take(&mut self, exhibit: &Exhibit<'_>, leaves: &Leaves) -> Result<(), Damage> {
-        let hash = leaf(exhibit.payload);
+    pub(crate) fn take(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
+        let hash = leaf(view.payload);
         if let Some(suspect) = &mut self.suspect
-            && suspect.at.index.saturating_add(1) == exhibit.index
+            && suspect.at.index.saturating_add(1) == view.index
         {
             suspect.next_belongs_here = leaves.get(suspect.at.index) == Some(&hash);
         }
-        let wrong = leaves.get(exhibit.index).is_some_and(|kept| *kept != hash);
+        let wrong = leaves.get(view.index).is_some_and(|kept| *kept != hash);
         // Beyond the heads the leaf file may be torn, and proves nothing.
-        if wrong && exhibit.index < self.signed && self.suspect.is_none() {
-            self.suspect = Some(Suspect {
-                at: place(exhibit),
-                distance: leaves.distance(exhibit.index, &hash),
+        if wrong && view.index < self.signed && self.suspect.is_none() {
+            self.suspect = Some(Mismatch {
+                at: place(view),
+                distance: leaves.distance(view.index, &hash),
                 next_belongs_here: false,
                 leaves: leaves.segment,
-                leaf_offset: exhibit
+                leaf_offset: view
                     .index
                     .saturating_sub(leaves.first)
                     .saturating_mul(HASH_BYTES as u64),
             });
         }
-        if exhibit.index == self.good && exhibit.index < self.signed {
-            self.first_unproved = Some(place(exhibit));
+        if view.index == self.good && view.index < self.signed {
+            self.first_unproved = Some(place(view));
         }
-        if exhibit.index >= self.signed {
+        if view.index >= self.signed {
             if self.first_unsigned.is_none() {
-                self.first_unsigned = Some(place(exhibit));
+                self.first_unsigned = Some(place(view));
             }
-            self.unsigned.note(exhibit.payload);
+            self.unsigned.note(view.payload);
         }
         self.last_leaf = hash;
         self.tree.push(hash);
@@ -246,7 +246,7 @@ impl Examination {
     /// That no head covers the first record which none does.
     fn uncovered(&self, why: &str) -> Damage {
         let first = self.first_unsigned.clone();
-        let first = first.unwrap_or(Place {
+        let first = first.unwrap_or(Location {
             index: self.signed,
             event: None,
             segment: 0,
@@ -296,7 +296,7 @@ impl Examination {
     /// A head does not hold and no leaf hash says which record is to blame:
     /// both were rewritten. It is one of those since the last head that holds.
     fn range_damage(&self, head: &Signed) -> Damage {
-        let first = self.first_unproved.clone().unwrap_or(Place {
+        let first = self.first_unproved.clone().unwrap_or(Location {
             index: self.good,
             event: None,
             segment: 0,
@@ -324,7 +324,7 @@ impl Examination {
     }
 }
 
-impl Suspect {
+impl Mismatch {
     fn damage(&self) -> Damage {
         let why = match (self.distance, self.next_belongs_here) {
             (Some(1), true) => "it was swapped with the record after it".to_owned(),
@@ -361,11 +361,11 @@ impl Suspect {
     }
 }
 
-fn place(exhibit: &Exhibit<'_>) -> Place {
-    Place {
-        index: exhibit.index,
-        event: name_in(exhibit.payload),
-        segment: exhibit.segment,
-        offset: exhibit.offset,
+fn place(view: &RecordView<'_>) -> Location {
+    Location {
+        index: view.index,
+        event: name_in(view.payload),
+        segment: view.segment,
+        offset: view.offset,
     }
 }

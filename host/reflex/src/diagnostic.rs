@@ -6,7 +6,7 @@ use kgents_document::Node;
 use serde::{Serialize, Serializer};
 
 use crate::cel::Problem;
-use crate::place::Places;
+use crate::source_map::SourceMap;
 
 /// Something that is wrong with a specification.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -116,7 +116,7 @@ impl Mistake {
         problems: Vec<Problem>,
     ) -> impl Iterator<Item = Self> {
         let text = node.text().unwrap_or_default();
-        let places = (!problems.is_empty()).then(|| Places::new(file, node, text));
+        let places = (!problems.is_empty()).then(|| SourceMap::new(file, node, text));
         let path = path.to_owned();
         problems.into_iter().filter_map(move |problem| {
             let (place, width) = places.as_ref()?.find(problem.at.start, problem.at.end);

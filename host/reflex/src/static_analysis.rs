@@ -140,14 +140,14 @@ fn either(a: Least, b: Least) -> Least {
 }
 
 /// Different pheromones, chosen among those that are sensed.
-struct Chosen {
+struct Selection {
     /// Each is at least so strong.
     intensity: f64,
     /// Where choosing them can fail: then there is one at least so strong.
     fault: Option<f64>,
 }
 
-impl Chosen {
+impl Selection {
     /// What there is if so many were chosen, or choosing them failed.
     fn of(&self, count: u32) -> Least {
         match self.fault {
@@ -164,13 +164,13 @@ impl Chosen {
 }
 
 /// The members of a list, if they are chosen among what is sensed.
-fn chosen(list: &Expr) -> Option<Chosen> {
+fn chosen(list: &Expr) -> Option<Selection> {
     match &list.kind {
-        Kind::Sensed => Some(Chosen {
+        Kind::Sensed => Some(Selection {
             intensity: 0.0,
             fault: None,
         }),
-        Kind::Over(over) if over.of == Macro::Filter => Some(Chosen {
+        Kind::Over(over) if over.of == Macro::Filter => Some(Selection {
             // The list may find no room.
             fault: Some(0.0),
             ..sought(over)?
@@ -180,12 +180,12 @@ fn chosen(list: &Expr) -> Option<Chosen> {
 }
 
 /// Those for which a macro's condition is not false.
-fn sought(over: &Comprehension) -> Option<Chosen> {
+fn sought(over: &Comprehension) -> Option<Selection> {
     let among = chosen(&over.over)?;
     let test = over.test.as_ref()?;
     let intensity = among.intensity.max(strength(test, over.local));
     let own = can_fault(test).then_some(intensity);
-    Some(Chosen {
+    Some(Selection {
         intensity,
         fault: among.fault.into_iter().chain(own).reduce(f64::min),
     })
@@ -219,7 +219,7 @@ fn strength(test: &Expr, local: u32) -> f64 {
 }
 
 /// The list whose size this is, if it is one of pheromones.
-fn size(of: &Expr) -> Option<Chosen> {
+fn size(of: &Expr) -> Option<Selection> {
     let Kind::Call(Function::Size, operands) = &of.kind else {
         return None;
     };
@@ -231,7 +231,7 @@ fn size(of: &Expr) -> Option<Chosen> {
 }
 
 /// What there is if a size compares so with a number.
-fn counts(list: Chosen, function: Function, number: &Expr) -> Least {
+fn counts(list: Selection, function: Function, number: &Expr) -> Least {
     let Kind::Literal(Literal::Int(number)) = number.kind else {
         return Least::NOTHING;
     };

@@ -1,15 +1,15 @@
 //! What a rule sees, by what woke it.
 
+use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};
 use crate::records::{Cause, Change, Entry, Maybe, Pheromone, Request, Stimulus, Value};
-use crate::room::Room;
-use crate::time::{Moment, Span};
+use crate::time::{Span, Timestamp};
 
 /// All that one call brings.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
     /// Memory for this call.
-    pub room: &'a Room,
+    pub arena: &'a Arena,
     /// What happened.
     pub stimulus: &'a Stimulus<'a>,
     /// What is remembered.
@@ -19,9 +19,9 @@ pub struct Call<'a> {
 /// What a rule sees that senses pheromones.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "named as in expressions")]
-pub struct Sensing<'a> {
-    pub room: &'a Room,
-    pub now: Moment,
+pub struct SenseContext<'a> {
+    pub arena: &'a Arena,
+    pub now: Timestamp,
     /// Empty where the specification does not group.
     pub group: &'a str,
     pub sensed: &'a [Pheromone<'a>],
@@ -31,9 +31,9 @@ pub struct Sensing<'a> {
 /// What a rule sees that judges requests.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "named as in expressions")]
-pub struct Asked<'a> {
-    pub room: &'a Room,
-    pub now: Moment,
+pub struct RequestContext<'a> {
+    pub arena: &'a Arena,
+    pub now: Timestamp,
     pub request: &'a Request<'a>,
     pub memory: Memory<'a>,
 }
@@ -41,23 +41,23 @@ pub struct Asked<'a> {
 /// What a rule sees at its time.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "named as in expressions")]
-pub struct Scheduled<'a> {
-    pub room: &'a Room,
-    pub now: Moment,
+pub struct ScheduleContext<'a> {
+    pub arena: &'a Arena,
+    pub now: Timestamp,
     pub memory: Memory<'a>,
 }
 
 /// What a rule sees when an agent's health changed.
 #[derive(Clone, Copy, Debug)]
 #[expect(missing_docs, reason = "named as in expressions")]
-pub struct Changed<'a> {
-    pub room: &'a Room,
-    pub now: Moment,
+pub struct HealthContext<'a> {
+    pub arena: &'a Arena,
+    pub now: Timestamp,
     pub health: &'a Change<'a>,
     pub memory: Memory<'a>,
 }
 
-impl<'a> Sensing<'a> {
+impl<'a> SenseContext<'a> {
     /// What it sees of this call.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl<'a> Sensing<'a> {
             return Err(Fault::Cause);
         };
         Ok(Self {
-            room: call.room,
+            arena: call.arena,
             now: call.stimulus.now,
             group: match call.stimulus.group {
                 Maybe::Some(group) => group,
@@ -79,7 +79,7 @@ impl<'a> Sensing<'a> {
     }
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestContext<'a> {
     /// What it sees of this call.
     ///
     /// # Errors
@@ -89,7 +89,7 @@ impl<'a> Asked<'a> {
             return Err(Fault::Cause);
         };
         Ok(Self {
-            room: call.room,
+            arena: call.arena,
             now: call.stimulus.now,
             request,
             memory: Memory(call.memory),
@@ -97,7 +97,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-impl<'a> Scheduled<'a> {
+impl<'a> ScheduleContext<'a> {
     /// What it sees of this call.
     ///
     /// # Errors
@@ -107,14 +107,14 @@ impl<'a> Scheduled<'a> {
             return Err(Fault::Cause);
         };
         Ok(Self {
-            room: call.room,
+            arena: call.arena,
             now: call.stimulus.now,
             memory: Memory(call.memory),
         })
     }
 }
 
-impl<'a> Changed<'a> {
+impl<'a> HealthContext<'a> {
     /// What it sees of this call.
     ///
     /// # Errors
@@ -124,7 +124,7 @@ impl<'a> Changed<'a> {
             return Err(Fault::Cause);
         };
         Ok(Self {
-            room: call.room,
+            arena: call.arena,
             now: call.stimulus.now,
             health,
             memory: Memory(call.memory),
@@ -158,7 +158,7 @@ impl<'a> Memory<'a> {
         uint Uint u64,
         double Double f64,
         string String &'a str,
-        timestamp Timestamp Moment,
+        timestamp Timestamp Timestamp,
         duration Duration Span,
     }
 
@@ -177,9 +177,9 @@ impl<'a> Memory<'a> {
     ///
     /// # Errors
     /// When the memory of this call is used up.
-    pub fn with(self, room: &'a Room, news: &[Entry<'a>]) -> Outcome<Maybe<&'a [Entry<'a>]>> {
+    pub fn with(self, arena: &'a Arena, news: &[Entry<'a>]) -> Outcome<Maybe<&'a [Entry<'a>]>> {
         let latest = |name| news.iter().rev().find(|entry| entry.name == name);
-        let mut all = room.list(self.0.len() + news.len())?;
+        let mut all = arena.list(self.0.len() + news.len())?;
         let mut changed = false;
         for old in self.0 {
             let entry = latest(old.name).unwrap_or(old);

@@ -12,9 +12,9 @@ use std::sync::Arc;
 pub const QUESTION_WORDS_MAX: usize = 512;
 
 /// A question, as far as words go.
-pub(crate) struct Question {
+pub(crate) struct QueryTerms {
     /// In order, each once; so all sums are in one order.
-    words: Vec<Asked>,
+    words: Vec<QueryTerm>,
     /// Where each word's postings are: for one block after the other, a span a word.
     spans: Vec<Span>,
     corpus: Corpus,
@@ -28,7 +28,7 @@ pub(crate) struct Question {
     left_out_most: f32,
 }
 
-struct Asked {
+struct QueryTerm {
     rarity: f32,
     is_left_out: bool,
 }
@@ -45,7 +45,7 @@ const LEFT_OUT_SHARE: f32 = 0.125;
 /// another order: 512 roundings of 2^-24, three times over, are 0.0001.
 const ROUNDING: f32 = 0.001;
 
-impl Question {
+impl QueryTerms {
     /// Looks a text's words up. `spans` is space that was used before.
     pub(crate) fn new(
         text: &str,
@@ -71,9 +71,9 @@ impl Question {
         };
         let mut common: Vec<usize> = (0..asked.len()).filter(is_common).collect();
         common.sort_by_key(|at| containing.get(*at).map(|containing| u64::MAX - containing));
-        let words: Vec<Asked> = containing
+        let words: Vec<QueryTerm> = containing
             .into_iter()
-            .map(|containing| Asked {
+            .map(|containing| QueryTerm {
                 rarity: corpus.rarity(containing),
                 is_left_out: false,
             })
@@ -109,13 +109,13 @@ impl Question {
         }
     }
 
-    /// Whether what [`Question::score`] gives lacks words, so that it tells who may
+    /// Whether what [`QueryTerms::score`] gives lacks words, so that it tells who may
     /// be above a threshold, but not by how much.
     pub(crate) fn is_partial(&self) -> bool {
         self.left_out > 0
     }
 
-    /// What a score of [`Question::score`] is above when the full one is above `threshold`.
+    /// What a score of [`QueryTerms::score`] is above when the full one is above `threshold`.
     pub(crate) fn partial(&self, threshold: f32) -> f32 {
         if self.is_partial() {
             threshold * (1.0 - ROUNDING) - self.left_out_most * (1.0 + ROUNDING)
@@ -230,7 +230,7 @@ mod tests {
         let agents = texts.iter().enumerate().map(agent).map(Source::New);
         let blocks = build(agents.collect());
         let corpus = Corpus::new(4, 8);
-        let mut question = Question::new("the zebra", &blocks, corpus, Vec::new());
+        let mut question = QueryTerms::new("the zebra", &blocks, corpus, Vec::new());
         let (mut whole, mut partial, mut again) = (Vec::new(), Vec::new(), Vec::new());
         question.score(0, &blocks[0], &mut whole);
         question.leave_out(0.0);
