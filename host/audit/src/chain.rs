@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::disk::{Disk, read_all};
+use crate::error::{Damage, Error, Failure};
 use crate::scan::later_marker;
 use crate::segment::{Header, HeaderFault, Part, file_name, parse_name};
-use crate::{Damage, Error, Failure};
 
 /// One segment of the log.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::Error;
+use crate::error::Error;
 
 /// Milliseconds since the Unix epoch. The log never asks the time itself.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;

@@ -1,8 +1,8 @@
 //! A derived file beside a segment: leaf hashes or heads. It never holds up
 //! an acknowledgement, and what could not be written is written later.
 
-use crate::Failure;
 use crate::disk::{Disk, DiskFile};
+use crate::error::Failure;
 use crate::segment::{Part, file_name};
 
 pub(crate) struct DerivedFile {

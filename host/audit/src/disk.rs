@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::Error;
+use crate::error::{Error, Failure};
 
 /// Held by the process that writes the log.
 const LOCK: &str = "lock";
@@ -129,13 +129,7 @@ impl FsDisk {
     /// [`Error::Locked`] if another has it, else [`Error::DiskFailed`].
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let fail = |operation| {
-            move |source| {
-                Error::from(crate::Failure::new(
-                    operation,
-                    &dir.display().to_string(),
-                    source,
-                ))
-            }
+            move |source| Error::from(Failure::new(operation, &dir.display().to_string(), source))
         };
         let fresh = !dir.exists();
         fs::DirBuilder::new()

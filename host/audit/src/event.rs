@@ -3,9 +3,9 @@
 //!
 //! Schema `audit.kgents.io/v1 AgentAuditEvent`.
 
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, datetime};
 use serde::{Deserialize, Serialize};
-
-use crate::merkle::to_hex;
 
 /// The schema's version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,131 +159,31 @@ pub struct Trace {
 /// 40 bits within one second: names collide once in 10^12 at 1,000 a second.
 #[must_use]
 pub fn event_name(timestamp_ms: u64, random: [u8; 5]) -> String {
-    let at = Moment::of(timestamp_ms);
-    let mut name = String::with_capacity(32);
-    name.push_str("evt-");
-    at.push_date(&mut name);
-    name.push('-');
-    for part in [at.hour, at.minute, at.second] {
-        push_digits(&mut name, part, 2);
-    }
-    name.push('-');
-    name.push_str(&to_hex(&random));
-    name
+    let at = civil(timestamp_ms);
+    let (hour, minute, second) = (at.hour(), at.minute(), at.second());
+    let (date, random) = (at.date(), hex::encode(random));
+    format!("evt-{date}-{hour:02}{minute:02}{second:02}-{random}")
 }
 
 /// `timestamp_ms` (since the Unix epoch) as RFC 3339: `2025-12-11T14:30:52.123Z`.
+/// Saturates at the end of the year 9999, the last that RFC 3339 can express.
 #[must_use]
 pub fn timestamp(timestamp_ms: u64) -> String {
-    let at = Moment::of(timestamp_ms);
-    let mut text = String::with_capacity(24);
-    at.push_date(&mut text);
-    for (before, part, digits) in [
-        ('T', at.hour, 2),
-        (':', at.minute, 2),
-        (':', at.second, 2),
-        ('.', at.millisecond, 3),
-    ] {
-        text.push(before);
-        push_digits(&mut text, part, digits);
-    }
-    text.push('Z');
-    text
+    format!("{:.3}Z", civil(timestamp_ms))
 }
 
-/// What [`timestamp`] made, read back: milliseconds since the Unix epoch.
-/// `None` for text that it cannot have made.
+/// Parses the output of [`timestamp`] into milliseconds since the Unix epoch.
 pub(crate) fn read_timestamp(text: &str) -> Option<u64> {
-    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let mut date = date.split('-').map(|part| part.parse::<u64>().ok());
-    let (year, month, day) = (date.next()??, date.next()??, date.next()??);
-    let (time, millisecond) = time.split_once('.')?;
-    let mut time = time.split(':').map(|part| part.parse::<u64>().ok());
-    let (hour, minute, second) = (time.next()??, time.next()??, time.next()??);
-    let millisecond = millisecond.parse::<u64>().ok()?;
-    let possible = (1970..=9999).contains(&year)
-        && (1..=12).contains(&month)
-        && (1..=31).contains(&day)
-        && hour < 24
-        && minute < 60
-        && second < 60
-        && millisecond < 1_000;
-    if !possible {
-        return None;
-    }
-    // Source: as for `Moment::of`, `days_from_civil`; years begin in March.
-    let year = if month <= 2 { year - 1 } else { year };
-    let shifted = (month + 9) % 12;
-    let day_of_year = (153 * shifted + 2) / 5 + day - 1;
-    let day_of_era = year % 400 * 365 + year % 400 / 4 - year % 400 / 100 + day_of_year;
-    let days = (year / 400 * 146_097 + day_of_era).checked_sub(719_468)?;
-    Some((((days * 24 + hour) * 60 + minute) * 60 + second) * 1_000 + millisecond)
+    let at: DateTime = text.strip_suffix('Z')?.parse().ok()?;
+    u64::try_from(at.duration_since(EPOCH).as_millis()).ok()
 }
 
-/// At least so many decimal digits of a number.
-fn push_digits(text: &mut String, number: u64, digits: usize) {
-    let mut buffer = [b'0'; 20];
-    let mut left = number;
-    let mut used = 0;
-    for slot in buffer.iter_mut().rev() {
-        if left == 0 && used >= digits {
-            break;
-        }
-        *slot = b'0' + (left % 10) as u8;
-        left /= 10;
-        used += 1;
-    }
-    let start = buffer.len() - used;
-    text.extend(buffer.iter().skip(start).map(|digit| char::from(*digit)));
-}
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
-/// A point in time in the civil calendar, UTC.
-struct Moment {
-    year: u64,
-    month: u64,
-    day: u64,
-    hour: u64,
-    minute: u64,
-    second: u64,
-    millisecond: u64,
-}
-
-impl Moment {
-    /// Source: Howard Hinnant, "chrono-compatible low-level date algorithms",
-    /// `civil_from_days`, for days since 1970 (never negative here).
-    fn of(timestamp_ms: u64) -> Self {
-        let seconds = timestamp_ms / 1_000;
-        let days = seconds / 86_400 + 719_468;
-        let era = days / 146_097;
-        let day_of_era = days % 146_097;
-        let year_of_era =
-            (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let shifted = (5 * day_of_year + 2) / 153;
-        let month = if shifted < 10 {
-            shifted + 3
-        } else {
-            shifted - 9
-        };
-        Self {
-            year: year_of_era + era * 400 + u64::from(month <= 2),
-            month,
-            day: day_of_year - (153 * shifted + 2) / 5 + 1,
-            hour: seconds / 3_600 % 24,
-            minute: seconds / 60 % 60,
-            second: seconds % 60,
-            millisecond: timestamp_ms % 1_000,
-        }
-    }
-
-    /// `2025-12-11`
-    fn push_date(&self, text: &mut String) {
-        push_digits(text, self.year, 4);
-        text.push('-');
-        push_digits(text, self.month, 2);
-        text.push('-');
-        push_digits(text, self.day, 2);
-    }
+/// The date and time in UTC.
+fn civil(timestamp_ms: u64) -> DateTime {
+    let timestamp_ms = i64::try_from(timestamp_ms).unwrap_or(i64::MAX);
+    EPOCH.saturating_add(SignedDuration::from_millis(timestamp_ms))
 }
 
 #[cfg(test)]
@@ -301,6 +201,13 @@ mod tests {
         check(951_868_799_999, "2000-02-29T23:59:59.999Z");
         check(1_765_463_452_123, "2025-12-11T14:30:52.123Z");
         check(4_107_542_400_000, "2100-03-01T00:00:00.000Z");
+        check(253_402_300_799_999, "9999-12-31T23:59:59.999Z");
+        assert_eq!(timestamp(u64::MAX), "9999-12-31T23:59:59.999Z");
+        assert_eq!(read_timestamp("1969-12-31T23:59:59.000Z"), None);
+        assert_eq!(
+            event_name(1_000, [0; 5]),
+            "evt-1970-01-01-000001-0000000000"
+        );
         assert_eq!(
             event_name(1_765_463_452_123, [0xb7, 0xd9, 0xf0, 0xa1, 0xc2]),
             "evt-2025-12-11-143052-b7d9f0a1c2"

@@ -1,9 +1,9 @@
 //! Reading the heads that were signed while a segment was the last.
 
 use crate::disk::{Disk, read_all};
+use crate::error::{Damage, Error, Failure};
 use crate::note::{Head, VerifierKey, split_first};
 use crate::segment::{Part, file_name};
-use crate::{Damage, Error, Failure};
 
 /// The longest that a head of ours can be, in bytes; no more can be torn, as
 /// each head is durable before the next is written.

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::Damage;
+use crate::error::Damage;
 use crate::heads::Signed;
 use crate::merkle::{Hash, Tree, leaf};
 use crate::record::name_in;

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-use crate::Error;
+use crate::error::Error;
 use crate::merkle::to_hex;
 
 /// File of the seed that signs heads, in the key folder.

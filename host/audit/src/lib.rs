@@ -31,6 +31,7 @@ pub mod log;
 pub mod merkle;
 pub mod note;
 mod open_intents;
+mod position;
 mod queue;
 pub mod record;
 mod recovery;
@@ -54,9 +55,10 @@ pub use event::{
     timestamp,
 };
 pub use keys::Keys;
-pub use log::{Log, Position};
+pub use log::Log;
 pub use merkle::to_hex;
 pub use note::{Head, VerifierKey};
+pub use position::Position;
 pub use record::{Intent, Outcome, Record};
 pub use recovery::Recovery;
 pub use replay::{Replay, replay};

@@ -84,39 +84,16 @@ impl Tree {
     }
 }
 
-/// Bytes as lower-case hex digits, two a byte; a hash as 64. By arithmetic: each
-/// interaction writes some hundred digits, and the formatter took a twentieth of
-/// its time for them.
+/// Bytes as lower-case hex digits.
 #[must_use]
 pub fn to_hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| char::from(nibble + if nibble < 10 { b'0' } else { b'a' - 10 });
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        text.push(digit(byte >> 4));
-        text.push(digit(byte & 15));
-    }
-    text
+    hex::encode(bytes)
 }
 
-/// The hash of 64 hex digits.
+/// Parses a hash from 64 hex digits.
 #[must_use]
 pub fn from_hex(text: &str) -> Option<Hash> {
-    let mut hash = [0; 32];
-    let (pairs, []) = text.as_bytes().as_chunks::<2>() else {
-        return None;
-    };
-    if pairs.len() != hash.len() {
-        return None;
-    }
-    for (to, pair) in hash.iter_mut().zip(pairs) {
-        let pair = std::str::from_utf8(pair).ok()?;
-        // `from_str_radix` would take a sign.
-        if pair.starts_with('+') {
-            return None;
-        }
-        *to = u8::from_str_radix(pair, 16).ok()?;
-    }
-    Some(hash)
+    hex::FromHex::from_hex(text).ok()
 }
 
 #[cfg(test)]

@@ -4,9 +4,8 @@ use std::collections::HashMap;
 
 use serde_json::value::RawValue;
 
-use crate::record::RecordSummary;
+use crate::record::{Intent, Record, RecordSummary};
 use crate::segment::OpenIntent;
-use crate::{Intent, Record};
 
 #[derive(Clone, Default)]
 pub(crate) struct OpenIntents {

@@ -11,7 +11,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
-use crate::Error;
+use crate::error::Error;
 use crate::note::Head;
 use crate::record::RecordSummary;
 use crate::store::{Group, Store};

@@ -4,7 +4,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{AgentAuditEvent, Error};
+use crate::error::Error;
+use crate::event::AgentAuditEvent;
 
 /// The longest record, in bytes of JSON. Events hold no content, so this is
 /// room for carried state; a longer one is a mistake of its maker.
@@ -252,10 +253,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_decoders_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-            let _ = Record::decode(&bytes);
-            let _ = RecordSummary::decode(&bytes);
-            let _ = name_in(&bytes);
+        fn a_mutated_record_is_rejected_or_has_a_matching_summary(at: prop::sample::Index, byte in 0x20_u8..0x7f) {
+            let mut bytes = Vec::new();
+            outcome(0.5).encode(&mut bytes).unwrap();
+            *at.get_mut(&mut bytes) = byte;
+            let name = name_in(&bytes);
+            if let Ok(record) = Record::decode(&bytes) {
+                let summary = RecordSummary::of(&record);
+                prop_assert_eq!(name.as_deref(), Some(summary.event()));
+                prop_assert_eq!(RecordSummary::decode(&bytes).unwrap(), summary);
+            }
         }
 
         #[test]

@@ -7,17 +7,18 @@ use crate::chain::{self, Chain, Link};
 use crate::config::Config;
 use crate::derived_file::DerivedFile;
 use crate::disk::{Disk, read_all};
+use crate::error::{Damage, Error, Failure};
 use crate::heads::{self, History, Signed};
 use crate::integrity::{IntegrityCheck, Leaves, RecordView};
+use crate::keys::Keys;
 use crate::note::{Head, NoteSigner, VerifierKey};
 use crate::open_intents::OpenIntents;
-use crate::record::{RecordSummary, name_in};
+use crate::record::{Intent, RecordSummary, name_in};
 use crate::replay::Span;
 use crate::scan::{Scan, ScanItem};
 use crate::segment::{Part, file_name};
 use crate::store::{CarriedState, Current, Store, begin};
 use crate::tail::is_torn;
-use crate::{Damage, Error, Failure, Intent, Keys};
 
 /// File of the key that verifies the heads, in the log's folder.
 pub const VERIFIER_FILE: &str = "vkey";

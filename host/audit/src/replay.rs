@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use crate::chain::{self, Link};
 use crate::disk::Disk;
+use crate::error::{Damage, Error, Failure};
 use crate::integrity::RecordView;
-use crate::log::Position;
-use crate::record::name_in;
+use crate::position::Position;
+use crate::record::{Record, name_in};
 use crate::scan::{Scan, ScanItem};
 use crate::segment::{Part, file_name};
 use crate::tail::is_torn;
-use crate::{Damage, Error, Failure, Record};
 
 /// Where the records of one segment lie.
 #[derive(Clone, Copy, Debug)]

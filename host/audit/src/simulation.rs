@@ -12,8 +12,7 @@ mod loss;
 
 use loss::{Change, Content, NameChange, Random, write_at};
 
-use crate::disk::{FileId, FileStat};
-use crate::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, FileId, FileStat};
 
 /// A disk in memory. Clones are the same disk.
 #[derive(Clone, Debug)]

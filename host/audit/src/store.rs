@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::config::Config;
 use crate::derived_file::DerivedFile;
 use crate::disk::{Disk, DiskFile, FileId};
+use crate::error::Failure;
+use crate::event::timestamp;
 use crate::frame::{self, MARKER_BYTES, Marker, PREFIX_BYTES};
 use crate::merkle::{Tree, leaf};
 use crate::note::{Head, NoteSigner};
@@ -14,7 +16,6 @@ use crate::open_intents::OpenIntents;
 use crate::record::RecordSummary;
 use crate::replay::Span;
 use crate::segment::{Follows, Header, Part, file_name};
-use crate::{Failure, timestamp};
 
 /// How late a head must be to be signed before the next group is written: this
 /// many times `Config::head_ms`, and at least so many milliseconds.

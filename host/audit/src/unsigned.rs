@@ -37,7 +37,7 @@ impl Unsigned {
     pub(crate) fn note(&mut self, payload: &[u8]) {
         match Moment::decode(payload) {
             Some(Moment::Began(at)) => self.newest_ms = self.newest_ms.max(at),
-            Some(Moment::LastSegment(at)) => {
+            Some(Moment::Ended(at)) => {
                 self.newest_ms = self.newest_ms.max(at);
                 self.since_ms.get_or_insert(self.newest_ms);
             }
@@ -55,7 +55,7 @@ impl Unsigned {
 /// When what a record tells of happened, in milliseconds since the Unix epoch.
 enum Moment {
     Began(u64),
-    LastSegment(u64),
+    Ended(u64),
 }
 
 impl Moment {
@@ -84,7 +84,7 @@ impl Moment {
             Shape::Outcome { event } => {
                 let began = read_timestamp(&event.spec.timestamp)?;
                 let ended = began.saturating_add(event.spec.decision.latency_ms);
-                Some(Self::LastSegment(ended))
+                Some(Self::Ended(ended))
             }
         }
     }

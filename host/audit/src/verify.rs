@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::chain::{self, Link};
 use crate::disk::{Disk, FsDisk};
+use crate::error::{Damage, Error, Failure};
 use crate::heads;
 use crate::integrity::{IntegrityCheck, Leaves, RecordView};
 use crate::merkle::Tree;
@@ -25,7 +26,6 @@ use crate::recovery::{VERIFIER_FILE, read_leaves, stored_key};
 use crate::scan::{Bad, Scan, ScanItem};
 use crate::segment::{Header, Part, file_name};
 use crate::tail::is_torn;
-use crate::{Damage, Error, Failure};
 
 /// What verifying found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

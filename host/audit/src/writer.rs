@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::error::{Error, Failure};
 use crate::queue::{Shared, State};
 use crate::store::{Group, Store};
-use crate::{Error, Failure};
 
 /// The least time, in milliseconds, between two looks at the log when nothing
 /// else is to be done: a disk that fails is not tried all the time.

@@ -13,10 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let packed = pack(&fs::read(weights)?, &fs::read_to_string(vocabulary)?)?;
     fs::write(out, &packed)?;
-    let digest: String = Sha256::digest(&packed)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let digest = hex::encode(Sha256::digest(&packed));
     println!(
         "{digest} {} bytes, pinned: {}",
         packed.len(),

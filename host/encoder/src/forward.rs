@@ -5,8 +5,7 @@
 
 use crate::arithmetic::{add_and_normalise, gelu, normalise, quantise, softmax, to_unit};
 use crate::kernel::{Kernel, Work};
-use crate::model::{Dense, Layer, Model, Norm};
-use crate::pack::PANEL;
+use crate::model::{Dense, Layer, Model, Norm, PANEL};
 use crate::vector::Embedding;
 use crate::{DIMENSIONS, HEAD_WIDTH};
 

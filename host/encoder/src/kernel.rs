@@ -15,7 +15,7 @@ use std::arch::x86_64::{
 #[cfg(target_arch = "x86_64")]
 mod scans;
 
-use crate::pack::PANEL;
+use crate::model::PANEL;
 use crate::sketch::Bounds;
 use crate::vector::Scan;
 #[cfg(target_arch = "x86_64")]

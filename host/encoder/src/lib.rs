@@ -16,6 +16,7 @@ mod forward;
 mod kernel;
 mod model;
 mod pack;
+mod query;
 mod safetensors;
 mod sketch;
 mod vector;
@@ -26,8 +27,9 @@ pub use encoder::{Encoder, default_path};
 pub use error::Error;
 pub use kernel::Kernel;
 pub use pack::{PACKED_SHA256, VOCABULARY_SHA256, WEIGHTS_SHA256, pack, pack_pinned};
+pub use query::{Query, scores, scores_with};
 pub use sketch::Sketch;
-pub use vector::{Embedding, Quantized, Query, quantize, scores, scores_with};
+pub use vector::{Embedding, Quantized, quantize};
 pub use whitening::{Pair, Whitening};
 pub use wordpiece::WordPiece;
 

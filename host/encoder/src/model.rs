@@ -4,8 +4,16 @@ use sha2::{Digest, Sha256};
 
 use crate::DIMENSIONS;
 use crate::error::Error;
-use crate::pack::{MAGIC, PANEL, VERSION, hex};
 use crate::wordpiece::WordPiece;
+
+/// How a packed model begins.
+pub(crate) const MAGIC: &[u8; 8] = b"kgmodel\n";
+
+/// The one format version that is written and read.
+pub(crate) const VERSION: u32 = 1;
+
+/// Outputs in one panel of a dense layer's weights.
+pub(crate) const PANEL: usize = 16;
 
 /// Bytes of a SHA-256 digest.
 const DIGEST_BYTES: usize = 32;
@@ -193,8 +201,8 @@ impl<'a> Reader<'a> {
         let digest = Sha256::digest(body);
         if digest.as_slice() != trailer {
             return Err(Error::Corrupt {
-                found: hex(&digest),
-                stated: hex(trailer),
+                found: hex::encode(digest),
+                stated: hex::encode(trailer),
             });
         }
         Ok(reader)

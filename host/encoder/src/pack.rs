@@ -29,7 +29,7 @@
 use sha2::{Digest, Sha256};
 
 use crate::error::Error;
-use crate::model::Dimensions;
+use crate::model::{Dimensions, MAGIC, PANEL, VERSION};
 use crate::safetensors::Weights;
 use crate::wordpiece::WordPiece;
 use crate::{DIMENSIONS, HEAD_WIDTH};
@@ -46,18 +46,9 @@ pub const VOCABULARY_SHA256: &str =
 /// prints for it.
 pub const PACKED_SHA256: &str = "7be678d58e6017371aa6bc485583580968ba2c3925b5ef23ccae9cd28df0d4ec";
 
-/// How a packed model begins.
-pub(crate) const MAGIC: &[u8; 8] = b"kgmodel\n";
-
-/// The one format version that is written and read.
-pub(crate) const VERSION: u32 = 1;
-
 /// Positions kept, so also the most tokens of a text. Source: the model was trained and is
 /// published with `max_seq_length` 256; the other 256 positions were never used.
 const POSITIONS: usize = 256;
-
-/// Outputs in one panel of a dense layer's weights.
-pub(crate) const PANEL: usize = 16;
 
 /// The largest int8 weight. -128 is never used, so that a weight's negation is a weight.
 const WEIGHT_MAX: f32 = 127.0;
@@ -93,18 +84,13 @@ pub fn pack(safetensors: &[u8], vocab: &str) -> Result<Vec<u8>, Error> {
     Ok(out.finish())
 }
 
-/// Lower-case hexadecimal SHA-256.
-pub(crate) fn hex(digest: &[u8]) -> String {
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Refuses `bytes` whose SHA-256 is not `pinned`.
 pub(crate) fn check_digest(
     what: &'static str,
     bytes: &[u8],
     pinned: &'static str,
 ) -> Result<(), Error> {
-    let found = hex(&Sha256::digest(bytes));
+    let found = hex::encode(Sha256::digest(bytes));
     if found == pinned {
         return Ok(());
     }

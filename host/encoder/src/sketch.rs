@@ -132,8 +132,9 @@ impl Bounds<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vector::{Embedding, Query};
-    use crate::{Kernel, quantize};
+    use crate::kernel::Kernel;
+    use crate::query::Query;
+    use crate::vector::{Embedding, quantize};
     use proptest::prelude::*;
 
     /// Any direction, also such as a model never gives: a few large numbers, the rest near zero.

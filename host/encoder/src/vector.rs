@@ -3,15 +3,10 @@
 use crate::DIMENSIONS;
 use crate::arithmetic::to_unit;
 use crate::error::Error;
-use crate::kernel::Kernel;
-use crate::sketch::{Bounds, CoarseQuery, Sketch};
 use std::sync::Arc;
 
 /// Largest magnitude of a stored value.
 const VALUE_MAX: f32 = 127.0;
-
-/// Largest magnitude of a query's value during a scan: 384 × 127 × 32767 fits an i32.
-const QUERY_MAX: f32 = 32767.0;
 
 /// A text's meaning as a direction: 384 numbers, of length 1.
 #[derive(Debug, Clone, PartialEq)]
@@ -157,108 +152,13 @@ pub fn quantize(embedding: &Embedding) -> Quantized {
 }
 
 /// Each value in steps of which the largest magnitude has `most`.
-fn steps(embedding: &Embedding, most: f32) -> [f32; DIMENSIONS] {
+pub(crate) fn steps(embedding: &Embedding, most: f32) -> [f32; DIMENSIONS] {
     let values = embedding.values();
     let largest = values
         .iter()
         .fold(0.0f32, |max, value| max.max(value.abs()));
     let inverse = if largest > 0.0 { most / largest } else { 0.0 };
     values.map(|value| (value * inverse).round().clamp(-most, most))
-}
-
-/// A query made ready to be compared with vectors, wherever they lie: an index keeps them in many
-/// places, and making it ready costs as much as comparing a hundred.
-#[derive(Debug, Clone)]
-pub struct Query {
-    steps: Box<[i16; DIMENSIONS]>,
-    /// Size of a step, such that `steps` times it have length 1.
-    step: f32,
-    coarse: CoarseQuery,
-    kernel: Kernel,
-}
-
-impl Query {
-    /// For this processor's fastest kernel.
-    #[must_use]
-    pub fn new(query: &Embedding) -> Query {
-        Query::with(Kernel::best(), query)
-    }
-
-    /// For a chosen kernel: the same numbers, at another speed.
-    #[must_use]
-    pub fn with(kernel: Kernel, query: &Embedding) -> Query {
-        let steps = steps(query, QUERY_MAX).map(|step| step as i16);
-        let squares: i64 = steps.iter().map(|step| i64::from(*step).pow(2)).sum();
-        let step = if squares > 0 {
-            1.0 / (squares as f32).sqrt()
-        } else {
-            0.0
-        };
-        Query {
-            coarse: CoarseQuery::of(&steps, step),
-            steps: Box::new(steps),
-            step,
-            kernel,
-        }
-    }
-
-    /// Cosine with each of `rows`, in their order, appended to `out` after clearing it.
-    ///
-    /// Scans all rows with exact integer products (the query at 16 bits), so a score depends on
-    /// nothing but its row and the query, and is the same on every processor.
-    pub fn scores(&self, rows: &[Quantized], out: &mut Vec<f32>) {
-        out.clear();
-        out.resize(rows.len(), 0.0);
-        self.kernel.scan(Scan {
-            query: &self.steps,
-            step: self.step,
-            rows,
-            out,
-        });
-    }
-
-    /// As [`Query::scores`], exact where a cosine is above the threshold; what is given for any
-    /// other row is not above it either, and tells no more. `sketches` are those of the rows.
-    ///
-    /// Most rows are judged by their sketches alone, which takes half the memory to be read: that
-    /// is what a scan of many vectors waits for.
-    pub fn scores_above(
-        &self,
-        threshold: f32,
-        rows: &[Quantized],
-        sketches: &[Sketch],
-        out: &mut Vec<f32>,
-    ) {
-        self.bounds(sketches, out);
-        let scan = Scan {
-            query: &self.steps,
-            step: self.step,
-            rows,
-            out,
-        };
-        self.kernel.scan_above(threshold, scan);
-    }
-
-    /// What the cosine with each sketched vector is not above.
-    pub(crate) fn bounds(&self, sketches: &[Sketch], out: &mut Vec<f32>) {
-        out.clear();
-        out.resize(sketches.len(), 0.0);
-        self.kernel.bounds(Bounds {
-            query: &self.coarse,
-            sketches,
-            out,
-        });
-    }
-}
-
-/// [`Query::scores`] for a query that is compared once.
-pub fn scores(query: &Embedding, rows: &[Quantized], out: &mut Vec<f32>) {
-    Query::new(query).scores(rows, out);
-}
-
-/// [`scores`] on a chosen kernel: the same numbers, at another speed.
-pub fn scores_with(kernel: Kernel, query: &Embedding, rows: &[Quantized], out: &mut Vec<f32>) {
-    Query::with(kernel, query).scores(rows, out);
 }
 
 /// A query and what it is compared with.
@@ -298,11 +198,11 @@ impl Scan<'_> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn embedding() -> impl Strategy<Value = Embedding> {
+    pub(crate) fn embedding() -> impl Strategy<Value = Embedding> {
         prop::collection::vec(-1.0f32..1.0, DIMENSIONS)
             .prop_map(|values| Embedding::normalised(&values.try_into().unwrap()).unwrap())
     }
@@ -320,36 +220,6 @@ mod tests {
         }
 
         #[test]
-        fn scanned_scores_are_near_the_exact_cosines(
-            query in embedding(),
-            vectors in prop::collection::vec(embedding(), 0..6),
-        ) {
-            let rows: Vec<Quantized> = vectors.iter().map(quantize).collect();
-            let mut out = vec![9.0];
-            scores(&query, &rows, &mut out);
-            prop_assert_eq!(out.len(), rows.len());
-            for (found, vector) in out.iter().zip(&vectors) {
-                prop_assert!((found - query.cosine(vector)).abs() < 0.01);
-            }
-        }
-
-        #[test]
-        fn every_kernel_scans_to_the_same_bits(
-            query in embedding(),
-            vectors in prop::collection::vec(embedding(), 1..11),
-        ) {
-            let rows: Vec<Quantized> = vectors.iter().map(quantize).collect();
-            let bits = |kernel| {
-                let mut out = Vec::new();
-                scores_with(kernel, &query, &rows, &mut out);
-                out.into_iter().map(f32::to_bits).collect::<Vec<_>>()
-            };
-            for kernel in Kernel::available() {
-                prop_assert_eq!(bits(kernel), bits(Kernel::PORTABLE), "{}", kernel.name());
-            }
-        }
-
-        #[test]
         fn a_stored_vector_reads_back_as_it_was(vector in embedding()) {
             let stored = quantize(&vector);
             prop_assert_eq!(Quantized::from_bytes(&stored.to_bytes()).unwrap(), stored);
@@ -360,31 +230,6 @@ mod tests {
             if let Err(error) = Quantized::from_bytes(&bytes) {
                 prop_assert_eq!(error.code(), "vector-malformed");
             }
-        }
-    }
-
-    #[test]
-    fn a_vector_is_its_own_nearest() {
-        let mut values = [0.1f32; DIMENSIONS];
-        values[7] = -0.3;
-        let vector = Embedding::normalised(&values).unwrap();
-        let mut out = Vec::new();
-        scores(&vector, &[vector.quantised()], &mut out);
-        assert!((out[0] - 1.0).abs() < 1e-3, "{out:?}");
-    }
-
-    #[test]
-    fn sums_at_full_magnitude_do_not_overflow() {
-        let vector = Embedding::normalised(&[1.0; DIMENSIONS]).unwrap();
-        let opposite = Embedding::normalised(&[-1.0; DIMENSIONS]).unwrap();
-        for kernel in Kernel::available() {
-            let mut out = Vec::new();
-            let rows = [vector.quantised(), opposite.quantised()];
-            scores_with(kernel, &vector, &rows, &mut out);
-            assert!(
-                (out[0] - 1.0).abs() < 1e-5 && (out[1] + 1.0).abs() < 1e-5,
-                "{out:?}"
-            );
         }
     }
 

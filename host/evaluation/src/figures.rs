@@ -11,9 +11,11 @@ use kgents_mesh::routing::method_name;
 use serde::Serialize;
 
 use crate::clock::Times;
+use crate::error::Error;
+use crate::fleet::Fleet;
 use crate::lines::{FileError, Labelled, clipped};
-use crate::trial::ACCEPT;
-use crate::{Error, Fleet, Step, Told, Trial};
+use crate::progress::{Step, Told};
+use crate::trial::{ACCEPT, Trial};
 
 /// Share of all questions that is taken to be out of scope where a threshold is
 /// chosen: how many such lines a file has says little about how many people ask.

@@ -6,10 +6,11 @@ use kgents_learn::measures::wilson;
 use kgents_mesh::routing::Climb;
 use serde::Serialize;
 
+use crate::error::Error;
 use crate::figures::RouteIndex;
 use crate::lines::Labelled;
-use crate::trial::ACCEPT;
-use crate::{Error, Step, Told, Trial};
+use crate::progress::{Step, Told};
+use crate::trial::{ACCEPT, Trial};
 
 /// Thresholds that are tried first, in thousandths: the lowest, the highest, and
 /// how far apart. Below the lowest more is wrong than anybody wants.

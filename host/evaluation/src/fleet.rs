@@ -10,8 +10,9 @@ use kgents_gateway::{Card, OwnAgent, Skill, own_card};
 use kgents_mesh::registry::{Directory, Embedder, Encode, Registry, Step as Caught, all_texts};
 use kgents_mesh::store::Store;
 
+use crate::error::Error;
 use crate::lines::{Described, Labelled};
-use crate::{Error, Step, Told};
+use crate::progress::{Step, Told};
 
 /// Where agents would be that only stand in a file.
 const NOWHERE: &str = "http://mesh.invalid/";

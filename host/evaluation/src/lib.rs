@@ -20,9 +20,11 @@ pub mod fit;
 pub mod fleet;
 pub mod lines;
 pub mod lint;
+mod progress;
 pub mod reflex_replay;
 pub mod replay;
 pub mod trial;
+mod vector;
 
 pub use allow_all::Everybody;
 pub use error::Error;
@@ -31,52 +33,5 @@ pub use fit::{Fit, fit};
 pub use fleet::Fleet;
 pub use kgents_learn::LINES_MAX;
 pub use lint::{Finding, Lint, lint};
+pub use progress::{Step, Told};
 pub use trial::{Plan, Said, Tier, Trial};
-
-/// Hears how far something is that takes more than a moment.
-pub trait Told: Sync {
-    /// `done` of `of` parts of a step are done.
-    fn at(&self, step: Step, done: usize, of: usize);
-}
-
-/// Nobody listens.
-impl Told for () {
-    fn at(&self, _step: Step, _done: usize, _of: usize) {}
-}
-
-/// What takes more than a moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Texts of agents become vectors.
-    Encoding,
-    /// A model is trained.
-    Training,
-    /// Thresholds are fitted on labelled questions.
-    Calibrating,
-    /// Questions are routed.
-    Routing,
-    /// Thresholds are tried.
-    Fitting,
-    /// What agents say is compared.
-    Comparing,
-    /// The past is decided again.
-    Replaying,
-    /// A reflex is tried on the past.
-    Rehearsing,
-}
-
-impl Step {
-    /// What is going on, for people.
-    pub const fn words(self) -> &'static str {
-        match self {
-            Self::Encoding => "encoding what the agents say",
-            Self::Training => "learning from the examples",
-            Self::Calibrating => "calibrating",
-            Self::Routing => "routing the questions",
-            Self::Fitting => "trying thresholds",
-            Self::Comparing => "comparing the agents",
-            Self::Replaying => "deciding the past again",
-            Self::Rehearsing => "trying the rule on the past",
-        }
-    }
-}

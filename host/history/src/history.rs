@@ -1,5 +1,6 @@
 //! The handle by which notes are taken, and the thread that writes them.
 
+use crate::counters::{Counters, Counts};
 use crate::files::Limits;
 use crate::queue::{Note, Queue};
 use crate::record::Record;
@@ -7,7 +8,6 @@ use crate::writer::Book;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -30,51 +30,6 @@ struct Inner {
     now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     counters: Arc<Counters>,
     thread: Mutex<Option<JoinHandle<()>>>,
-}
-
-/// What was written since the start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
-    /// Records.
-    pub records: u64,
-    /// Notes that were left out: too many waited, or the disk failed.
-    pub lost: u64,
-    /// Bytes that all files take now.
-    pub bytes: u64,
-}
-
-#[derive(Default)]
-pub(crate) struct Counters {
-    pub(crate) records: Counter,
-    pub(crate) lost: Counter,
-    pub(crate) bytes: Counter,
-}
-
-impl Counters {
-    fn counts(&self) -> Counts {
-        Counts {
-            records: self.records.get(),
-            lost: self.lost.get(),
-            bytes: self.bytes.get(),
-        }
-    }
-}
-
-#[derive(Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    pub(crate) fn add(&self, more: u64) {
-        self.0.fetch_add(more, Ordering::Relaxed);
-    }
-
-    pub(crate) fn set(&self, value: u64) {
-        self.0.store(value, Ordering::Relaxed);
-    }
-
-    fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
 }
 
 impl History {

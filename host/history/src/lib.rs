@@ -35,6 +35,7 @@
 //! forgotten), `files` (how much is kept), `cpu_budget`, [`book`] (what the writer's
 //! thread does), `queue`, [`history`] (how notes get there), [`reader`].
 
+mod counters;
 mod cpu_budget;
 mod files;
 pub mod history;
@@ -44,8 +45,9 @@ pub mod record;
 pub mod secret;
 pub mod writer;
 
+pub use counters::Counts;
 pub use files::Limits;
-pub use history::{Counts, History};
+pub use history::History;
 pub use reader::{Reader, Told, read};
 pub use record::{Again, Entry, Id, Record};
 pub use secret::{Sealed, Secrets};

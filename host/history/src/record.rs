@@ -4,7 +4,7 @@ use ring::digest::{Context, SHA256};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 /// Bytes of a line, at most; what is longer is not written and not read.
 pub const LINE_BYTES_MAX: usize = 1024 * 1024;
@@ -43,19 +43,13 @@ impl Id {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let is_hex = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
-        let number = is_hex.then(|| u128::from_str_radix(text, 16).ok())??;
-        Some(Self(number.to_be_bytes()))
+        hex::FromHex::from_hex(text).ok().map(Self)
     }
 }
 
 impl fmt::Display for Id {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut text = String::with_capacity(32);
-        for byte in self.0 {
-            write!(text, "{byte:02x}")?;
-        }
-        formatter.write_str(&text)
+        formatter.write_str(&hex::encode(self.0))
     }
 }
 

@@ -1,9 +1,9 @@
 //! What the writer's thread does with a note: it becomes a line, or one more of what
 //! was written before.
 
+use crate::counters::Counters;
 use crate::cpu_budget::CpuBudget;
 use crate::files::{Files, Limits};
-use crate::history::Counters;
 use crate::record::{self, AGAIN, Again, Id, LOST, Lost, Record};
 use crate::secret::{Sealed, Secrets, no_random};
 use ring::rand::{SecureRandom as _, SystemRandom};

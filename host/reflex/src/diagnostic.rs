@@ -1,11 +1,11 @@
 //! Mistakes in a specification, each shown with the line it is on.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
-use kgents_document::Node;
+use kgents_document::{Node, distance};
 use serde::{Serialize, Serializer};
 
-use crate::cel::Problem;
 use crate::source_map::SourceMap;
 
 /// Something that is wrong with a specification.
@@ -224,6 +224,63 @@ impl std::fmt::Display for Mistake {
         match &self.hint {
             Some(hint) => write!(formatter, "; {hint}"),
             None => Ok(()),
+        }
+    }
+}
+
+/// Something that is wrong with an expression.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// Bytes of the text it is about.
+    pub at: Range<usize>,
+    /// What is wrong.
+    pub message: String,
+    /// What to do about it.
+    pub hint: Option<String>,
+    /// Whether no reflex can do this, however it is written.
+    pub too_complex: bool,
+}
+
+impl Problem {
+    /// A problem with what stands `at` these bytes.
+    pub fn new(at: Range<usize>, message: impl Into<String>) -> Self {
+        Self {
+            at,
+            message: message.into(),
+            hint: None,
+            too_complex: false,
+        }
+    }
+
+    /// The same with what to do about it.
+    #[must_use]
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// The same as something that no reflex can do.
+    #[must_use]
+    pub const fn too_complex(mut self) -> Self {
+        self.too_complex = true;
+        self
+    }
+}
+
+/// The message for an unknown name, suggesting a close match or listing the known ones.
+pub fn unknown<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
+    let known: Vec<&str> = known.collect();
+    let near = known
+        .iter()
+        .map(|known| (distance(name, known), known))
+        .min();
+    match near {
+        Some((edits, near)) if edits <= 2 && edits < near.len() => {
+            format!("`{name}` is not known; did you mean `{near}`?")
+        }
+        _ => {
+            let known: Vec<String> = known.iter().map(|known| format!("`{known}`")).collect();
+            format!("`{name}` is not known; known are {}", known.join(", "))
         }
     }
 }

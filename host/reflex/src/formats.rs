@@ -4,7 +4,7 @@ use kgents_engine::deciders::pheromone::KINDS;
 use kgents_engine::reflexes::{Cron, Moment};
 use kgents_gateway::head::may_be_kept;
 
-use crate::cel::types::unknown;
+use crate::diagnostic::unknown;
 use crate::time;
 
 /// Longest name of an agent or caller, in bytes. Source: SPIFFE-ID 2.3.

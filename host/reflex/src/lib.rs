@@ -271,11 +271,12 @@ fn manifest(program: &Program) -> Manifest {
     // The checked rule, not its text: comments, order of keys and `60s` or `1m` make no
     // other version.
     let digest = Sha256::digest(format!("{program:?}").as_bytes());
-    let version = digest.iter().take(16).map(|byte| format!("{byte:02x}"));
+    let mut version = hex::encode(digest);
+    version.truncate(32);
     Manifest {
         name: program.name.clone(),
         description: program.description.clone(),
-        version: version.collect(),
+        version,
         trigger: program.trigger.clone(),
         memory: program.memory.clone(),
         may,

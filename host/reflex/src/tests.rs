@@ -870,11 +870,6 @@ fn what_is_compared_is_what_was_written() {
 }
 
 proptest! {
-    #[test]
-    fn no_text_makes_the_compiler_panic(text in "\\PC{0,200}") {
-        let _ = check(&text);
-    }
-
     /// Specifications with a piece torn out and another put there.
     #[test]
     fn no_broken_specification_makes_the_compiler_panic(

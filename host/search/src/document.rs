@@ -1,19 +1,13 @@
 //! What is known of an agent, as the index takes it in.
 
 use crate::error::Error;
+use crate::limits::{SKILLS_MAX, VECTORS_MAX};
 use kgents_encoder::Quantized;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 /// An agent's name, unique in an index. Its byte order decides among equals.
 pub type AgentKey = Arc<str>;
-
-/// Most skills of one agent. A block numbers its skills with 16 bits.
-pub const SKILLS_MAX: usize = u16::MAX as usize;
-
-/// Most vectors of one agent, over all of its skills: 50 MB, and minutes of an
-/// encoder. Far beyond what a card may hold; it keeps row numbers within 32 bits.
-pub const VECTORS_MAX: usize = 1 << 17;
 
 /// Tells whether an agent answers, which changes while its card, and so an index, does not.
 pub trait Availability: Debug + Send + Sync {

@@ -1,6 +1,6 @@
 //! Why a change is refused.
 
-use crate::document::{SKILLS_MAX, VECTORS_MAX};
+use crate::limits::{SKILLS_MAX, VECTORS_MAX};
 
 /// A change that an index cannot take. Nothing is changed then.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

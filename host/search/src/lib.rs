@@ -19,6 +19,7 @@ mod dictionary;
 mod document;
 mod error;
 mod index;
+mod limits;
 mod postings;
 mod query;
 mod search;
@@ -27,8 +28,9 @@ mod top_k;
 mod update_tests;
 pub mod words;
 
-pub use document::{AgentDoc, AgentKey, Availability, SKILLS_MAX, SkillDoc, VECTORS_MAX};
+pub use document::{AgentDoc, AgentKey, Availability, SkillDoc};
 pub use error::Error;
 pub use index::{Index, Stats};
+pub use limits::{SKILLS_MAX, VECTORS_MAX};
 pub use query::QUESTION_WORDS_MAX;
 pub use search::Hit;

@@ -7,8 +7,9 @@ use kgents_gateway::Skill;
 use kgents_learn::Table;
 use kgents_mesh::registry::Agent;
 
-use super::similarity::{description, dot, mean, unit};
+use super::similarity::{description, mean};
 use super::{Finding, Kind};
+use crate::vector::{dot, unit};
 
 /// Examples of a skill from which on they tell something together.
 const EXAMPLES_MIN: usize = 3;

@@ -17,7 +17,8 @@ use serde::Serialize;
 use self::misplaced::misplaced;
 use self::names::no_names;
 use self::similarity::{self, Profiles};
-use crate::{Told, Trial};
+use crate::progress::Told;
+use crate::trial::Trial;
 
 /// Share of a skill's held-out examples that one neighbour has to take.
 const TAKEN: f64 = 0.5;

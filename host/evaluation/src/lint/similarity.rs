@@ -10,7 +10,9 @@ use kgents_mesh::registry::Agent;
 
 use super::{Finding, Kind, some_of};
 use crate::lines::clipped;
-use crate::{Step, Told, Trial};
+use crate::progress::{Step, Told};
+use crate::trial::Trial;
+use crate::vector::{dot, unit};
 
 /// Cosine of what two agents say of themselves from which on they are alike. Chosen
 /// by judgement, to name copies and leave neighbours alone; not fitted.
@@ -271,26 +273,6 @@ pub(crate) fn mean(vectors: impl Iterator<Item = Vec<f32>>) -> Option<Vec<f32>> 
         numbers.map(|(a, b)| a + b).collect()
     })?;
     unit(sum)
-}
-
-/// The vector at length one; none when it has no direction.
-pub(crate) fn unit(vector: Vec<f32>) -> Option<Vec<f32>> {
-    let length = dot(&vector, &vector).sqrt();
-    (length > 0.0 && length.is_finite())
-        .then(|| vector.into_iter().map(|number| number / length).collect())
-}
-
-/// Eight sums side by side, which the processor makes at once.
-pub(crate) fn dot(a: &[f32], b: &[f32]) -> f32 {
-    let ((a, a_rest), (b, b_rest)) = (a.as_chunks::<8>(), b.as_chunks::<8>());
-    let mut lanes = [0.0_f32; 8];
-    for (a, b) in a.iter().zip(b) {
-        for (lane, (a, b)) in lanes.iter_mut().zip(a.iter().zip(b)) {
-            *lane += a * b;
-        }
-    }
-    let rest = a_rest.iter().zip(b_rest).map(|(a, b)| a * b);
-    lanes.into_iter().chain(rest).sum()
 }
 
 #[cfg(test)]

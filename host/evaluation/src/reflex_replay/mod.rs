@@ -12,9 +12,10 @@ pub mod timeline;
 
 pub use report::{Beside, Came, Case, Difference, Rehearsal};
 
+use crate::error::Error;
+use crate::progress::Told;
 use crate::replay::report::Open;
 use crate::replay::{Span, Untold};
-use crate::{Error, Told};
 use kgents_audit::timestamp;
 use kgents_engine::Pheromones;
 use kgents_engine::reflexes::{Fault, Stimulus};

@@ -1,7 +1,8 @@
 //! What there was in some part of the past to wake a rule, one moment after the other.
 
+use crate::error::Error;
+use crate::progress::{Step, Told};
 use crate::replay::{Span, Untold};
-use crate::{Error, Step, Told};
 use kgents_engine::Pheromones;
 use kgents_engine::deciders::pheromone::Pheromone;
 use kgents_engine::reflexes::{Cause, Change, Cron, GroupBy, Request, Schedule, Stimulus, Trigger};

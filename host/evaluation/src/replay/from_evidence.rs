@@ -7,7 +7,7 @@
 
 use super::report::{Led, Untold};
 use super::{Rights, Tried};
-use crate::Error;
+use crate::error::Error;
 use kgents_engine::deciders::router::{
     Classified, Decision, Evidence, Method, Question, Rung, Step,
 };

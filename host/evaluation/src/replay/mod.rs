@@ -21,7 +21,8 @@ pub use report::{Difference, Replay, Untold};
 pub use reroute::Anew;
 pub use rights::Rights;
 
-use crate::{Error, Step, Told};
+use crate::error::Error;
+use crate::progress::{Step, Told};
 use kgents_history::{Secrets, Told as Line};
 use kgents_mesh::routing::kept::KeptQuestion;
 use std::path::Path;

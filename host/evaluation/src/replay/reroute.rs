@@ -6,8 +6,8 @@ use super::Tried;
 use super::report::{Led, Untold};
 use super::rights::principal;
 use super::tally::PendingQuestion;
-use crate::trial::Question;
-use crate::{Error, Trial};
+use crate::error::Error;
+use crate::trial::{Question, Trial};
 use kgents_mesh::routing::{Rule, method_name};
 
 /// Two trials that differ in what is tried.

@@ -1,6 +1,6 @@
 //! Who may be led to whom, by policies that are at hand.
 
-use crate::Error;
+use crate::error::Error;
 use kgents_gateway::Card;
 use kgents_mesh::ports::{Ask, Policy, Resource};
 use kgents_mesh::principal::Principal;

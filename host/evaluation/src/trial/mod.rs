@@ -23,10 +23,11 @@ use kgents_mesh::tasks::{TaskStore, Tasks};
 
 use self::train::learn;
 use crate::clock::{Timed, Times};
-use crate::fleet::CLUSTER;
+use crate::error::Error;
+use crate::fleet::{CLUSTER, Fleet};
 use crate::lines::Labelled;
+use crate::progress::Told;
 use crate::vector::unit;
-use crate::{Error, Fleet, Told};
 
 /// The threshold of a mesh that says nothing of it. Source: mesh.yaml,
 /// `thresholds.accept`.

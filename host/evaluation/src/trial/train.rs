@@ -13,8 +13,11 @@ use kgents_mesh::learning::rejections::rejections;
 use kgents_mesh::learning::sentences::Stored;
 use kgents_mesh::learning::{Learnt, Rejections};
 
+use super::Said;
+use crate::error::Error;
+use crate::fleet::Fleet;
 use crate::lines::Labelled;
-use crate::{Error, Fleet, Said, Step, Told};
+use crate::progress::{Step, Told};
 
 /// Training is never broken off: whoever has enough of it ends the process.
 static STOPPED: AtomicBool = AtomicBool::new(false);

@@ -5,7 +5,8 @@ use core::ptr;
 
 use crate::arena::Arena;
 use crate::context::Call;
-use crate::records::{Answer, Entry, Failure, Reaction, Stimulus};
+use crate::fault::{Failure, Fault};
+use crate::records::{Answer, Entry, Reaction, Stimulus};
 
 /// The arguments of `react`, as they lie in memory.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +43,7 @@ static MEMORY: Memory = Memory {
 /// Answered when there is not even room for an answer.
 static FULL: AbiResult<'static> = AbiResult::Err(Failure {
     place: "trigger",
-    reason: crate::Fault::Memory.reason(),
+    reason: Fault::Memory.reason(),
 });
 
 unsafe extern "C" {

@@ -1,8 +1,6 @@
 //! What an expression can come to instead of a value. CEL's errors: they end the rule
 //! unless `&&`, `||`, `all` or `exists` has its answer without them.
 
-use crate::records::Failure;
-
 /// A value, or why there is none.
 pub type Outcome<T> = Result<T, Fault>;
 
@@ -59,6 +57,16 @@ impl Fault {
             Self::Cause => "woken by something else than its trigger",
         }
     }
+}
+
+/// A fault and where it arose, laid out as its record in `wit/reflex`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C)]
+pub struct Failure<'a> {
+    /// Where in the specification, for example `when`.
+    pub place: &'a str,
+    /// In a few words.
+    pub reason: &'a str,
 }
 
 /// Says where in the specification a fault arose.

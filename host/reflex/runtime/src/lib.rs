@@ -48,14 +48,14 @@ pub use comprehension::{
 };
 pub use context::{Call, HealthContext, Memory, RequestContext, ScheduleContext, SenseContext};
 pub use display::{Show, object, string};
-pub use fault::{At, Fault, Outcome};
+pub use fault::{At, Failure, Fault, Outcome};
 pub use logic::{and, or};
 pub use map::{Map, Pair};
 pub use matcher::{Automaton, matches};
 pub use number::{add, boolean, divide, double, int, multiply, negate, remainder, subtract, uint};
 pub use records::{
-    Action, Allowance, Answer, Cause, Change, Count, Emission, Entry, Failure, Level, Limit, Line,
-    Mark, Maybe, Message, Pheromone, Rate, Reaction, Request, Status, Stimulus, Value,
+    Action, Allowance, Answer, Cause, Change, Count, Emission, Entry, Level, Limit, Line, Mark,
+    Maybe, Message, Pheromone, Rate, Reaction, Request, Status, Stimulus, Value,
 };
 pub use text::{
     bytes, concat, contains, hash, join, list, lower_ascii, replace, size, split, trim, upper_ascii,

@@ -2,7 +2,6 @@
 //! (comparisons, and all that doubles do) is written with Rust's own operators.
 
 use crate::fault::{Fault, Outcome};
-use crate::time::{Span, Timestamp};
 
 /// What `+` takes.
 pub trait Plus<B = Self> {
@@ -178,26 +177,6 @@ impl Convert for &str {
     }
     fn uint(self) -> Outcome<u64> {
         self.parse().map_err(|_| Fault::Unreadable)
-    }
-}
-
-impl Convert for Timestamp {
-    /// Seconds since the Unix epoch.
-    fn int(self) -> Outcome<i64> {
-        Ok(self.seconds)
-    }
-    fn uint(self) -> Outcome<u64> {
-        self.seconds.uint()
-    }
-}
-
-impl Convert for Span {
-    /// Whole seconds.
-    fn int(self) -> Outcome<i64> {
-        Ok(self.seconds())
-    }
-    fn uint(self) -> Outcome<u64> {
-        self.seconds().uint()
     }
 }
 

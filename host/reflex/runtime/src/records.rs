@@ -5,7 +5,7 @@
 //! INVARIANT: order, types and tags are those of `reflex.wit`; a test passes every
 //! record through a component and back.
 
-use crate::fault::{Fault, Outcome};
+use crate::fault::{Failure, Fault, Outcome};
 use crate::map::Map;
 use crate::time::{Span, Timestamp};
 
@@ -305,16 +305,6 @@ impl Reaction<'_> {
         actions: &[],
         memory: Maybe::None,
     };
-}
-
-/// An expression that has no value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(C)]
-pub struct Failure<'a> {
-    /// Where in the specification, for example `when`.
-    pub place: &'a str,
-    /// In a few words.
-    pub reason: &'a str,
 }
 
 /// What a rule answers.

@@ -1,6 +1,7 @@
 //! Points in time and lengths of time, to the nanosecond.
 
-use crate::number::{Minus, Plus};
+use crate::fault::Outcome;
+use crate::number::{Convert, Minus, Plus};
 
 pub(crate) const SECOND: i64 = 1_000_000_000;
 const DAY: i64 = 86_400;
@@ -222,5 +223,25 @@ pub const fn utc(date: [i64; 3], time: [i64; 3], nanoseconds: u32) -> Timestamp 
     Timestamp {
         seconds: days_before(year, month, day) * DAY + hour * 3_600 + minute * 60 + second,
         nanoseconds,
+    }
+}
+
+impl Convert for Timestamp {
+    /// Seconds since the Unix epoch.
+    fn int(self) -> Outcome<i64> {
+        Ok(self.seconds)
+    }
+    fn uint(self) -> Outcome<u64> {
+        self.seconds.uint()
+    }
+}
+
+impl Convert for Span {
+    /// Whole seconds.
+    fn int(self) -> Outcome<i64> {
+        Ok(self.seconds())
+    }
+    fn uint(self) -> Outcome<u64> {
+        self.seconds().uint()
     }
 }

@@ -8,9 +8,10 @@ use super::Problem;
 use super::ast::{Kind as Node, Name, Tree};
 use super::check::Checker;
 use super::functions::{self, ALONE, METHODS};
-use super::types::{a, instead, moment, of_literal, settle, span, unknown};
+use super::types::{a, instead, moment, of_literal, settle, span};
 use super::{impossible, pattern, zone};
 use crate::diagnostic::AN_AGENT;
+use crate::diagnostic::unknown;
 use crate::formats;
 use crate::program::{Comprehension, Expr, Field, Function, Kind, Literal, Macro, Type};
 

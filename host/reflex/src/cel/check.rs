@@ -6,7 +6,8 @@ use super::Problem;
 use super::ast::{Kind as Node, Name, Tree};
 use super::functions::METHODS;
 use super::scope::{self, Scope};
-use super::types::{a, adopt, fits, instead, of_literal, unknown};
+use super::types::{a, adopt, fits, instead, of_literal};
+use crate::diagnostic::unknown;
 use crate::program::{Expr, Function, Kind, Literal, Type};
 
 /// Checks the expressions of one place of a rule.

@@ -26,43 +26,4 @@ mod zone;
 #[cfg(test)]
 mod tests;
 
-use std::ops::Range;
-
-/// Something that is wrong with an expression.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// Bytes of the text it is about.
-    pub at: Range<usize>,
-    /// What is wrong.
-    pub message: String,
-    /// What to do about it.
-    pub hint: Option<String>,
-    /// Whether no reflex can do this, however it is written.
-    pub too_complex: bool,
-}
-
-impl Problem {
-    /// A problem with what stands `at` these bytes.
-    pub fn new(at: Range<usize>, message: impl Into<String>) -> Self {
-        Self {
-            at,
-            message: message.into(),
-            hint: None,
-            too_complex: false,
-        }
-    }
-
-    /// The same with what to do about it.
-    #[must_use]
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
-        self
-    }
-
-    /// The same as something that no reflex can do.
-    #[must_use]
-    pub const fn too_complex(mut self) -> Self {
-        self.too_complex = true;
-        self
-    }
-}
+pub use crate::diagnostic::Problem;

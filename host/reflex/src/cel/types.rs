@@ -1,7 +1,6 @@
 //! What is asked of types: whether an expression is of one, could be, or how it would
 //! become one.
 
-use kgents_document::distance;
 use kgents_engine::reflexes::Moment;
 
 use super::functions;
@@ -112,24 +111,6 @@ pub fn a(of: &Type) -> String {
     match of {
         Type::Bytes => "bytes".to_owned(),
         _ => format!("{article} {of}"),
-    }
-}
-
-/// What is said of a name that nobody knows; as for the keys of a document.
-pub fn unknown<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
-    let known: Vec<&str> = known.collect();
-    let near = known
-        .iter()
-        .map(|known| (distance(name, known), known))
-        .min();
-    match near {
-        Some((edits, near)) if edits <= 2 && edits < near.len() => {
-            format!("`{name}` is not known; did you mean `{near}`?")
-        }
-        _ => {
-            let known: Vec<String> = known.iter().map(|known| format!("`{known}`")).collect();
-            format!("`{name}` is not known; known are {}", known.join(", "))
-        }
     }
 }
 

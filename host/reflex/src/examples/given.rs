@@ -8,8 +8,8 @@ use kgents_engine::reflexes::{
 };
 
 use crate::cel::scope::Scope;
-use crate::cel::types::unknown;
 use crate::diagnostic::Mistake;
+use crate::diagnostic::unknown;
 use crate::formats;
 use crate::rule::Reader;
 use crate::rule::part::Part;

@@ -6,9 +6,10 @@ use kgents_engine::reflexes::Trigger;
 use super::Reader;
 use super::part::Part;
 use crate::cel::scope::Scope;
-use crate::cel::types::{of_literal, unknown};
+use crate::cel::types::of_literal;
 use crate::cel::value::{ExpectedType, is_code};
 use crate::diagnostic::Mistake;
+use crate::diagnostic::unknown;
 use crate::formats;
 use crate::program::{Action, Allowance, Expr, Kind, Level, Literal, Step, Type};
 
