@@ -1,4 +1,4 @@
-//! Which files make up the log, in which order, and how much of each counts.
+//! The chain of segments that make up the log, with the valid length of each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,13 +98,13 @@ fn lead_back(disk: &dyn Disk, last: Link, chain: &mut Chain) -> Result<(), Error
         let name = file_name(link.number, Part::Log);
         let Some(follows) = link.header.follows else {
             if link.header.first != 0 {
-                let why = "it is not the first segment, but names none before it".to_owned();
+                let why = "the segment is not the first but names no predecessor".to_owned();
                 return Err(damage(name, 0, 0, why));
             }
             break;
         };
         if follows.segment >= link.number {
-            let why = "its header names a later segment as the one before".to_owned();
+            let why = "the segment header names a later segment as its predecessor".to_owned();
             return Err(damage(name, link.header.first, 0, why));
         }
         let before = before(disk, follows.segment, follows.bytes, link.header.first)?;
@@ -130,7 +130,7 @@ fn before(disk: &dyn Disk, number: u64, bytes: u64, next_first: u64) -> Result<L
         Err(HeaderFault::Bad(why)) => return Err(damage(name, next_first, 0, why)),
     };
     if header.first > next_first || start > bytes {
-        let why = "the segment after it says that it ends before it begins".to_owned();
+        let why = "the next segment's header places this segment's end before its start".to_owned();
         return Err(damage(name, header.first, 0, why));
     }
     Ok(Link {
@@ -156,7 +156,7 @@ fn left_over(disk: &dyn Disk, number: u64, part: Part) -> Result<String, Error> 
         return Ok(name);
     }
     let log = file_name(number, Part::Log);
-    let why = format!("heads were signed over it (`{name}`), but it is missing or empty");
+    let why = format!("the segment is missing or empty, but `{name}` holds signed heads for it");
     Err(damage(log, 0, 0, why))
 }
 

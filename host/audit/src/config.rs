@@ -1,4 +1,4 @@
-//! The log's settings, checked once.
+//! The log's settings and their validation.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! A derived file beside a segment: leaf hashes or heads. It never holds up
-//! an acknowledgement, and what could not be written is written later.
+//! A file derived from a segment: its leaf hashes or heads. Writing it never delays an
+//! acknowledgement, and a failed write is retried later.
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::Failure;

@@ -1,4 +1,4 @@
-//! What the log stands on: a folder of files that grow at their end.
+//! The storage abstraction: a directory of append-only files.
 //!
 //! The log promises durability only by what this trait promises, so that the
 //! same code is tested on a disk that loses whatever was not synced.
@@ -172,7 +172,7 @@ impl FsDisk {
             Some(_) => Ok(()),
             None => Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "this log was opened for reading",
+                "the log is open read-only",
             )),
         }
     }

@@ -1,4 +1,4 @@
-//! What can go wrong in the log, and what each means for the caller.
+//! Audit log errors, and what each means for the caller.
 
 use std::io;
 use std::sync::Arc;
@@ -82,7 +82,7 @@ pub enum Error {
         dir: String,
     },
     /// The folder holds no log.
-    #[error("`{dir}` holds no audit log: its `{file}` is missing")]
+    #[error("no audit log in `{dir}`: `{file}` is missing")]
     Absent {
         /// The log's folder.
         dir: String,
@@ -99,8 +99,8 @@ pub enum Error {
     },
     /// The log was signed by another key than the one at hand.
     #[error(
-        "the log was signed by `{found}`, this key is `{expected}`; \
-         restore the key, or start a new audit folder"
+        "the audit log was signed by `{found}`, but the current key is `{expected}`; restore \
+         the key, or use a new audit directory"
     )]
     KeyChanged {
         /// The verifier key stored with the log.
@@ -117,7 +117,7 @@ pub enum Error {
         why: String,
     },
     /// More is waiting for the disk than the buffer may hold; try again later.
-    #[error("{buffered_bytes} bytes wait for the disk, no more than {limit_bytes} may")]
+    #[error("audit write buffer is full ({buffered_bytes} bytes, limit {limit_bytes})")]
     Full {
         /// Bytes that wait.
         buffered_bytes: usize,
@@ -125,18 +125,18 @@ pub enum Error {
         limit_bytes: usize,
     },
     /// No space: the record is not kept; later ones are once there is space.
-    #[error("the disk of the audit log is full; free some space")]
+    #[error("the audit log's disk is full; free some space")]
     DiskFull(#[source] Failure),
     /// The disk failed: the record is not kept. What had been durable before
     /// stays; the log goes on in a new segment as soon as the disk allows.
-    #[error("the disk of the audit log failed")]
+    #[error("audit log I/O failed")]
     DiskFailed(#[source] Failure),
     /// The file that is written to is no longer under its name, so what is
     /// written would be gone with it: the record is not kept. Later ones are
     /// once the file is back.
     #[error(
-        "the audit log was taken away or replaced while it was written; \
-         put its folder back, or stop the mesh and start it again"
+        "the audit log was removed or replaced while in use; restore its directory, or restart \
+         the mesh"
     )]
     Displaced(#[source] Failure),
     /// The log was changed or damaged. It is never cut or mended unasked.

@@ -1,5 +1,5 @@
-//! One interaction as the audit trail keeps it: who asked what of whom, what
-//! was decided and why. Never content: the input is a keyed hash.
+//! The audit event for one interaction: caller, target, decision and reason. It never holds
+//! content; the input appears only as a keyed hash.
 //!
 //! Schema `audit.kgents.io/v1 AgentAuditEvent`.
 

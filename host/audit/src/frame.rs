@@ -1,4 +1,4 @@
-//! How records lie in a segment: frames of a length, a checksum and a body.
+//! The framing of a segment file: each frame has a length, a checksum and a body.
 //!
 //! ```text
 //! record   length u32 | crc32c u32 | payload (length bytes of JSON)
@@ -73,13 +73,13 @@ pub fn decode(bytes: &[u8]) -> Decoded<'_> {
         RECORD_BYTES_MAX
     };
     if length == 0 || length > limit {
-        return Decoded::Bad("its length cannot be");
+        return Decoded::Bad("invalid frame length");
     }
     let Some(body) = rest.get(..length) else {
         return Decoded::Incomplete(PREFIX_BYTES.saturating_add(length));
     };
     if checksum(word_bytes, body) != u32::from_le_bytes(crc) {
-        return Decoded::Bad("its checksum does not match");
+        return Decoded::Bad("checksum mismatch");
     }
     if header {
         return Decoded::Header(body);
@@ -99,7 +99,7 @@ pub fn decode(bytes: &[u8]) -> Decoded<'_> {
             offset,
             first,
         }),
-        _ => Decoded::Bad("its marker is short"),
+        _ => Decoded::Bad("truncated group marker"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reading the heads that were signed while a segment was the last.
+//! Reads a segment's signed heads.
 
 use crate::disk::{Disk, read_all};
 use crate::error::{Damage, Error, Failure};
@@ -61,22 +61,22 @@ fn parse(bytes: &[u8], file: &str, key: &VerifierKey) -> Result<History, Damage>
             // Bytes that never reached the disk read as zeros or not at all.
             return match rest.len() <= TORN_BYTES_MAX {
                 true => Ok(history),
-                false => Err(fail("what stands there are no heads")),
+                false => Err(fail("the data is not a signed head")),
             };
         };
         let head = key.open(note).and_then(Head::parse);
         let head = match head {
             Err(_) if after.is_empty() && note.contains(&0) => return Ok(history),
-            Err(why) => return Err(fail(&format!("the head there does not hold: {why}"))),
+            Err(why) => return Err(fail(&format!("invalid head: {why}"))),
             Ok(head) => head,
         };
         if head.origin != key.name() {
-            return Err(fail("the head there is of another log"));
+            return Err(fail("the head belongs to another log"));
         }
         if let Some(last) = history.heads.last().map(|last| &last.head)
             && (head.size < last.size || (head.size == last.size && head.root != last.root))
         {
-            return Err(fail("the head there contradicts the one before"));
+            return Err(fail("the head contradicts the previous head"));
         }
         history.heads.push(Signed {
             head,
@@ -161,8 +161,8 @@ mod tests {
         );
         let mut changed = one.clone();
         changed[ORIGIN.len() + 1] = b'6';
-        check(&changed, Err("signature is wrong"));
-        check(&vec![b'x'; TORN_BYTES_MAX + 1], Err("no heads"));
+        check(&changed, Err("invalid signature"));
+        check(&vec![b'x'; TORN_BYTES_MAX + 1], Err("not a signed head"));
     }
 
     proptest! {

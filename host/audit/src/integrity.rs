@@ -1,6 +1,5 @@
-//! Holding records against their leaf hashes and the signed heads, so that the
-//! first one that was changed is named. `verify` walks the whole log with it,
-//! opening a log the last segment.
+//! Checks records against their leaf hashes and the signed heads, and identifies the first
+//! altered record. `verify` applies it to the whole log, and recovery to the last segment.
 
 use std::collections::VecDeque;
 
@@ -136,7 +135,7 @@ impl IntegrityCheck {
                 return Err(self.earliest(Damage {
                     index: signed.head.size,
                     event: None,
-                    why: "the head there covers fewer records than one signed before it".to_owned(),
+                    why: "the head covers fewer records than an earlier signed head".to_owned(),
                     file: signed.file,
                     offset: signed.offset,
                 }));
@@ -212,8 +211,8 @@ impl IntegrityCheck {
         let Some(missing) = self.heads.front() else {
             return match self.unsigned.is_overdue() {
                 true => Err(self.uncovered(
-                    "no signed head covers it, though there was more than time for one: heads \
-                     were removed, or it was put there",
+                    "no signed head covers the record, and one is overdue: heads were removed, \
+                     or the record was inserted",
                 )),
                 false => Ok(()),
             };
@@ -239,7 +238,8 @@ impl IntegrityCheck {
         }
         let heads = file_name(segment, Part::Heads);
         Err(self.uncovered(&format!(
-            "no signed head covers it: `{heads}`, which was there before any record, is missing"
+            "no signed head covers the record: `{heads}` is missing, although it is created \
+             before any record"
         )))
     }
 
@@ -273,7 +273,7 @@ impl IntegrityCheck {
             event: None,
             file: file_name(segment, Part::Heads),
             offset: 0,
-            why: format!("the head over {size} records, which closed this segment, is missing"),
+            why: format!("the segment's final head, covering {size} records, is missing"),
         }))
     }
 
@@ -327,19 +327,22 @@ impl IntegrityCheck {
 impl Mismatch {
     fn damage(&self) -> Damage {
         let why = match (self.distance, self.next_belongs_here) {
-            (Some(1), true) => "it was swapped with the record after it".to_owned(),
+            (Some(1), true) => "the record was swapped with the next one".to_owned(),
             (Some(1), false) => {
-                "the record before it was removed or swapped with it: it belongs 1 place further on"
+                "the previous record was removed or swapped with this one, which belongs 1 \
+                 position later"
                     .to_owned()
             }
             (Some(many), true) => {
-                format!("it was moved here: it belongs {many} places further on")
+                format!("the record was moved: it belongs {many} positions later")
             }
             (Some(many), false) => {
-                format!("{many} records before it were removed or moved")
+                format!("{many} preceding records were removed or moved")
             }
-            (None, true) => "it was inserted: the record after it belongs here".to_owned(),
-            (None, false) => "it was rewritten: it does not match its leaf hash".to_owned(),
+            (None, true) => {
+                "the record was inserted: the next record belongs at this position".to_owned()
+            }
+            (None, false) => "the record was rewritten: it does not match its leaf hash".to_owned(),
         };
         Damage {
             index: self.at.index,
@@ -354,7 +357,7 @@ impl Mismatch {
         Damage {
             file: file_name(self.leaves, Part::Leaves),
             offset: self.leaf_offset,
-            why: "the leaf hash was changed; the record itself is proved by a signed head"
+            why: "the leaf hash was changed; the record itself is verified by a signed head"
                 .to_owned(),
             ..self.damage()
         }

@@ -1,5 +1,5 @@
-//! The log's two secrets: the seed that signs heads, and the key that hashes
-//! inputs. Files of the operator's, readable by nobody else.
+//! The log's two secrets: the seed that signs heads and the key that hashes inputs. Both are
+//! files that only their owner can read.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -76,7 +76,7 @@ fn secret(dir: &Path, name: &str) -> Result<[u8; 32], Error> {
     };
     let loaded = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            create(dir, name).map_err(|error| fail(format!("cannot be made: {error}")))?;
+            create(dir, name).map_err(|error| fail(format!("cannot be created: {error}")))?;
             fs::read(&path)
         }
         read => read,
@@ -86,7 +86,7 @@ fn secret(dir: &Path, name: &str) -> Result<[u8; 32], Error> {
     let mode = mode.map_err(|error| fail(format!("cannot be read: {error}")))?;
     if mode & 0o077 != 0 {
         return Err(fail(format!(
-            "is open to others (mode {:o}); run `chmod 600 {}`",
+            "is accessible to other users (mode {:o}); run `chmod 600 {}`",
             mode & 0o777,
             path.display()
         )));
@@ -94,7 +94,7 @@ fn secret(dir: &Path, name: &str) -> Result<[u8; 32], Error> {
     let bytes = BASE64.decode(text.trim_ascii()).ok();
     bytes
         .and_then(|bytes| bytes.try_into().ok())
-        .ok_or_else(|| fail("must hold 32 bytes in base64".to_owned()))
+        .ok_or_else(|| fail("must contain 32 bytes in base64".to_owned()))
 }
 
 /// Writes a fresh secret beside its place, then links it there: the link fails
@@ -104,7 +104,7 @@ fn create(dir: &Path, name: &str) -> io::Result<()> {
     let mut random = [0; 40];
     SystemRandom::new()
         .fill(&mut random)
-        .map_err(|_| io::Error::other("the system has no random bytes"))?;
+        .map_err(|_| io::Error::other("the system random number generator failed"))?;
     let (key, rest) = random.split_at(32);
     let temporary = dir.join(format!("{name}.{}", to_hex(rest)));
     let mut options = OpenOptions::new();

@@ -1,21 +1,22 @@
-//! The audit log: what happened in the mesh, kept so that nobody can change
-//! it unseen, and so that a crash loses nothing that was acknowledged.
+//! The audit log: a tamper-evident record of the mesh's interactions that loses no acknowledged
+//! record in a crash.
 //!
-//! Records go into append-only **segments**, which are the truth. Everything
-//! else is derived from them and can be rebuilt: a leaf hash for each record,
-//! and a history of **heads**, each an Ed25519-signed RFC 6962 Merkle root in
-//! the C2SP checkpoint format. One writer thread commits whatever has
-//! gathered with one write and one `fdatasync` (a **group**).
+//! Records go into append-only **segments**, which are the source of truth. Everything else is
+//! derived from them and can be rebuilt: a leaf hash for each record, and a history of
+//! **heads**, each an Ed25519-signed RFC 6962 Merkle root in the C2SP checkpoint format. One
+//! writer thread commits all pending records (a **group**) with one write and one `fdatasync`.
 //!
-//! Reading order: [`event`] and [`record`] (what is kept) · [`frame`] and
-//! [`segment`] (how it lies in files) · [`merkle`], [`note`] and [`keys`] (how
-//! it is sealed) · [`disk`] (what it stands on) · `store`, `queue` and [`log`] (how it
-//! is written) · `recovery`, [`replay`](mod@replay) and [`verify`](mod@verify) (how it is
-//! read) · `unsigned` (what no head covers yet) · [`simulation`] (how all this is tested).
+//! In reading order:
+//! - [`event`] and [`record`]: the entries;
+//! - [`frame`] and [`segment`]: the file format;
+//! - [`merkle`], [`note`] and [`keys`]: hashing and signing;
+//! - [`disk`], `store`, `queue` and [`log`]: the write path;
+//! - `recovery`, [`replay`](mod@replay), [`verify`](mod@verify) and `unsigned`: reading and
+//!   verification;
+//! - [`simulation`]: a fault-injecting disk for tests.
 //!
-//! INVARIANT: a position handed to [`Log::durable`] that resolved `Ok` is
-//! there after any crash, in its place, and every head covers durable records
-//! only.
+//! INVARIANT: once [`Log::durable`] resolves `Ok` for a position, that record survives any
+//! crash at that position. Every head covers only durable records.
 
 mod chain;
 pub mod config;

@@ -1,4 +1,4 @@
-//! The log as callers have it: append, wait until it is durable, read.
+//! The log's public handle: append, wait for durability, and read.
 
 use std::future::Future;
 use std::pin::pin;
@@ -54,7 +54,7 @@ impl Log {
             && let Err(failure) = store.sign()
         {
             let error = Error::from(failure);
-            tracing::warn!(code = error.code(), %error, "the audit head could not be written");
+            tracing::warn!(code = error.code(), %error, "cannot write the audit head");
         }
         let spans = store.spans();
         let shared = Arc::new(Shared::new(&store, buffer_bytes));

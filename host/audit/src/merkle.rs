@@ -1,5 +1,5 @@
-//! The RFC 6962 Merkle tree over the log, grown at its right edge: only the
-//! roots of the full subtrees are kept, at most 64 of them.
+//! An append-only RFC 6962 Merkle tree that stores only the roots of its complete subtrees, at
+//! most 64.
 
 use ring::digest::{Context, Digest, SHA256, digest};
 

@@ -62,24 +62,24 @@ impl Head {
     /// # Errors
     /// What is wrong, in words.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let text = text.strip_suffix('\n').ok_or("its text does not end")?;
+        let text = text.strip_suffix('\n').ok_or("missing final newline")?;
         let mut lines = text.split('\n');
         let origin = lines.next().filter(|origin| !origin.is_empty());
-        let origin = origin.ok_or("it has no origin")?;
-        let digits = lines.next().ok_or("it has no size")?;
+        let origin = origin.ok_or("missing origin")?;
+        let digits = lines.next().ok_or("missing size")?;
         // No sign and no leading zero: one number has one spelling.
         if digits.starts_with('+') || (digits.len() > 1 && digits.starts_with('0')) {
-            return Err("its size is no number");
+            return Err("size is not a number");
         }
-        let size = digits.parse().map_err(|_| "its size is no number")?;
-        let root = lines.next().ok_or("it has no root")?;
+        let size = digits.parse().map_err(|_| "size is not a number")?;
+        let root = lines.next().ok_or("missing root hash")?;
         let root = BASE64.decode(root).ok();
         let root = root.and_then(|bytes| Hash::try_from(bytes).ok());
-        let root = root.ok_or("its root is no SHA-256 hash in base64")?;
+        let root = root.ok_or("root is not a base64 SHA-256 hash")?;
         let mut signed_at = None;
         for line in lines {
             if line.is_empty() {
-                return Err("it has an empty extension line");
+                return Err("empty extension line");
             }
             if let Some(at) = line.strip_prefix(SIGNED_AT) {
                 signed_at = Some(at.to_owned());
@@ -109,22 +109,22 @@ impl VerifierKey {
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let mut parts = text.trim_end_matches('\n').splitn(3, '+');
         let (Some(name), Some(id), Some(key)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err("a verifier key is written <name>+<id>+<key>");
+            return Err("expected a verifier key of the form <name>+<id>+<key>");
         };
         if !is_name(name) {
-            return Err("its name is empty, or has white space or `+`");
+            return Err("key name is empty or contains whitespace or `+`");
         }
-        let key = BASE64.decode(key).map_err(|_| "its key is not base64")?;
+        let key = BASE64.decode(key).map_err(|_| "key is not valid base64")?;
         let Some((&ED25519_TYPE, public)) = key.split_first() else {
-            return Err("it is not an Ed25519 key");
+            return Err("not an Ed25519 key");
         };
-        let public = public.try_into().map_err(|_| "its key is not 32 bytes")?;
+        let public = public.try_into().map_err(|_| "key is not 32 bytes long")?;
         let parsed = Self {
             name: name.to_owned(),
             public,
         };
         if id.len() != 8 || u32::from_str_radix(id, 16) != Ok(parsed.id()) {
-            return Err("its id is not that of its name and key");
+            return Err("key id does not match the name and key");
         }
         Ok(parsed)
     }
@@ -156,10 +156,10 @@ impl VerifierKey {
         let mine =
             |signature: &&Signature<'_>| signature.name == self.name && signature.id == self.id();
         let signature = signatures.iter().find(mine);
-        let signature = signature.ok_or("it is not signed by this key")?;
+        let signature = signature.ok_or("not signed by this key")?;
         UnparsedPublicKey::new(&ED25519, &self.public)
             .verify(text.as_bytes(), &signature.bytes)
-            .map_err(|_| "its signature is wrong")?;
+            .map_err(|_| "invalid signature")?;
         Ok(text)
     }
 }
@@ -220,21 +220,21 @@ struct Signature<'a> {
 /// A note's text and its signatures, not yet verified.
 fn parse_note(note: &[u8]) -> Result<(&str, Vec<Signature<'_>>), &'static str> {
     if note.len() > NOTE_BYTES_MAX {
-        return Err("it is longer than a note may be");
+        return Err("note is too long");
     }
-    let note = std::str::from_utf8(note).map_err(|_| "it is not UTF-8")?;
+    let note = std::str::from_utf8(note).map_err(|_| "note is not valid UTF-8")?;
     if note.bytes().any(|byte| byte < 0x20 && byte != b'\n') {
-        return Err("it has control characters");
+        return Err("note contains control characters");
     }
     // The last blank line parts them: the text may have blank lines itself.
-    let (text, lines) = note.rsplit_once("\n\n").ok_or("it has no signatures")?;
+    let (text, lines) = note.rsplit_once("\n\n").ok_or("note has no signatures")?;
     let text = note.get(..=text.len()).unwrap_or_default();
     let lines = lines
         .strip_suffix('\n')
-        .ok_or("its last line does not end")?;
+        .ok_or("note is missing its final newline")?;
     let signatures = lines.split('\n').map(parse_signature);
     let signatures = signatures.collect::<Option<Vec<_>>>();
-    Ok((text, signatures.ok_or("a signature line cannot be read")?))
+    Ok((text, signatures.ok_or("malformed signature line")?))
 }
 
 fn parse_signature(line: &str) -> Option<Signature<'_>> {
@@ -317,22 +317,16 @@ mod tests {
         let key = VerifierKey::parse(PETER).unwrap();
         let check = |note: String, expected| assert_eq!(key.open(note.as_bytes()), Err(expected));
         let note = format!("{TEXT}\n{PETER_LINE}");
-        check(note.replace("think", "thank"), "its signature is wrong");
-        check(
-            note.replace("— Peter", "— Paul"),
-            "it is not signed by this key",
-        );
-        check(note.replace("ZJkuBS9", "ZJkuBS8"), "its signature is wrong");
-        check(
-            note.replace("x08go", "x09go"),
-            "it is not signed by this key",
-        );
-        check(note.replace('—', "-"), "a signature line cannot be read");
+        check(note.replace("think", "thank"), "invalid signature");
+        check(note.replace("— Peter", "— Paul"), "not signed by this key");
+        check(note.replace("ZJkuBS9", "ZJkuBS8"), "invalid signature");
+        check(note.replace("x08go", "x09go"), "not signed by this key");
+        check(note.replace('—', "-"), "malformed signature line");
         check(
             note.replace("is.\n", "is.\u{1}\n"),
-            "it has control characters",
+            "note contains control characters",
         );
-        check(TEXT.to_owned(), "it has no signatures");
+        check(TEXT.to_owned(), "note has no signatures");
         assert!(VerifierKey::parse(&PETER.replace("c74f", "c74e")).is_err());
         assert!(VerifierKey::parse(&PETER.replace("Peter", "Pe ter")).is_err());
     }

@@ -1,4 +1,4 @@
-//! The intents that have no outcome yet, as far as the records are durable.
+//! Tracks the durable intents that have no outcome yet.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,4 @@
-//! What gathers to be written, and who waits for it: shared by the writer and
-//! those who append.
+//! The group commit queue, shared by the writer thread and appending callers.
 //!
 //! Groups are numbered from 1 and resolve in order. At most two are
 //! unresolved, the one being written and the one that gathers, so two

@@ -1,5 +1,5 @@
-//! What one entry of the log is: the intent before an interaction, or its
-//! outcome, each with opaque state that must be exactly as durable.
+//! A log entry: the intent before an interaction, or its outcome. Each can carry opaque state
+//! that must be exactly as durable as the entry.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -79,7 +79,7 @@ impl Record {
         let why = match written {
             Err(error) => error.to_string(),
             Ok(()) if length > RECORD_BYTES_MAX => {
-                format!("is {length} bytes, at most {RECORD_BYTES_MAX} may be kept")
+                format!("is too large ({length} bytes, limit {RECORD_BYTES_MAX})")
             }
             Ok(()) => return Ok(()),
         };
@@ -102,7 +102,7 @@ impl Record {
         if self.event().is_empty() {
             return Err(Error::Record {
                 field: "event",
-                why: "is empty; give it a name".to_owned(),
+                why: "is empty; set an event name".to_owned(),
             });
         }
         let Self::Outcome(outcome) = self else {
@@ -111,7 +111,7 @@ impl Record {
         match &outcome.event.spec.routing {
             Some(routing) if !(0.0..=1.0).contains(&routing.confidence) => Err(Error::Record {
                 field: "spec.routing.confidence",
-                why: format!("is {}, it must be from 0 to 1", routing.confidence),
+                why: format!("must be between 0 and 1, found {}", routing.confidence),
             }),
             _ => Ok(()),
         }

@@ -1,5 +1,5 @@
-//! Opening a log: finding its end, cutting what a crash left half-written, and
-//! refusing what was damaged.
+//! Crash recovery on open: finds the end of the log, truncates a torn write, and rejects a
+//! damaged log.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ pub(crate) fn recover(
     config.check()?;
     let signer = NoteSigner::new(&config.origin(), keys.signer()).ok_or(Error::Key {
         file: crate::keys::SIGNER_FILE.to_owned(),
-        why: "cannot sign; remove it to get a new one".to_owned(),
+        why: "is not a usable signing key; delete it to generate a new one".to_owned(),
     })?;
     let mut chain = chain::load(&**disk)?;
     settle_key(&**disk, signer.verifier(), !chain.links.is_empty())?;
@@ -121,7 +121,7 @@ fn settle_key(disk: &dyn Disk, key: &VerifierKey, has_segments: bool) -> Result<
     file.sync().map_err(fail("sync"))?;
     disk.rename(&temporary, VERIFIER_FILE)
         .map_err(fail("rename"))?;
-    disk.sync_dir().map_err(fail("sync the folder of"))?;
+    disk.sync_dir().map_err(fail("sync the directory of"))?;
     Ok(())
 }
 
@@ -172,9 +172,9 @@ fn read_end(
         })
     };
     let tree = last.header.tree();
-    let tree = tree.ok_or_else(|| damaged("its header has a tree that cannot be"))?;
+    let tree = tree.ok_or_else(|| damaged("invalid Merkle tree in the segment header"))?;
     let open = OpenIntents::from_header(&last.header.open);
-    let open = open.ok_or_else(|| damaged("its header names an intent that is none"))?;
+    let open = open.ok_or_else(|| damaged("invalid open intent in the segment header"))?;
     let history = heads::read(disk, last.number, key)?;
     let mut known: Vec<Signed> = last_head_before(disk, chain, key)?.into_iter().collect();
     known.extend(history.heads.iter().cloned());
@@ -268,7 +268,7 @@ impl LastSegment {
 
     fn take(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
         let summary = RecordSummary::decode(view.payload).map_err(|why| {
-            let damage = view.damage(format!("it cannot be read: {why}"));
+            let damage = view.damage(format!("cannot decode the record: {why}"));
             self.integrity.earliest(damage)
         })?;
         self.integrity.take(view, leaves)?;
@@ -325,7 +325,7 @@ fn mend(disk: &dyn Disk, last: &Link, ended: &LastSegment) -> Result<Current, Er
     let mut leaves = derived_file(Part::Leaves, ended.leaf_bytes)?;
     leaves.push(&ended.leaves);
     let heads = derived_file(Part::Heads, ended.history.bytes)?;
-    disk.sync_dir().map_err(fail("sync the folder of"))?;
+    disk.sync_dir().map_err(fail("sync the directory of"))?;
     Ok(Current {
         number: last.number,
         first: last.header.first,
@@ -342,7 +342,7 @@ fn mend(disk: &dyn Disk, last: &Link, ended: &LastSegment) -> Result<Current, Er
 fn sweep(disk: &dyn Disk, chain: &Chain) {
     for name in &chain.debris {
         if let Err(error) = disk.remove(name) {
-            tracing::warn!(file = %name, %error, "cannot remove what an interrupted write left");
+            tracing::warn!(file = %name, %error, "cannot remove a file left by an interrupted write");
         }
     }
 }

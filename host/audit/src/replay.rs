@@ -1,5 +1,5 @@
-//! Reading the log from a position on: to bring derived state up at start, or
-//! to look at it from another process.
+//! Reads the log from a position onward, to rebuild derived state at startup or to inspect it
+//! from another process.
 
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ impl Replay {
                             offset,
                             payload,
                         };
-                        view.damage(format!("it cannot be read: {why}"))
+                        view.damage(format!("cannot decode the record: {why}"))
                     })?;
                     return Ok(Some((Position::at(index), record)));
                 }
@@ -146,7 +146,7 @@ impl Replay {
             event: None,
             file: file_name(span.number, Part::Log),
             offset: scan.offset(),
-            why: "it ends too early or too late: the segment after it says otherwise".to_owned(),
+            why: "the segment does not end where the next segment's header says".to_owned(),
         })
     }
 }

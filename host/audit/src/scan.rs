@@ -1,5 +1,4 @@
-//! Reading a segment frame by frame, in chunks, checking that each frame is
-//! whole and each marker where it belongs.
+//! Scans a segment's frames in chunks, checking each checksum and each marker's position.
 
 use std::io;
 
@@ -101,22 +100,24 @@ impl Scan {
                     if left.is_empty() {
                         return Ok(ScanItem::End);
                     }
-                    return Ok(self.bad("it is cut off", true));
+                    return Ok(self.bad("truncated frame", true));
                 }
                 Decoded::Marker(marker) => {
                     let here = (self.segment, self.offset, self.index);
                     let there = (marker.segment, marker.offset, marker.first);
                     if here != there {
                         let why = format!(
-                            "a group stands here (segment {}, byte {}, record {}) that was written \
-                             at segment {}, byte {}, record {}",
+                            "the group at segment {}, byte {}, record {} was written at segment \
+                             {}, byte {}, record {}",
                             here.0, here.1, here.2, there.0, there.1, there.2
                         );
                         return Ok(self.bad(&why, false));
                     }
                     self.pass(MARKER_BYTES);
                 }
-                Decoded::Header(_) => return Ok(self.bad("a header stands among records", false)),
+                Decoded::Header(_) => {
+                    return Ok(self.bad("unexpected segment header among records", false));
+                }
                 Decoded::Bad(why) => return Ok(self.bad(why, true)),
                 Decoded::Record(payload) => {
                     let length = payload.len();

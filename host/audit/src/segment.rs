@@ -1,6 +1,6 @@
-//! A segment: the file that holds a run of records, and the two derived files
-//! beside it. Its header says what came before, so that the log can be opened
-//! by reading the last segment alone.
+//! Segment file names and headers. A segment holds consecutive records and has two derived
+//! files. Its header summarizes all earlier segments, so opening the log reads only the last
+//! one.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -119,7 +119,7 @@ impl Header {
     pub fn encode(&self) -> std::io::Result<Vec<u8>> {
         let json = serde_json::to_vec(self)?;
         if json.len() > frame::HEADER_BYTES_MAX {
-            return Err(std::io::Error::other("too many intents have no outcome"));
+            return Err(std::io::Error::other("too many open intents"));
         }
         let mut bytes = Vec::with_capacity(json.len().saturating_add(frame::PREFIX_BYTES));
         frame::encode_header(&json, &mut bytes);
@@ -138,17 +138,18 @@ impl Header {
         }
         let json = match frame::decode(&bytes) {
             Decoded::Header(json) => json,
-            Decoded::Bad(why) => return bad(&format!("its header cannot be read: {why}")),
-            Decoded::Incomplete(_) => return bad("its header is cut off"),
-            Decoded::Record(_) | Decoded::Marker(_) => return bad("it has no header"),
+            Decoded::Bad(why) => return bad(&format!("cannot read the segment header: {why}")),
+            Decoded::Incomplete(_) => return bad("truncated segment header"),
+            Decoded::Record(_) | Decoded::Marker(_) => return bad("missing segment header"),
         };
-        let header: Self = serde_json::from_slice(json)
-            .map_err(|error| HeaderFault::Bad(format!("its header cannot be read: {error}")))?;
+        let header: Self = serde_json::from_slice(json).map_err(|error| {
+            HeaderFault::Bad(format!("cannot read the segment header: {error}"))
+        })?;
         if header.segment != number {
-            return bad("its header is that of another segment");
+            return bad("the header belongs to another segment");
         }
         if header.tree().is_none() {
-            return bad("its header has a tree that cannot be");
+            return bad("invalid Merkle tree in the segment header");
         }
         let start = json.len().saturating_add(frame::PREFIX_BYTES);
         Ok((header, start as u64))
@@ -175,6 +176,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::disk::Disk;
+    use crate::simulation::SimDisk;
+
+    /// Reads the header of segment 1 from a file with this content.
+    fn read_from(content: &[u8]) -> Result<Header, HeaderFault> {
+        let mut file = SimDisk::new(1).create("a").unwrap();
+        file.append(content).unwrap();
+        Header::read(&*file, 1).map(|(header, _)| header)
+    }
 
     #[test]
     fn names_come_back_and_others_are_not_ours() {
@@ -200,16 +210,28 @@ mod tests {
         }
 
         #[test]
-        fn no_header_makes_the_reader_panic(json in "\\PC{1,80}", bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
-            use crate::{Disk, simulation::SimDisk};
-            let disk = SimDisk::new(1);
-            let mut framed = Vec::new();
-            frame::encode_header(json.as_bytes(), &mut framed);
-            for (name, content) in [("a", &framed), ("b", &bytes)] {
-                let mut file = disk.create(name).unwrap();
-                file.append(content).unwrap();
-                prop_assert!(matches!(Header::read(&*file, 0), Err(HeaderFault::Bad(_))));
+        fn a_mutated_header_is_rejected_or_consistent(at: prop::sample::Index, byte in 0x20_u8..0x7f) {
+            let valid = format!(
+                r#"{{"segment":1,"first":1,"follows":{{"segment":0,"bytes":9}},"peaks":["{}"],"open":[]}}"#,
+                to_hex(&[7; 32]),
+            );
+            let read = |json: &[u8]| {
+                let mut framed = Vec::new();
+                frame::encode_header(json, &mut framed);
+                read_from(&framed)
+            };
+            prop_assert!(read(valid.as_bytes()).is_ok());
+            let mut json = valid.into_bytes();
+            *at.get_mut(&mut json) = byte;
+            match read(&json) {
+                Ok(header) => prop_assert!(header.segment == 1 && header.tree().is_some()),
+                Err(fault) => prop_assert!(matches!(fault, HeaderFault::Bad(_))),
             }
+        }
+
+        #[test]
+        fn unframed_bytes_are_no_header(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+            prop_assert!(matches!(read_from(&bytes), Err(HeaderFault::Bad(_))));
         }
     }
 }

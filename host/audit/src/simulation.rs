@@ -1,8 +1,6 @@
-//! A disk in memory that loses, at a crash, whatever was not synced: any of
-//! the writes, in any order, torn in the middle, and names of files too. It
-//! runs out of space and fails when told to. Everything follows from a seed.
-//!
-//! For tests, of this room and of those that build on it.
+//! An in-memory disk with seeded fault injection, for tests of this crate and its dependents. A
+//! crash drops, reorders or tears any unsynced write, including directory entries. The disk can
+//! also run out of space or fail on demand.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -201,7 +199,7 @@ impl Shared {
             world = self.wait(world);
             world.waiting = world.waiting.saturating_sub(1);
         }
-        let crash = || Err(io::Error::other("the machine has crashed"));
+        let crash = || Err(io::Error::other("simulated crash"));
         if world.crashed {
             return crash();
         }
@@ -337,7 +335,7 @@ impl DiskFile for SimFile {
                 let quarters = random.next() % 4;
                 world.content(self.id)?.lose(&mut random, quarters);
                 world.random = random;
-                return Err(io::Error::other("the disk did not take it"));
+                return Err(io::Error::other("simulated sync failure"));
             }
             let content = world.content(self.id)?;
             for change in std::mem::take(&mut content.pending) {
@@ -357,7 +355,7 @@ impl DiskFile for SimFile {
         self.shared.operate(|world| {
             if world.failing_cuts > 0 {
                 world.failing_cuts = world.failing_cuts.saturating_sub(1);
-                return Err(io::Error::other("the disk did not cut it"));
+                return Err(io::Error::other("simulated truncate failure"));
             }
             let content = world.content(self.id)?;
             let freed = content.now.len().saturating_sub(length);

@@ -1,5 +1,5 @@
-//! The log as its one writer has it: commits groups, begins segments, signs
-//! heads. No threads and no clock; everything happens when it is called.
+//! The writer's state machine: commits groups, rolls segments and signs heads. It has no
+//! threads and no clock.
 
 use std::io::{Error, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -264,14 +264,14 @@ impl Store {
         let displaced = |why| Failure::displaced(&name, why);
         let stat = self.disk.find(&name).map_err(|error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::NotADirectory => displaced(error),
-            _ => Failure::new("look for", &name, error),
+            _ => Failure::new("stat", &name, error),
         })?;
         if stat.file != current.id {
-            return Err(displaced(Error::other("another file has its name")));
+            return Err(displaced(Error::other("the file was replaced")));
         }
         if stat.length < current.durable {
             let (length, durable) = (stat.length, current.durable);
-            let why = format!("it was cut to {length} of {durable} bytes");
+            let why = format!("the file was truncated to {length} of {durable} bytes");
             return Err(displaced(Error::other(why)));
         }
         Ok(())
@@ -299,7 +299,7 @@ impl Store {
         current.usable = false;
         let cut = current.file.truncate(current.durable);
         if let Err(error) = cut.and_then(|()| current.file.sync()) {
-            tracing::warn!(segment = current.number, %error, "cannot cut what failed to be written");
+            tracing::warn!(segment = current.number, %error, "cannot truncate the segment after a failed write");
         }
     }
 }
@@ -344,7 +344,7 @@ fn make(disk: &dyn Disk, header: &Header) -> Result<(Current, Span), Failure> {
     let id = file.id().map_err(fail("read"))?;
     let leaves = DerivedFile::create(disk, number, Part::Leaves)?;
     let heads = DerivedFile::create(disk, number, Part::Heads)?;
-    disk.sync_dir().map_err(fail("sync the folder of"))?;
+    disk.sync_dir().map_err(fail("sync the directory of"))?;
     let durable = bytes.len() as u64;
     let current = Current {
         number,

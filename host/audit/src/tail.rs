@@ -1,5 +1,4 @@
-//! What of the last segment is a write that a crash cut short, and what is
-//! damage.
+//! Distinguishes a torn write at the end of the last segment from corruption.
 //!
 //! The rule. Where no valid frame stands, the rest of the segment is cut
 //! exactly if all of this holds:

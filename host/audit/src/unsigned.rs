@@ -1,5 +1,5 @@
-//! Whether records that no head covers have waited for one longer than a writer
-//! lets them: then heads were removed, or the records were put there.
+//! Detects records that have gone without a signed head for longer than a writer allows, which
+//! means that heads were removed or the records were inserted.
 //!
 //! A writer signs within `Config::head_ms` of a record, when it closes, when it
 //! opens a log that has unsigned records, and before it writes on after a break

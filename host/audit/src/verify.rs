@@ -1,5 +1,5 @@
-//! Whether the log is what was written: every record against its checksum, its
-//! leaf hash and the signed heads. Offline, with nothing but the log's folder.
+//! Offline verification of a log directory: checks every record against its checksum, its leaf
+//! hash and the signed heads.
 //!
 //! What it cannot see, because it leaves no trace in the folder: that the log
 //! as a whole was put back to an earlier state together with its heads, or
@@ -131,11 +131,11 @@ fn key_of(stored: &str, trusted: Option<&VerifierKey>) -> Result<VerifierKey, Er
             why,
         })
     };
-    let key = VerifierKey::parse(stored)
-        .map_err(|why| damage(format!("it holds no verifier key: {why}")))?;
+    let key =
+        VerifierKey::parse(stored).map_err(|why| damage(format!("invalid verifier key: {why}")))?;
     match trusted {
         Some(trusted) if *trusted != key => Err(damage(format!(
-            "the log names the key `{key}`, the trusted one is `{trusted}`"
+            "the log's key is `{key}`, but the trusted key is `{trusted}`"
         ))),
         _ => Ok(key),
     }
@@ -181,13 +181,13 @@ impl Walk<'_> {
         let tree = self.integrity.tree();
         let why = if *first != tree.size() {
             format!(
-                "its header counts {first} records before it, there are {}",
+                "the segment header counts {first} preceding records, found {}",
                 tree.size()
             )
         } else if *peaks != Header::peaks_of(tree) {
-            "its header has another Merkle tree than the records before it".to_owned()
+            "the Merkle tree in the segment header does not match the preceding records".to_owned()
         } else if !self.open.matches(open) {
-            "its header names other open intents than the records before it".to_owned()
+            "the open intents in the segment header do not match the preceding records".to_owned()
         } else {
             return Ok(());
         };
@@ -254,7 +254,7 @@ impl Walk<'_> {
     fn record(&mut self, view: &RecordView<'_>, leaves: &Leaves) -> Result<(), Damage> {
         let summary = RecordSummary::decode(view.payload).map_err(|why| {
             self.integrity
-                .earliest(view.damage(format!("it cannot be read: {why}")))
+                .earliest(view.damage(format!("cannot decode the record: {why}")))
         })?;
         self.integrity.take(view, leaves)?;
         if matches!(summary, RecordSummary::Outcome(_)) {

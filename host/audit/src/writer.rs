@@ -1,7 +1,5 @@
-//! The one thread that writes.
-//!
-//! Appends gather in a group. The writer takes the whole group, brings it to
-//! the disk, and wakes those who wait for it; meanwhile the next gathers.
+//! The writer thread. It takes the pending group, writes and syncs it, and wakes its waiters
+//! while the next group accumulates.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -46,7 +44,7 @@ impl Writer {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if thread.is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the audit writer ended unexpectedly");
+            tracing::error!("the audit writer exited unexpectedly");
         }
     }
 }
@@ -145,7 +143,7 @@ fn write(shared: &Shared, store: &mut Store, number: u64, group: &mut Group) {
             tracing::error!(
                 code = error.code(),
                 error = cause,
-                "audit records were not kept"
+                "cannot persist audit records"
             );
             shared.fail(number, before, error);
         }
@@ -168,10 +166,10 @@ fn report(shared: &Shared, signed: Result<(), Failure>, store: &Store) {
             let (code, cause) = (error.code(), &error as &dyn std::error::Error);
             if matches!(error, Error::Displaced(_)) {
                 if shared.mark_failing() {
-                    tracing::error!(code, error = cause, "the audit log is not where it was");
+                    tracing::error!(code, error = cause, "the audit log was moved or replaced");
                 }
             } else {
-                tracing::warn!(code, error = cause, "the audit head could not be written");
+                tracing::warn!(code, error = cause, "cannot write the audit head");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The door of the room: a loaded model that turns texts into vectors.
+//! The crate's entry point: a loaded model that turns texts into vectors.
 
 use std::ffi::OsStr;
 use std::io::Read;

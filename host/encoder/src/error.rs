@@ -1,4 +1,4 @@
-//! What can go wrong with a model: reading it, packing it, trusting it.
+//! Errors from reading, packing and verifying a model.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The packed file cannot be read from disk.
-    #[error("the model `{}` cannot be read; pack it again or check its permissions", path.display())]
+    #[error("cannot read model `{}`; pack it again or check its permissions", path.display())]
     Unreadable {
         /// Where the model was looked for.
         path: PathBuf,
@@ -19,7 +19,8 @@ pub enum Error {
     NotAModel,
     /// The file is a packed model of another format version.
     #[error(
-        "packed model of version {found}, this build reads version {known}; pack the model again"
+        "unsupported packed model version {found} (this build reads version {known}); pack the \
+         model again"
     )]
     Version {
         /// Version the file states.
@@ -28,7 +29,7 @@ pub enum Error {
         known: u32,
     },
     /// The file ends before the named section does.
-    #[error("the packed model ends within its {section}; pack the model again")]
+    #[error("the packed model is truncated in its {section}; pack the model again")]
     Truncated {
         /// The section that is incomplete.
         section: &'static str,
@@ -44,7 +45,7 @@ pub enum Error {
         stated: String,
     },
     /// A length or count in the file is outside of what this build computes with.
-    #[error("the packed model's {field} is {found}, it has to be {allowed}; pack the model again")]
+    #[error("the packed model's {field} is {found}, expected {allowed}; pack the model again")]
     Dimension {
         /// The header's field.
         field: &'static str,
@@ -55,7 +56,8 @@ pub enum Error {
     },
     /// The file is intact but is not the model whose vectors this build promises.
     #[error(
-        "{what} has sha256 {found}, this build is pinned to {pinned}; fetch sentence-transformers/all-MiniLM-L6-v2 and pack it again"
+        "{what} has sha256 {found}, but this build is pinned to {pinned}; fetch \
+         sentence-transformers/all-MiniLM-L6-v2 and pack it again"
     )]
     NotPinned {
         /// Which file: its usual name.

@@ -1,4 +1,4 @@
-//! The instructions a forward pass is made of, chosen for this processor at run time.
+//! The SIMD kernels of the forward pass and of vector scans, selected for the CPU at run time.
 //!
 //! `unsafe` is here and in `scans` below it, nowhere else. All paths give the same bits: products
 //! are of integers, whose sums do not depend on their order, and float code is never fused or

@@ -1,13 +1,17 @@
-//! Sentence embeddings: texts of like meaning get vectors of like direction.
+//! Sentence embeddings with all-MiniLM-L6-v2: the published weights quantized to int8, with
+//! 13-bit activations.
 //!
-//! all-MiniLM-L6-v2 with its published weights, rounded to int8, computed with 13-bit activations.
-//! Invariant: a text's vector is the same to the bit on every processor, alone or in a batch, so
-//! a decision that rests on it can be replayed anywhere.
+//! In reading order:
+//! - [`Encoder`]: the entry point;
+//! - `wordpiece`: the tokenizer;
+//! - `forward`, `arithmetic` (floats) and `kernel` (integers, the only `unsafe`): inference;
+//! - `vector`, `sketch` and `query`: storing and scoring vectors;
+//! - `safetensors`, `pack` and `model`: converting the published weights, and loading the
+//!   result;
+//! - `whitening`: preparing vectors for search.
 //!
-//! In reading order: [`Encoder`] is the door; `wordpiece` turns text into token ids, `forward`
-//! ids into a vector by `arithmetic` (floats) and `kernel` (integers, the only `unsafe`); `vector`
-//! stores and compares, `sketch` tells what need not be compared; `pack` makes the model's file from the published weights (`safetensors`),
-//! `model` reads it. `whitening` prepares vectors for the search.
+//! INVARIANT: a text's vector is bit-identical on every processor, alone or in a batch, so
+//! routing decisions can be replayed anywhere.
 
 mod arithmetic;
 mod encoder;

@@ -1,4 +1,4 @@
-//! A packed model in memory: its bytes checked, its tensors ready for the kernels.
+//! Loads and validates a packed model, with its tensors laid out for the kernels.
 
 use sha2::{Digest, Sha256};
 
@@ -152,7 +152,7 @@ impl Model {
         if tokenizer.len() != dimensions.words {
             return Err(Error::Vocabulary {
                 problem: format!(
-                    "has {} tokens, the weights are for {}",
+                    "has {} tokens, but the weights expect {}",
                     tokenizer.len(),
                     dimensions.words
                 ),
@@ -296,7 +296,7 @@ impl<'a> Reader<'a> {
         Err(Error::Dimension {
             field: "length",
             found: self.rest.len() as u64,
-            allowed: "0 bytes more than its header says",
+            allowed: "no bytes beyond what its header declares",
         })
     }
 }

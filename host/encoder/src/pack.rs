@@ -106,7 +106,7 @@ fn measure(weights: &Weights<'_>, vocab: &str) -> Result<Dimensions, Error> {
     let known = WordPiece::parse(vocab)?.len();
     if known != words {
         return Err(Error::Vocabulary {
-            problem: format!("has {known} tokens, the weights are for {words}"),
+            problem: format!("has {known} tokens, but the weights expect {words}"),
         });
     }
     let layers = (0..)

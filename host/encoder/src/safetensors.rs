@@ -1,4 +1,4 @@
-//! The published weights: named float tensors in a safetensors file.
+//! Reads the published float weights from a safetensors file.
 
 use safetensors::{Dtype, SafeTensors};
 
@@ -49,7 +49,7 @@ impl<'a> Weights<'a> {
         if tensor.dtype() != Dtype::F32 {
             return Err(Error::Tensor {
                 name: name.to_owned(),
-                problem: format!("holds {:?}, it has to hold F32", tensor.dtype()),
+                problem: format!("has type {:?}, expected F32", tensor.dtype()),
             });
         }
         if tensor.shape() != shape {
@@ -63,7 +63,7 @@ impl<'a> Weights<'a> {
         if values.iter().any(|value| !value.is_finite()) {
             return Err(Error::Tensor {
                 name: name.to_owned(),
-                problem: "holds a value that is not finite".to_owned(),
+                problem: "contains a value that is not finite".to_owned(),
             });
         }
         Ok(values)
@@ -73,13 +73,13 @@ impl<'a> Weights<'a> {
 fn absent(name: &str) -> Error {
     Error::Tensor {
         name: name.to_owned(),
-        problem: "is absent; give the model.safetensors of all-MiniLM-L6-v2".to_owned(),
+        problem: "is missing; use the model.safetensors of all-MiniLM-L6-v2".to_owned(),
     }
 }
 
 fn misshapen(name: &str, found: &[usize], wanted: &[usize]) -> Error {
     Error::Tensor {
         name: name.to_owned(),
-        problem: format!("has shape {found:?}, it has to be {wanted:?}"),
+        problem: format!("has shape {found:?}, expected {wanted:?}"),
     }
 }

@@ -1,6 +1,6 @@
-//! Sketches: a stored vector at half a byte a number, and how far that is from it. Together they
-//! tell which vectors cannot be near a query, and are read in half the time; only what may be near
-//! is compared in full. So nothing is lost, whatever the vectors are like.
+//! Sketches: a 4-bit quantization of a stored vector, with its error. A sketch gives an upper
+//! bound on the cosine with a query and is half the size, so a scan compares in full only the
+//! vectors that can pass its threshold. The pruning is lossless for any vectors.
 
 use crate::DIMENSIONS;
 use crate::vector::Quantized;

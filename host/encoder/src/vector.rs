@@ -1,4 +1,4 @@
-//! Sentence vectors, and the exact scan over many of them.
+//! Float and int8 sentence vectors, and the portable scan over them.
 
 use crate::DIMENSIONS;
 use crate::arithmetic::to_unit;
@@ -130,7 +130,7 @@ impl Quantized {
         let scale = f32::from_le_bytes(*scale);
         if values.contains(&i8::MIN) || unit_scale(&values) != Some(scale) {
             return Err(Error::Vector {
-                problem: "has a scale that does not fit its values",
+                problem: "has a scale that does not match its values",
             });
         }
         Ok(Quantized { values, scale })

@@ -55,7 +55,7 @@ impl WordPiece {
             };
             piece_bytes_max = piece_bytes_max.max(piece.len());
             if table.insert(piece.into(), id).is_some() {
-                let problem = format!("has `{token}` twice, the second time as id {id}");
+                let problem = format!("has a duplicate token `{token}` at id {id}");
                 return Err(Error::Vocabulary { problem });
             }
         }
@@ -309,7 +309,7 @@ mod tests {
             ("[UNK]\n[CLS]", "the vocabulary has no `[SEP]`"),
             (
                 "[UNK]\n[CLS]\n[SEP]\na\na",
-                "the vocabulary has `a` twice, the second time as id 4",
+                "the vocabulary has a duplicate token `a` at id 4",
             ),
             ("", "the vocabulary has no `[UNK]`"),
         ] {

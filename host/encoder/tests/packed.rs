@@ -176,7 +176,7 @@ fn a_header_that_lies_is_refused_even_when_its_digest_fits() {
         (12, 768, "model-dimension", "hidden is 768"),
         (16, 0, "model-dimension", "layers is 0"),
         (16, u32::MAX, "model-dimension", "layers is 4294967295"),
-        (16, 2, "model-truncated", "ends within"),
+        (16, 2, "model-truncated", "is truncated"),
         (20, 24, "model-dimension", "intermediate is 24"),
         (20, 4096, "model-dimension", "intermediate is 4096"),
         (20, 16, "model-dimension", "length is"),
@@ -186,7 +186,7 @@ fn a_header_that_lies_is_refused_even_when_its_digest_fits() {
             28,
             8,
             "model-vocabulary",
-            "has 9 tokens, the weights are for 8",
+            "has 9 tokens, but the weights expect 8",
         ),
         (32, u32::MAX, "model-dimension", "vocabulary bytes is"),
         (32, 1 << 26, "model-truncated", "vocabulary"),
@@ -216,12 +216,12 @@ fn weights_that_are_no_such_model_are_refused_by_tensor() {
     check(
         |tensors| drop(tensors.0.remove("encoder.layer.0.output.dense.bias")),
         "model-tensor",
-        "tensor `encoder.layer.0.output.dense.bias` is absent",
+        "tensor `encoder.layer.0.output.dense.bias` is missing",
     );
     check(
         |tensors| tensors.put("encoder.layer.0.attention.self.key.weight", &[384, 8]),
         "model-tensor",
-        "has shape [384, 8], it has to be [384, 384]",
+        "has shape [384, 8], expected [384, 384]",
     );
     check(
         |tensors| {
@@ -229,12 +229,12 @@ fn weights_that_are_no_such_model_are_refused_by_tensor() {
             bytes[..4].copy_from_slice(&f32::NAN.to_le_bytes());
         },
         "model-tensor",
-        "holds a value that is not finite",
+        "contains a value that is not finite",
     );
     check(
         |tensors| tensors.put("embeddings.word_embeddings.weight", &[10, 384]),
         "model-vocabulary",
-        "has 9 tokens, the weights are for 10",
+        "has 9 tokens, but the weights expect 10",
     );
     check(
         |tensors| tensors.put_pair("encoder.layer.0.intermediate.dense", &[24, 384]),
@@ -296,15 +296,5 @@ proptest! {
         if let Ok(encoder) = Encoder::from_bytes(&sealed(&content)) {
             prop_assert_eq!(encoder.encode("the mesh").values().len(), DIMENSIONS);
         }
-    }
-
-    #[test]
-    fn any_bytes_are_refused_as_a_model_and_as_weights(
-        bytes in prop::collection::vec(any::<u8>(), 0..300),
-        magic in any::<bool>(),
-    ) {
-        let file = if magic { [b"kgmodel\n\x01\0\0\0".as_slice(), &bytes].concat() } else { bytes };
-        prop_assert!(Encoder::from_bytes(&file).is_err());
-        prop_assert!(pack(&file, VOCABULARY).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! The policies of a trial: none stands in the way.
+//! A policy that allows every caller to reach every agent.
 
 use std::sync::Arc;
 

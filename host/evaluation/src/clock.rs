@@ -1,4 +1,4 @@
-//! How long a decision took, and how much of that the encoder, which is timed by itself.
+//! Measures a routing decision's latency, and the encoder's share of it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

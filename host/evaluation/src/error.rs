@@ -1,4 +1,4 @@
-//! What can keep questions from being measured.
+//! Evaluation errors.
 
 use crate::lines::FileError;
 
@@ -12,7 +12,7 @@ pub enum Error {
     #[error("there are no agents to route to")]
     NoAgents,
     /// A card that stands for a line.
-    #[error("no card can be made of `{name}`: {problem}")]
+    #[error("cannot build a card for `{name}`: {problem}")]
     Card {
         /// Name of the agent.
         name: String,
@@ -20,32 +20,32 @@ pub enum Error {
         problem: String,
     },
     /// The folder for what is only needed meanwhile.
-    #[error("there is no room for what is computed meanwhile: {0}")]
+    #[error("cannot create a temporary directory: {0}")]
     Folder(#[source] std::io::Error),
     /// The registry's store.
-    #[error("the agents cannot be made into a registry")]
+    #[error("cannot build a registry from the agents")]
     Registry(#[from] kgents_mesh::store::Error),
     /// The model.
-    #[error("nothing can be learnt: {0}")]
+    #[error("training failed: {0}")]
     Learn(#[from] kgents_learn::Error),
     /// The decider does not take the model.
-    #[error("the router does not take what was learnt: {0}")]
+    #[error("the router rejected the trained model: {0}")]
     Model(#[from] kgents_engine::LoadModelError),
     /// The decider.
-    #[error("the router cannot be loaded: {0}")]
+    #[error("cannot load the router: {0}")]
     Decider(#[from] kgents_engine::Error),
     /// What is kept of the past.
-    #[error("history cannot be read: {0}")]
+    #[error("cannot read history: {0}")]
     History(#[source] std::io::Error),
     /// Nobody can be asked who may do what.
-    #[error("the policies in force do not load")]
+    #[error("cannot load the active policies")]
     NoPolicies,
     /// Something that the mesh decides by does not answer. Figures without it would be
     /// another mesh's.
-    #[error("questions cannot be decided as the mesh decides them: {0}")]
+    #[error("cannot route questions the way the mesh does: {0}")]
     Less(String),
     /// The mesh's routing.
-    #[error("a question is not decided: {0}")]
+    #[error("cannot route a question: {0}")]
     Routing(#[from] kgents_gateway::call::Failure),
 }
 
@@ -72,14 +72,17 @@ impl Error {
         match self {
             Self::File(error) => Some(&error.fix),
             Self::NoAgents => {
-                Some("register one (kgents agents add URL), or give --train or --cards")
+                Some("register one with `kgents agents add URL`, or pass --train or --cards")
             }
-            Self::Folder(_) | Self::Registry(_) => Some("set TMPDIR to a folder with room"),
-            Self::Less(_) => {
-                Some("start what `encoder` in mesh.yaml names, or correct it there: kgents check")
+            Self::Folder(_) | Self::Registry(_) => {
+                Some("set TMPDIR to a directory with free space")
             }
+            Self::Less(_) => Some(
+                "start the service that `encoder` in mesh.yaml names, or correct the \
+                     setting; run `kgents check`",
+            ),
             Self::Learn(kgents_learn::Error::Calibration { .. }) => {
-                Some("--calibrate needs lines with a route and lines with null")
+                Some("--calibrate needs both lines with a route and lines with a null route")
             }
             _ => None,
         }

@@ -1,4 +1,4 @@
-//! What became of many labelled questions, in figures.
+//! Routing metrics over a set of labelled questions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -158,9 +158,10 @@ pub fn check_routes<'a>(
         return Err(FileError::at(
             file,
             line.line,
-            format!("`route`: there is no `{}` to route to", clipped(route)),
+            format!("`route`: unknown agent `{}`", clipped(route)),
             format!(
-                "give null where nobody answers this, or add the agent; there are {}{more}",
+                "use null if no agent answers this question, or add the agent; known agents: \
+                 {}{more}",
                 some.join(", ")
             ),
         ));

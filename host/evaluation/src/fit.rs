@@ -1,4 +1,4 @@
-//! Which threshold reaches a precision, and what does it cost?
+//! Finds the acceptance threshold that reaches a target precision, and reports its cost.
 
 use kgents_gateway::Card;
 use kgents_learn::Table;
@@ -226,20 +226,21 @@ fn warnings(reached: &Figures, lines: &[Labelled], target: f64) -> Vec<String> {
     let outside = lines.iter().filter(|line| line.route.is_none()).count();
     if outside < OUT_OF_SCOPE_FEW {
         warnings.push(format!(
-            "{outside} of the lines have a route of null; without questions that nobody here \
-             answers (some {OUT_OF_SCOPE_FEW} at least) the precision is too good to be true"
+            "{outside} of the lines have a null route; without at least {OUT_OF_SCOPE_FEW} \
+             out-of-scope questions, precision is overestimated"
         ));
     }
     let (low, _) = reached.precision_interval;
     if reached.accepted < ACCEPTED_FEW {
         warnings.push(format!(
-            "only {} lines are accepted there; with {ACCEPTED_FEW} or more the figures mean more",
+            "only {} lines are accepted at this threshold; reliable figures need {ACCEPTED_FEW} \
+             or more",
             reached.accepted
         ));
     } else if reached.precision_or_none() >= target && low < target {
         warnings.push(format!(
-            "with these {} accepted lines the precision may as well be {low:.3}; more lines, or a \
-             higher target, make it sure",
+            "with {} accepted lines, the true precision could be as low as {low:.3}; add lines \
+             or raise the target",
             reached.accepted
         ));
     }
@@ -285,7 +286,7 @@ mod tests {
         check(figures(0.8, 5_000, 4_900), 50, &[]);
         check(figures(0.8, 5_000, 4_900), 3, &["null"]);
         check(figures(0.8, 20, 20), 50, &["only 20"]);
-        check(figures(0.8, 200, 192), 50, &["may as well"]);
+        check(figures(0.8, 200, 192), 50, &["could be as low as"]);
     }
 
     #[test]

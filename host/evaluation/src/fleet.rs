@@ -1,5 +1,5 @@
-//! The agents among whom is chosen: cards, or what stands for them, made into a
-//! directory by the mesh's own registry.
+//! Builds a directory of candidate agents from cards or descriptions, with the mesh's own
+//! registry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ fn catch_up(registry: &Registry, told: &dyn Told, sleep: impl Fn(Duration)) -> R
     while registry.waiting() > 0 {
         let waiting = registry.waiting();
         if failures == FAILURES_MAX {
-            let why = format!("the encoder gives no vectors for {waiting} of {all} agents");
+            let why = format!("the encoder returned no vectors for {waiting} of {all} agents");
             return Err(Error::Less(why));
         }
         told.at(Step::Encoding, all.saturating_sub(waiting), all);

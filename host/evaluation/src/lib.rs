@@ -1,16 +1,16 @@
-//! How well are questions routed? Labelled questions take the way that the mesh's
-//! own take (names, what was learnt, search, the router's decision), among agents
-//! that need not exist, and what became of them is told in figures.
+//! Offline evaluation of routing. Labelled questions go through the mesh's own pipeline (exact
+//! names, classifier, search, router) over agents that need not be running.
 //!
-//! In reading order: [`lines`] (files of questions and agents), [`fleet`] (agents
-//! made into a directory by the mesh's registry), `learn` (what they teach),
-//! [`trial`] (the mesh's routing over them, [`clock`] and [`everybody`] around it), then
-//! what is told of many questions: [`figures`], [`fit`], [`lint`] over `likeness`,
-//! `misplaced` and `names`; and of the past: [`replay`] (what would have become of its questions) and
-//! [`rehearsal`] (what a reflex would have done).
+//! In reading order:
+//! - [`lines`] and [`fleet`]: input files, and the directory built from them;
+//! - [`trial`], with [`clock`] and [`allow_all`]: routing one question;
+//! - [`figures`], [`fit`](mod@fit) and [`lint`](mod@lint): metrics, threshold fitting and card
+//!   checks;
+//! - [`replay`] and [`reflex_replay`]: history replayed under other settings, or through a
+//!   reflex.
 //!
-//! Invariant: nothing here decides or gathers evidence. A figure is of the routing,
-//! the registry and the model of the mesh, or it is not worth knowing.
+//! INVARIANT: this crate has no routing logic of its own. Every figure comes from the mesh's
+//! routing, registry and model.
 
 pub mod allow_all;
 pub mod clock;

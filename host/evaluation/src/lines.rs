@@ -1,5 +1,5 @@
-//! Files of labelled questions and of described agents, one line of JSON each. What
-//! is wrong is told with file, line, field and what to do.
+//! Reads JSON Lines files of labelled questions and agent descriptions. Errors give the file,
+//! line, field and fix.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -16,7 +16,8 @@ pub const FILE_BYTES_MAX: u64 = 256 << 20;
 const REPEATED_MAX: usize = 80;
 
 /// What a labelled line looks like.
-const LABELLED: &str = r#"{"query": "…", "route": "NAME"}, or null for a route that nobody has"#;
+const LABELLED: &str =
+    r#"{"query": "…", "route": "NAME"}, with a null route if no agent answers it"#;
 /// What a line about an agent looks like.
 const DESCRIBED: &str =
     r#"{"name": "…", "description": "…"}, with "skills" as on a card if it has any"#;
@@ -115,7 +116,7 @@ pub fn labelled(file: &Path) -> Result<Vec<Labelled>, FileError> {
             Some(Value::String(_)) => return Err("`route` is empty".to_owned()),
             Some(other) => {
                 return Err(format!(
-                    "`route` is {}, and must be a text or null",
+                    "`route` must be a string or null, found {}",
                     kind(other)
                 ));
             }
@@ -156,10 +157,10 @@ pub fn described(file: &Path) -> Result<Vec<Described>, FileError> {
     for agent in &agents {
         if let Some(first) = lines.insert(agent.name.as_str(), agent.line) {
             let problem = format!(
-                "`name`: `{}` stands in line {first} as well",
+                "`name`: `{}` is already used on line {first}",
                 clipped(&agent.name)
             );
-            let fix = "give every agent a name of its own";
+            let fix = "give every agent a unique name";
             return Err(FileError::at(file, agent.line, problem, fix));
         }
     }
@@ -173,7 +174,7 @@ impl Fields {
     fn text(&self, field: &str) -> Result<String, String> {
         match self.0.get(field) {
             Some(Value::String(text)) => Ok(text.clone()),
-            Some(other) => Err(format!("`{field}` is {}, and must be a text", kind(other))),
+            Some(other) => Err(format!("`{field}` must be a string, found {}", kind(other))),
             None => Err(format!("`{field}` is missing")),
         }
     }
@@ -198,10 +199,10 @@ fn read<T>(
             // The error's own line is that within this one.
             let said = error.to_string();
             let said = said.split(" at line ").next().unwrap_or_default();
-            at(format!("column {} is not JSON: {said}", error.column()))
+            at(format!("invalid JSON at column {}: {said}", error.column()))
         })?;
         let Value::Object(members) = value else {
-            return Err(at(format!("is {}, and must be an object", kind(&value))));
+            return Err(at(format!("expected an object, found {}", kind(&value))));
         };
         read.push(take(line, members).map_err(at)?);
     }
@@ -216,12 +217,12 @@ fn text_of(file: &Path) -> Result<String, FileError> {
     let unreadable = |error: std::io::Error| {
         whole(
             format!("cannot be read: {error}"),
-            "name a file of lines of JSON that you may read",
+            "pass a readable JSON Lines file",
         )
     };
     // A pipe would be waited for, and a device read, without end.
     if !file.metadata().map_err(unreadable)?.is_file() {
-        let fix = "name a file; write what comes from a pipe or `-` to one first";
+        let fix = "pass a file; save input from a pipe or `-` to a file first";
         return Err(whole("is not a regular file".to_owned(), fix));
     }
     let mut bytes = Vec::new();
@@ -231,12 +232,12 @@ fn text_of(file: &Path) -> Result<String, FileError> {
         .read_to_end(&mut bytes)
         .map_err(unreadable)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        let problem = format!("is above {FILE_BYTES_MAX} bytes, the most that is read");
-        return Err(whole(problem, "draw a sample of its lines"));
+        let problem = format!("is too large (limit {FILE_BYTES_MAX} bytes)");
+        return Err(whole(problem, "use a sample of its lines"));
     }
     if is_unmarked_utf16(&bytes) {
         let fix = "convert the file: iconv -f UTF-16 -t UTF-8";
-        return Err(whole("is UTF-16, and must be UTF-8".to_owned(), fix));
+        return Err(whole("is UTF-16, expected UTF-8".to_owned(), fix));
     }
     let text = kgents_document::decode(&bytes).map_err(|mistake| {
         let line = usize::try_from(mistake.line).unwrap_or(usize::MAX);
@@ -254,10 +255,10 @@ fn is_unmarked_utf16(bytes: &[u8]) -> bool {
 fn kind(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
-        Value::Bool(_) => "true or false",
+        Value::Bool(_) => "a boolean",
         Value::Number(_) => "a number",
-        Value::String(_) => "a text",
-        Value::Array(_) => "a list",
+        Value::String(_) => "a string",
+        Value::Array(_) => "an array",
         Value::Object(_) => "an object",
     }
 }
@@ -305,12 +306,18 @@ mod tests {
     fn what_is_wrong_with_a_line_is_told_with_its_field() {
         let good = "{\"query\": \"a\", \"route\": \"b\"}\n";
         for (bad, problem) in [
-            ("{\"query\": ", "is not JSON"),
-            ("[1]", "is a list, and must be an object"),
+            ("{\"query\": ", "invalid JSON"),
+            ("[1]", "expected an object, found an array"),
             ("{\"route\": \"b\"}", "`query` is missing"),
-            ("{\"query\": 5, \"route\": \"b\"}", "`query` is a number"),
+            (
+                "{\"query\": 5, \"route\": \"b\"}",
+                "`query` must be a string, found a number",
+            ),
             ("{\"query\": \"a\"}", "`route` is missing"),
-            ("{\"query\": \"a\", \"route\": 7}", "`route` is a number"),
+            (
+                "{\"query\": \"a\", \"route\": 7}",
+                "`route` must be a string or null, found a number",
+            ),
             ("{\"query\": \"a\", \"route\": \" \"}", "`route` is empty"),
             ("{\"query\": \"a\", \"label\": 1}", "`route` is missing"),
         ] {
@@ -351,7 +358,7 @@ mod tests {
                 continue;
             }
             let error = labelled(&path).unwrap_err();
-            assert_eq!(error.problem, "is UTF-16, and must be UTF-8");
+            assert_eq!(error.problem, "is UTF-16, expected UTF-8");
             assert!(error.fix.contains("iconv -f UTF-16"), "{}", error.fix);
         }
     }

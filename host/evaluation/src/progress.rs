@@ -36,14 +36,14 @@ impl Step {
     /// What is going on, for people.
     pub const fn words(self) -> &'static str {
         match self {
-            Self::Encoding => "encoding what the agents say",
-            Self::Training => "learning from the examples",
+            Self::Encoding => "encoding agent cards",
+            Self::Training => "training on the examples",
             Self::Calibrating => "calibrating",
             Self::Routing => "routing the questions",
             Self::Fitting => "trying thresholds",
             Self::Comparing => "comparing the agents",
-            Self::Replaying => "deciding the past again",
-            Self::Rehearsing => "trying the rule on the past",
+            Self::Replaying => "replaying history",
+            Self::Rehearsing => "replaying history through the rule",
         }
     }
 }

@@ -1,5 +1,4 @@
-//! How much of the processor the writer's thread may take for what can as well be
-//! left out.
+//! Limits the CPU time that the writer thread spends on optional work.
 
 use std::time::{Duration, Instant};
 

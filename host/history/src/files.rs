@@ -1,5 +1,5 @@
-//! The files: appended to, begun anew at each start and when they grow, dropped
-//! oldest first. Nothing is written to one twice begun, so only its end can be torn.
+//! Append-only history files, rotated at startup and by size, and deleted oldest first. A file
+//! is never reopened for writing, so only its end can be torn.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions, Permissions};

@@ -1,4 +1,4 @@
-//! The handle by which notes are taken, and the thread that writes them.
+//! The handle for submitting records, and the writer thread's loop.
 
 use crate::counters::{Counters, Counts};
 use crate::files::Limits;
@@ -116,7 +116,7 @@ fn write(queue: &Queue, mut book: Book, now_ms: &dyn Fn() -> u64) {
     // Elsewhere than on Linux it would be that of the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
-        tracing::debug!(%error, "writing history does not stand back behind what serves callers");
+        tracing::debug!(%error, "cannot lower the priority of the history writer");
     }
     loop {
         let patience = if book.has_counts() { PAUSE } else { DROP_EVERY };
@@ -129,7 +129,7 @@ fn write(queue: &Queue, mut book: Book, now_ms: &dyn Fn() -> u64) {
         for Note { at_ms, take } in taken.notes {
             let taking = AssertUnwindSafe(|| book.take(at_ms, take));
             if std::panic::catch_unwind(taking).is_err() {
-                tracing::error!("a note came to nothing");
+                tracing::error!("a history write panicked and was dropped");
                 book.fail();
             }
         }
@@ -152,6 +152,10 @@ mod tests {
     use crate::{Told, read};
     use serde::{Deserialize, Serialize};
     use std::sync::mpsc;
+    use std::time::Instant;
+
+    /// Far above any real wait: a test fails instead of hanging.
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Seen(String);
@@ -212,9 +216,11 @@ mod tests {
             begun.send(()).unwrap();
             told_to.recv().unwrap();
         });
-        is_begun.recv().unwrap();
+        is_begun.recv_timeout(TIMEOUT).unwrap();
         // The writer is busy: nobody who takes a note waits for it.
+        let deadline = Instant::now() + TIMEOUT;
         while history.counts().lost < 5 {
+            assert!(Instant::now() < deadline, "nothing was dropped");
             history.note(|_| {});
         }
         go_on.send(()).unwrap();
@@ -238,7 +244,9 @@ mod tests {
         let waiting = Arc::downgrade(&history.0);
         drop(history);
         kept.send(()).unwrap();
+        let deadline = Instant::now() + TIMEOUT;
         while waiting.strong_count() > 0 || told(&dir).len() < 2 {
+            assert!(Instant::now() < deadline, "the writer never finished");
             std::thread::yield_now();
         }
         assert_eq!(told(&dir), ["1 lost", "after"]);

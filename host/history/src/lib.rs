@@ -1,7 +1,7 @@
-//! History: what the mesh saw and decided, kept for some days, so that a change can
-//! be tried on what really happened. Never what is owed to anybody: that is in the
-//! audit trail. Here a crash may lose a minute, and what would slow callers down is
-//! left out and counted.
+//! A best-effort log of the mesh's inputs and decisions, kept for some days so that a change
+//! can be replayed against real traffic. Anything that must be durable belongs in the audit
+//! log: here a crash may lose a minute, and records that would slow callers down are dropped
+//! and counted.
 //!
 //! A record is any type that can be written as JSON, with a name for its kind:
 //!
@@ -24,16 +24,14 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Taking a note costs its caller some hundred nanoseconds and never a wait. What is
-//! made of it, [`History::note`] does on the writer's thread.
+//! Submitting a record takes a few hundred nanoseconds and never blocks: the closure given to
+//! [`History::note`] runs on the writer thread.
 //!
-//! Two sorts are written: questions with what decided them (`kgents_mesh::routing`), and
-//! what wakes reflexes: pheromones, requests, changes of agents' health
-//! (`kgents_mesh::reflexes`).
+//! The mesh records routed questions with their evidence, and reflex triggers: pheromones,
+//! requests and health changes.
 //!
-//! Reading order: [`record`] (a line of a file), [`secret`] (texts that can be
-//! forgotten), `files` (how much is kept), `cpu_budget`, [`book`] (what the writer's
-//! thread does), `queue`, [`history`] (how notes get there), [`reader`].
+//! In reading order: [`record`] (file format), [`secret`] (erasable text), `files` (retention),
+//! `cpu_budget`, [`writer`], `queue`, [`history`] (the handle), [`reader`].
 
 mod counters;
 mod cpu_budget;

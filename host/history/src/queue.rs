@@ -1,4 +1,4 @@
-//! The way from callers to the writer's thread: bounded, and never a wait.
+//! The bounded, non-blocking queue from callers to the writer thread.
 
 use crate::writer::Book;
 use std::collections::VecDeque;

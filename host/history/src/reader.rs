@@ -1,6 +1,5 @@
-//! Reading history, also while it is written: files that are dropped meanwhile are
-//! passed over, a line that is half there is not there yet, and one that is damaged
-//! is counted.
+//! Reads history, also while it is being written. It skips files deleted meanwhile, ignores an
+//! incomplete last line, and counts damaged lines.
 
 use crate::files::Part;
 use crate::record::{AGAIN, Again, Entry, Id, LINE_BYTES_MAX, LOST, Lost};

@@ -1,4 +1,4 @@
-//! What lies in a file of history: one JSON object a line, so that `jq` reads it.
+//! The history file format: JSON Lines, readable with `jq`.
 
 use ring::digest::{Context, SHA256};
 use serde::de::{DeserializeOwned, Error as _};
@@ -62,7 +62,7 @@ impl Serialize for Id {
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        Self::parse(&text).ok_or_else(|| D::Error::custom("not 32 hexadecimal digits"))
+        Self::parse(&text).ok_or_else(|| D::Error::custom("expected 32 hexadecimal digits"))
     }
 }
 

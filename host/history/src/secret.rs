@@ -1,5 +1,5 @@
-//! Texts that can be forgotten: each subject has a key of its own, and without it
-//! nobody reads what was sealed with it, wherever the files were copied to.
+//! Crypto-shredding: each subject's text is encrypted with its own key, so deleting the key
+//! erases the text in every copy of the files.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -51,7 +51,7 @@ impl Secrets {
         let mut nonce = [0; NONCE_LEN];
         SystemRandom::new().fill(&mut nonce).map_err(no_random)?;
         let Some(key) = self.key(subject)? else {
-            return Err(io::Error::other("a key that was just made is gone"));
+            return Err(io::Error::other("a newly created history key is missing"));
         };
         let mut sealed = text.as_bytes().to_vec();
         let (aad, at) = (
@@ -59,7 +59,7 @@ impl Secrets {
             Nonce::assume_unique_for_key(nonce),
         );
         key.seal_in_place_append_tag(at, aad, &mut sealed)
-            .map_err(|_| io::Error::other("the text is too long to be sealed"))?;
+            .map_err(|_| io::Error::other("the text is too long to encrypt"))?;
         Ok(Sealed(BASE64.encode([&nonce[..], &sealed].concat())))
     }
 
@@ -138,14 +138,14 @@ fn read(path: &Path) -> io::Result<Option<LessSafeKey>> {
     match key {
         Some(key) => Ok(Some(LessSafeKey::new(key))),
         None => {
-            let problem = format!("`{}` must hold 32 bytes in base64", path.display());
+            let problem = format!("`{}` must contain 32 bytes in base64", path.display());
             Err(io::Error::new(io::ErrorKind::InvalidData, problem))
         }
     }
 }
 
 pub(crate) fn no_random(_: ring::error::Unspecified) -> io::Error {
-    io::Error::other("the system has no random bytes")
+    io::Error::other("the system random number generator failed")
 }
 
 #[cfg(test)]

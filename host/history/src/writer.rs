@@ -1,5 +1,5 @@
-//! What the writer's thread does with a note: it becomes a line, or one more of what
-//! was written before.
+//! The writer thread's state: appends a record as a line, or counts it as a repeat of an
+//! earlier one.
 
 use crate::counters::Counters;
 use crate::cpu_budget::CpuBudget;
@@ -241,7 +241,7 @@ impl Book {
 
     fn fails(&mut self, error: &io::Error) {
         if !self.is_failing {
-            tracing::warn!(%error, "history is not kept for now: kgents check");
+            tracing::warn!(%error, "cannot write history; run `kgents check`");
         }
         self.is_failing = true;
     }

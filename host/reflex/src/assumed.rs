@@ -1,5 +1,5 @@
-//! What a rule takes for granted: without it an expression has no value, and nothing is
-//! done.
+//! Finds the optional headers and fields that a rule reads without checking for them. If one is
+//! absent at run time, the rule faults and performs no action.
 
 use std::collections::BTreeSet;
 

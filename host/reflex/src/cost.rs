@@ -1,7 +1,6 @@
-//! What one run can cost at most, known before it ever runs. A step is what one operation on
-//! a number takes: a nanosecond at most. Lists count by the most members
-//! they can have, and what stands within a macro counts once for each. What goes through
-//! texts counts at least twice as many steps as it takes nanoseconds, for the slowest text.
+//! Static worst-case cost of one run, in steps. A step is one numeric operation, at most a
+//! nanosecond. Lists count at their maximum length, and a macro's body counts once per item.
+//! String operations count at least two steps per nanosecond on their slowest input.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Mistakes in a specification, each shown with the line it is on.
+//! Compiler diagnostics, and their rendering with the source line underlined.
 
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -56,9 +56,10 @@ impl Serialize for MistakeKind {
 }
 
 /// What to do where a reflex is not enough.
-pub const AN_AGENT: &str = "write an agent for that, in a container, and let the reflex `call` it";
+pub const AN_AGENT: &str =
+    "implement this as an agent in a container, and `call` it from the reflex";
 /// Why a reflex has no language model.
-pub const NO_MODEL: &str = "a reflex cannot ask a language model: it decides in microseconds";
+pub const NO_MODEL: &str = "a reflex cannot use a language model: it must decide in microseconds";
 
 /// Characters of a line that are shown; of a longer one, those around the mistake.
 const SHOWN_MAX: usize = 100;
@@ -276,11 +277,14 @@ pub fn unknown<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> String {
         .min();
     match near {
         Some((edits, near)) if edits <= 2 && edits < near.len() => {
-            format!("`{name}` is not known; did you mean `{near}`?")
+            format!("unknown name `{name}`; did you mean `{near}`?")
         }
         _ => {
             let known: Vec<String> = known.iter().map(|known| format!("`{known}`")).collect();
-            format!("`{name}` is not known; known are {}", known.join(", "))
+            format!(
+                "unknown name `{name}`; expected one of {}",
+                known.join(", ")
+            )
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Texts of a ReflexSpec that have a form, each with what would be right.
+//! Validators for the string formats of a ReflexSpec: names, durations, rates and so on.
 
 use kgents_engine::deciders::pheromone::KINDS;
 use kgents_engine::reflexes::{Cron, Moment};
@@ -39,7 +39,8 @@ fn label(text: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "`{text}` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)"
+        "invalid name `{text}`; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at \
+         either end (RFC 1123)"
     ))
 }
 
@@ -51,7 +52,8 @@ pub fn word(text: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "`{text}` is not a name; use a-z, 0-9 and `_`, a letter first, at most 63"
+        "invalid name `{text}`; use at most 63 characters of a-z, 0-9 and `_`, starting with a \
+         letter"
     ))
 }
 
@@ -61,7 +63,9 @@ pub fn name(text: &str) -> Result<(), String> {
     if visible && (1..=NAME_BYTES_MAX).contains(&text.len()) {
         return Ok(());
     }
-    Err(format!("`{text}` names nobody: names have no spaces"))
+    Err(format!(
+        "invalid name `{text}`; use printable ASCII without spaces"
+    ))
 }
 
 /// A type of pheromones. Others are never in the air: the mesh takes none.
@@ -71,7 +75,7 @@ pub fn pheromone(text: &str) -> Result<(), String> {
     }
     let upper = text.to_ascii_uppercase();
     if KINDS.contains(&upper.as_str()) {
-        return Err(format!("types are written in upper case: `{upper}`"));
+        return Err(format!("pheromone types are upper case; write `{upper}`"));
     }
     Err(unknown(text, KINDS.into_iter()))
 }
@@ -80,14 +84,14 @@ pub fn pheromone(text: &str) -> Result<(), String> {
 pub fn header(text: &str) -> Result<(), String> {
     let lower = text.to_ascii_lowercase();
     if text != lower {
-        return Err(format!("names of headers are in lower case: `{lower}`"));
+        return Err(format!("header names are lower case; write `{lower}`"));
     }
     if may_be_kept(text) {
         return Ok(());
     }
     Err(format!(
-        "no rule sees the header `{text}`: there are `user-agent` and those that begin with `x-`, \
-         but none that may hold a credential"
+        "header `{text}` is not visible to rules; only `user-agent` and `x-` headers are, \
+         except those that may carry a credential"
     ))
 }
 
@@ -102,11 +106,12 @@ pub fn rate(text: &str) -> Result<(u32, time::Span), String> {
         let requests = requests.parse().ok().filter(|requests| *requests > 0)?;
         Some((requests, per.ok().filter(|per| *per > (0, 0))?))
     };
-    let (requests, per) =
-        read().ok_or_else(|| format!("`{text}` is no rate; write one like `20/s` or `5/10s`"))?;
+    let (requests, per) = read().ok_or_else(|| {
+        format!("invalid rate `{text}`; expected a rate such as `20/s` or `5/10s`")
+    })?;
     if per > (RATE_HOURS_MAX * 3_600, 0) {
         return Err(format!(
-            "`{text}` counts for too long; {RATE_HOURS_MAX}h are the most"
+            "the period of rate `{text}` is too long (limit {RATE_HOURS_MAX}h)"
         ));
     }
     Ok((requests, per))
@@ -154,11 +159,11 @@ mod tests {
         }
         assert_eq!(
             pheromone("warning").unwrap_err(),
-            "types are written in upper case: `WARNING`"
+            "pheromone types are upper case; write `WARNING`"
         );
         assert_eq!(
             pheromone("WARNNG").unwrap_err(),
-            "`WARNNG` is not known; did you mean `WARNING`?"
+            "unknown name `WARNNG`; did you mean `WARNING`?"
         );
     }
 

@@ -1,12 +1,18 @@
-//! The reflex compiler: a ReflexSpec (a small rule in YAML) becomes readable Rust,
-//! becomes a WebAssembly component that imports nothing.
+//! The reflex compiler: compiles a ReflexSpec (a small rule in YAML) to readable Rust, and that
+//! to a WebAssembly component with no imports.
 //!
-//! Reading order: [`spec`] (the rule as people write it), [`rule`] and [`cel`] (from
-//! there to a typed program, or to every [`mistake`] with its place), [`program`] (a
-//! rule once it is checked, typed throughout), [`cost`] (what it can cost at most),
-//! [`sight`] (what it looks at), [`assumed`] (what it takes for granted), [`emit`] (as
-//! Rust), [`build`] (as a component), [`examples`] (its tests), [`words`] (the rule, told
-//! to a person), [`spin`] (compiled rules as a Spin application).
+//! In reading order:
+//! - [`spec`]: the YAML document;
+//! - [`rule`] and [`cel`]: parsing and type checking, with errors reported by [`diagnostic`];
+//! - [`program`]: the checked, typed rule;
+//! - [`cost`], [`static_analysis`] and [`assumed`]: analyses of a program;
+//! - [`emit`] and [`build`]: code generation and compilation;
+//! - [`examples`]: a rule's tests;
+//! - [`words`]: a human-readable summary of a rule;
+//! - [`spin`]: compiled rules as a Spin application.
+//!
+//! INVARIANT: a reflex's version is a digest of its [`Program`]'s `Debug` output, so renaming a
+//! type, variant or field in it changes every version.
 
 pub mod assumed;
 pub mod build;
@@ -37,7 +43,7 @@ pub use examples::Example;
 use program::{Action, Program};
 use rule::part::Part;
 use rule::trigger::meant;
-use rule::{Reader, refused};
+use rule::{Reader, unsupported};
 
 /// Longest specification, in bytes: a rule that needs more is no small rule.
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
@@ -59,7 +65,10 @@ pub struct Checked {
 /// Every mistake, in the order of the file; at least one.
 pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
     if text.len() > TEXT_BYTES_MAX {
-        let message = format!("has {} bytes, at most {TEXT_BYTES_MAX} may be", text.len());
+        let message = format!(
+            "file is too large ({} bytes, limit {TEXT_BYTES_MAX})",
+            text.len()
+        );
         return Err(vec![kgents_document::Mistake::whole("", message).into()]);
     }
     let mut hidden = hidden(text);
@@ -128,7 +137,7 @@ pub fn text(bytes: &[u8]) -> Result<&str, Mistake> {
             line: good.matches('\n').count() as u64 + 1,
             column: line.chars().count() as u64 + 1,
             path: String::new(),
-            message: "a character here is not UTF-8".to_owned(),
+            message: "invalid UTF-8".to_owned(),
         };
         Mistake::from(place).hint("save the file as UTF-8")
     })
@@ -150,7 +159,7 @@ fn hidden(text: &str) -> Vec<Mistake> {
         };
         let code = u32::from(letter);
         let message = format!(
-            "a character that nobody sees (U+{code:04X}) turns the direction of the text around it"
+            "invisible character U+{code:04X} changes the direction of the surrounding text"
         );
         let place = kgents_document::Mistake {
             line: line as u64 + 1,
@@ -159,7 +168,7 @@ fn hidden(text: &str) -> Vec<Mistake> {
             message,
         };
         found
-            .push(Mistake::from(place).hint(format!("where it is meant, write \"\\u{code:04X}\"")));
+            .push(Mistake::from(place).hint(format!("if it is intended, write \"\\u{code:04X}\"")));
     }
     found
 }
@@ -169,11 +178,11 @@ fn broken(text: &str, mistake: kgents_document::Mistake) -> Mistake {
     let mistake = Mistake::from(mistake);
     let index = usize::try_from(mistake.line).unwrap_or(0).saturating_sub(1);
     let line = text.lines().nth(index).unwrap_or_default();
-    if line.trim_start_matches(' ').starts_with('\t') || mistake.message.contains("a tab ") {
-        return mistake.hint("YAML is indented by spaces, never by tabs");
+    if line.trim_start_matches(' ').starts_with('\t') {
+        return mistake.hint("indent YAML with spaces, not tabs");
     }
     if line.contains("${") && !line.contains("\"${") {
-        return mistake.hint("put values with `${…}` in quotes: \"${…}\"");
+        return mistake.hint("quote values that contain `${…}`: \"${…}\"");
     }
     mistake
 }
@@ -222,7 +231,7 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
     program.cost = cost::of(&program);
     if program.cost > cost::STEPS_MAX {
         let message = format!(
-            "one run can take {} steps, at most {} may be",
+            "rule is too expensive (up to {} steps per run, limit {})",
             program.cost,
             cost::STEPS_MAX
         );
@@ -230,8 +239,8 @@ fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
             .and_then(|place| spec.get("then")?.items().into_iter().nth(place));
         let at = action.or_else(|| spec.get("when")).unwrap_or(spec);
         reader.say(Mistake::at(at.node, at.path, message).too_complex().hint(
-            "macros within macros multiply: `filter` first, then look at what is left; \
-                     one `matches` with `a|b|c` finds many words at once",
+            "nested macros multiply the cost: `filter` first, then iterate over the result; a \
+             single `matches` with `a|b|c` finds many words at once",
         ));
     }
     let manifest = manifest(&program);

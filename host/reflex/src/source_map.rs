@@ -1,6 +1,6 @@
-//! Where in a file a part of a text stands that YAML put together: quotes, escapes,
-//! folded lines and indentation are gone from the text, but what is not white space is
-//! there in the same order. So the n-th such character is looked up in the file.
+//! Maps offsets in a decoded YAML scalar back to lines and columns in the file. Decoding
+//! removes quotes, escapes, line folding and indentation but keeps the order of non-whitespace
+//! characters, so the n-th such character is looked up in the file.
 
 use kgents_document::Node;
 

@@ -1,10 +1,9 @@
-//! What a rule looks at, read off its typed program: so that the mesh need not show it
-//! what it never sees, nor run it where its condition cannot hold.
+//! Static analysis of a typed program: the inputs it reads, and the preconditions of its
+//! condition. The mesh uses them to omit unused inputs and to skip runs that cannot fire.
 //!
-//! INVARIANT: with less than [`least`] in the air the condition is false, whatever the
-//! time and whatever is remembered: neither true nor a fault. Where that is not plain to
-//! see, the answer is [`Least::NOTHING`]. While a [`pause`] holds it is false, too,
-//! whatever is in the air.
+//! INVARIANT: with fewer or weaker pheromones than [`least`], the condition is false (neither
+//! true nor a fault) for any time and memory. Where that cannot be shown, the result is
+//! [`Least::NOTHING`]. While a [`pause`] holds, the condition is false for any pheromones.
 
 use kgents_engine::reflexes::{Least, Pause};
 

@@ -1,4 +1,4 @@
-//! Whole specifications: what is read, and everything that is said of what cannot be.
+//! Tests of whole specifications: the programs they produce and every diagnostic.
 
 use proptest::prelude::*;
 
@@ -103,8 +103,8 @@ fn every_mistake_is_told_with_its_place() {
         [
             "line 5, column 3: `descripton` is not known; did you mean `description`?",
             "line 9, column 45: `1ms` must be between 10ms and 3600s",
-            "line 12, column 5: `sensd` is not known; did you mean `sensed`?",
-            "line 17, column 28: `nwo` is not known; did you mean `now`?",
+            "line 12, column 5: unknown name `sensd`; did you mean `sensed`?",
+            "line 17, column 28: unknown name `nwo`; did you mean `now`?",
             "line 21, column 28: `agnt` is not known; did you mean `agent`?",
         ]
     );
@@ -117,15 +117,15 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
         (
             &[("WARNING", "WARNNG"), ("p.intensity", "p.intensty")][..],
             &[
-                "line 9, column 29: `WARNNG` is not known; did you mean `WARNING`?",
-                "line 12, column 24: `intensty` is not known; did you mean `intensity`?",
+                "line 9, column 29: unknown name `WARNNG`; did you mean `WARNING`?",
+                "line 12, column 24: unknown name `intensty`; did you mean `intensity`?",
             ][..],
         ),
         (
             &[("group_by", "groupby"), ("${now}", "${nwo}")],
             &[
                 "line 9, column 52: `groupby` is not known; did you mean `group_by`?",
-                "line 17, column 28: `nwo` is not known; did you mean `now`?",
+                "line 17, column 28: unknown name `nwo`; did you mean `now`?",
             ],
         ),
         // A memory without a type, which is used.
@@ -133,7 +133,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
             &[("type: timestamp", "type: time"), ("0.8 }", "\"${1}\" }")],
             &[
                 "line 10, column 27: `time` is none of `bool`, `int`, `uint`, `double`, `string`, `timestamp`, `duration`",
-                "line 16, column 65: this is an int, and a double is wanted; write `1.0`",
+                "line 16, column 65: expected a double, found an int; write `1.0`",
             ],
         ),
         // Two in one action, and two in one example.
@@ -141,7 +141,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
             &[("factor: 0.5, for: 60s", "factor: 2, for: soon")],
             &[
                 "line 15, column 43: is 2, must be at most 1",
-                "line 15, column 51: `soon` is no length of time; write one like `500ms`, `60s` or `1h30m`",
+                "line 15, column 51: invalid duration `soon`; expected a duration such as `500ms`, `60s` or `1h30m`",
             ],
         ),
         (
@@ -150,8 +150,8 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
                 ("limit: { agent: l-gent }", "remember: { lst: 1 }"),
             ],
             &[
-                "line 20, column 16: `grup` is not known; did you mean `group`?",
-                "line 21, column 36: `lst` is not known; did you mean `last`?",
+                "line 20, column 16: unknown name `grup`; did you mean `group`?",
+                "line 21, column 36: unknown name `lst`; did you mean `last`?",
             ],
         ),
         // What nobody sees, and what is misspelt.
@@ -161,8 +161,8 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
                 ("sensed.filter", "sensed.filtr"),
             ],
             &[
-                "line 5, column 22: a character that nobody sees (U+202E) turns the direction of the text around it; where it is meant, write \"\\u202E\"",
-                "line 12, column 12: `filtr` is not known; did you mean `filter`?",
+                "line 5, column 22: invisible character U+202E changes the direction of the surrounding text; if it is intended, write \"\\u202E\"",
+                "line 12, column 12: unknown name `filtr`; did you mean `filter`?",
             ],
         ),
     ] {
@@ -181,22 +181,22 @@ fn what_no_reflex_can_do_is_refused_by_name() {
         (
             "  requires_llm: true\n",
             "spec.requires_llm",
-            "a reflex cannot ask a language model: it decides in microseconds",
+            "a reflex cannot use a language model: it must decide in microseconds",
         ),
         (
             "  requires_python_libs: [numpy]\n",
             "spec.requires_python_libs",
-            "a reflex cannot use Python: it becomes WebAssembly that imports nothing",
+            "a reflex cannot use Python: it compiles to WebAssembly with no imports",
         ),
         (
             "  io_pattern: internet\n",
             "spec.io_pattern",
-            "a reflex cannot reach `internet`: it has no sockets and no files",
+            "a reflex cannot access `internet`: it has no network or file access",
         ),
         (
             "  when: request.headers.all(a, request.headers.all(b, request.headers.all(c, a == b)))\n",
             "spec.when",
-            "one run can take 69257398403 steps, at most 20000000 may be",
+            "rule is too expensive (up to 69257398403 steps per run, limit 20000000)",
         ),
     ] {
         let found = check(&request(&format!("{wish}  then: [ allow: ]\n"))).unwrap_err();
@@ -208,7 +208,7 @@ fn what_no_reflex_can_do_is_refused_by_name() {
         );
         assert!(found[0].hint.is_some(), "{wish}");
     }
-    let model = "a reflex cannot ask a language model: it decides in microseconds";
+    let model = "a reflex cannot use a language model: it must decide in microseconds";
     for (when, message) in [
         ("llm('is this urgent? ' + request.text) == 'yes'", model),
         ("request.text.embed().size() > 0", model),
@@ -216,14 +216,20 @@ fn what_no_reflex_can_do_is_refused_by_name() {
         ("openai.chatCompletion(request.text)", model),
         (
             "fetch('https://example.com')",
-            "a reflex reaches nothing by itself: it has no sockets and no files",
+            "a reflex cannot do I/O: it has no network or file access",
         ),
     ] {
         let text = request(&format!("  when: \"{when}\"\n  then: [ allow: ]\n"));
         let found = check(&text).unwrap_err();
         let said: Vec<_> = found.iter().map(|one| (one.kind, &*one.message)).collect();
         assert_eq!(said, [(MistakeKind::ReflexTooComplex, message)], "{when}");
-        assert!(found[0].hint.as_ref().unwrap().contains("write an agent"));
+        assert!(
+            found[0]
+                .hint
+                .as_ref()
+                .unwrap()
+                .contains("implement this as an agent")
+        );
     }
     assert_eq!(
         mistakes(&request("  io_pattern: mesh_only\n  then: [ allow: ]\n")),
@@ -259,32 +265,34 @@ fn actions_are_held_against_what_the_rule_says_of_itself() {
         (
             "- emit: { type: WARNING }\n",
             &[
-                "line 7, column 5: `emit` reaches others, and this rule says it does not; say `io_pattern: mesh-only` under `spec`",
+                "line 7, column 5: `emit` affects other agents, which this rule's `io_pattern` does not allow; set `io_pattern: mesh-only` under `spec`",
             ],
         ),
         (
             "- emit: { type: WARNNG }\n  io_pattern: mesh-only\n",
-            &["line 7, column 19: `WARNNG` is not known; did you mean `WARNING`?"],
+            &["line 7, column 19: unknown name `WARNNG`; did you mean `WARNING`?"],
         ),
         (
             "- propose: { change: 1 }\n",
             &[
-                "line 7, column 5: `propose` is not there yet: this mesh has no proposals; `emit` an INTENT that says what you would change",
+                "line 7, column 5: `propose` is not supported: this mesh has no proposals; `emit` an INTENT that describes the change instead",
             ],
         ),
         (
             "- allow:\n  - deny: { reason: busy }\n",
             &[
-                "line 8, column 5: after `allow` nothing is left to `deny`; one rule gives one verdict on a request",
+                "line 8, column 5: `allow` already decides the request, so `deny` cannot follow it; use only one of `route`, `allow` and `deny` in a rule",
             ],
         ),
         (
             "- allow:\n    log: { text: a }\n",
-            &["line 7, column 5: this must be one action, with a `-` of its own"],
+            &[
+                "line 7, column 5: expected one action per list item; start each action with its own `-`",
+            ],
         ),
         (
             "- limit: { for: 60s }\n",
-            &["line 7, column 12: a limit has either `factor` or `rate`"],
+            &["line 7, column 12: a limit needs exactly one of `factor` and `rate`"],
         ),
         (
             "- limit: { rate: 20, for: 60s }\n",
@@ -293,14 +301,14 @@ fn actions_are_held_against_what_the_rule_says_of_itself() {
         (
             "- limit: { rate: fast, for: soon }\n",
             &[
-                "line 7, column 20: `fast` is no rate; write one like `20/s` or `5/10s`",
-                "line 7, column 31: `soon` is no length of time; write one like `500ms`, `60s` or `1h30m`",
+                "line 7, column 20: invalid rate `fast`; expected a rate such as `20/s` or `5/10s`",
+                "line 7, column 31: invalid duration `soon`; expected a duration such as `500ms`, `60s` or `1h30m`",
             ],
         ),
         (
             "- limit: { rate: 20/s, for: soon }\n",
             &[
-                "line 7, column 31: `soon` is no length of time; write one like `500ms`, `60s` or `1h30m`",
+                "line 7, column 31: invalid duration `soon`; expected a duration such as `500ms`, `60s` or `1h30m`",
             ],
         ),
         (
@@ -310,20 +318,20 @@ fn actions_are_held_against_what_the_rule_says_of_itself() {
         (
             "- limit: { rate: 10/48h, for: 720h }\n",
             &[
-                "line 7, column 20: `10/48h` counts for too long; 24h are the most",
-                "line 7, column 33: must be above 0 and at most 168h",
+                "line 7, column 20: the period of rate `10/48h` is too long (limit 24h)",
+                "line 7, column 33: must be greater than 0 and at most 168h",
             ],
         ),
         (
             "- limit: { rate: { requests: 1, per: 25h }, for: 0s }\n",
             &[
-                "line 7, column 40: must be above 0 and at most 24h",
-                "line 7, column 52: must be above 0 and at most 168h",
+                "line 7, column 40: must be greater than 0 and at most 24h",
+                "line 7, column 52: must be greater than 0 and at most 168h",
             ],
         ),
         (
             "- mark: { agent: a, status: failed, for: -5s, reason: r }\n",
-            &["line 7, column 44: must be above 0 and at most 168h"],
+            &["line 7, column 44: must be greater than 0 and at most 168h"],
         ),
         (
             "- limit: { factor: 1.5, for: 60s }\n",
@@ -332,23 +340,23 @@ fn actions_are_held_against_what_the_rule_says_of_itself() {
         (
             "- mark: { agent: a, status: unhealthy, for: 60s, reason: r }\n",
             &[
-                "line 7, column 31: `unhealthy` is not known; known are `unknown`, `healthy`, `degraded`, `failed`",
+                "line 7, column 31: unknown status `unhealthy`; expected one of `unknown`, `healthy`, `degraded`, `failed`",
             ],
         ),
         (
             "- remember: { last: 1 }\n",
             &[
-                "line 7, column 17: `last` is not among what the rule remembers; declare it under `memory`",
+                "line 7, column 17: `last` is not declared in this rule's memory; declare it under `memory`",
             ],
         ),
         (
             "- count: { name: seen, by: \"${1}\" }\n",
-            &["line 7, column 33: this is an int, and a uint is wanted; write `1u`"],
+            &["line 7, column 33: expected a uint, found an int; write `1u`"],
         ),
         (
             "- log: { text: \"${request.headers}\" }\n",
             &[
-                "line 7, column 21: a map(string, string) has no text of its own; take one value of it, or its `size()`",
+                "line 7, column 21: cannot convert a map(string, string) to a string; use one of its values, or its `size()`",
             ],
         ),
         (
@@ -367,7 +375,7 @@ fn actions_are_held_against_what_the_rule_says_of_itself() {
     assert_eq!(
         mistakes(&sensing),
         [
-            "line 6, column 11: there is no request here to `allow`; let a `request` wake the rule, or use `limit`"
+            "line 6, column 11: `allow` requires a request, and this rule is not triggered by one; use a `request` trigger, or use `limit`"
         ]
     );
 }
@@ -381,17 +389,20 @@ fn a_rule_is_woken_by_one_thing_at_a_time_that_comes() {
         ("health: { agent: a }", ""),
         (
             "sense: { type: warning }",
-            "types are written in upper case: `WARNING`",
+            "pheromone types are upper case; write `WARNING`",
         ),
         (
             "sense: { type: WARNNG }",
-            "`WARNNG` is not known; did you mean `WARNING`?",
+            "unknown name `WARNNG`; did you mean `WARNING`?",
         ),
         (
             "sense: { type: TEST, group_by: kind }",
             "`kind` is none of `target`, `source`",
         ),
-        ("schedule: {}", "a schedule has either `every` or `cron`"),
+        (
+            "schedule: {}",
+            "a schedule needs exactly one of `every` and `cron`",
+        ),
         (
             "schedule: { every: 25h }",
             "`25h` must be between 1s and 86400s",
@@ -402,11 +413,11 @@ fn a_rule_is_woken_by_one_thing_at_a_time_that_comes() {
         ),
         (
             "request: {}, health: {}",
-            "a rule is woken by one thing: `sense`, `request`, `schedule` or `health`",
+            "a rule needs exactly one trigger: `sense`, `request`, `schedule` or `health`",
         ),
         (
             "",
-            "a rule is woken by one thing: `sense`, `request`, `schedule` or `health`",
+            "a rule needs exactly one trigger: `sense`, `request`, `schedule` or `health`",
         ),
         (
             "requests: {}",
@@ -447,20 +458,20 @@ fn documents_that_would_do_harm_are_refused() {
         (deep, ""),
         (
             "a".repeat(TEXT_BYTES_MAX + 1),
-            "has 262145 bytes, at most 262144 may be",
+            "file is too large (262145 bytes, limit 262144)",
         ),
         (
             hidden,
-            "line 6, column 30: a character that nobody sees (U+202E) turns the direction of the text around it; where it is meant, write \"\\u202E\"",
+            "line 6, column 30: invisible character U+202E changes the direction of the surrounding text; if it is intended, write \"\\u202E\"",
         ),
         (
             evil,
-            "line 3, column 19: `../../etc` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)",
+            "line 3, column 19: invalid name `../../etc`; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
         ),
-        (tab, "; YAML is indented by spaces, never by tabs"),
+        (tab, "; indent YAML with spaces, not tabs"),
         (twice, "line 9, column 3: `description` is there twice"),
         (negated, "`!` begins a tag in YAML"),
-        (bare, "; put values with `${…}` in quotes: \"${…}\""),
+        (bare, "; quote values that contain `${…}`: \"${…}\""),
         (String::new(), "`apiVersion` is missing"),
         ("- a\n".into(), "must be a mapping, not a list"),
     ] {
@@ -519,19 +530,19 @@ fn an_example_is_what_the_rule_would_be_given() {
             strong,
             &reaction(true, vec![limit("b-gent")]),
             Some(
-                "there is no limit with agent `l-gent`; there was limit with agent `b-gent`, for 1m, factor 0.5",
+                "expected limit with agent `l-gent`; got limit with agent `b-gent`, for 1m, factor 0.5",
             ),
         ),
         (
             strong,
             &still,
-            Some("it does not act: its condition does not hold"),
+            Some("the rule did not fire: its condition is false"),
         ),
         (weak, &still, None),
         (
             weak,
             &reaction(true, Vec::new()),
-            Some("nothing should happen, but there was no action"),
+            Some("expected nothing, got no action"),
         ),
     ] {
         assert_eq!(example.unmet(reaction).as_deref(), expected);
@@ -567,7 +578,7 @@ fn two_actions_that_are_wanted_are_two_that_are_done() {
         example
             .unmet(&reaction)
             .unwrap()
-            .starts_with("2 `emit` are expected, and 1 came; there was emit with")
+            .starts_with("expected 2 `emit` actions, got 1: emit with")
     );
     reaction.actions.push(emit(None));
     assert_eq!(example.unmet(&reaction), None);
@@ -615,15 +626,15 @@ fn examples_that_cannot_happen_say_so() {
     for (given, expected) in [
         (
             "{ sensed: [] }",
-            "line 20, column 14: this rule runs once for each group: say which `group`",
+            "line 20, column 14: `group` is required, because this rule runs once per group",
         ),
         (
             "{ group: a, request: {} }",
-            "line 20, column 35: `request` is not what wakes this rule",
+            "line 20, column 35: `request` does not match this rule's trigger",
         ),
         (
             "{ group: a, sensed: [ { target: b } ] }",
-            "line 20, column 34: not all of these belong to the group `a`",
+            "line 20, column 34: not all of these pheromones belong to group `a`",
         ),
         (
             "{ group: a, memory: { last: soon } }",
@@ -631,7 +642,7 @@ fn examples_that_cannot_happen_say_so() {
         ),
         (
             "{ group: a, memory: { lst: soon } }",
-            "line 20, column 41: `lst` is not known; did you mean `last`?",
+            "line 20, column 41: unknown name `lst`; did you mean `last`?",
         ),
         (
             "{ group: a, now: 5 }",
@@ -678,11 +689,11 @@ fn headers_that_no_rule_sees_are_neither_asked_for_nor_given() {
         "line 10, column 36",
     ];
     let expected =
-        places.map(|place| format!("{place}: names of headers are in lower case: `x-env`"));
+        places.map(|place| format!("{place}: header names are lower case; write `x-env`"));
     assert_eq!(mistakes(&rule("X-Env")), expected);
     for hidden in ["authorization", "x-api-key", "content-type"] {
         let found = mistakes(&rule(hidden));
-        let why = format!("no rule sees the header `{hidden}`: ");
+        let why = format!("header `{hidden}` is not visible to rules; ");
         assert_eq!(found.len(), 4, "{found:?}");
         assert!(found.iter().all(|one| one.contains(&why)), "{found:?}");
     }
@@ -725,8 +736,7 @@ fn a_mistake_is_shown_with_its_line_underlined() {
     let found = check(&text).unwrap_err();
     assert_eq!(
         found[0].shown("back-off.yaml", &text),
-        "\
-error: `sensd` is not known; did you mean `sensed`?
+        "error: unknown name `sensd`; did you mean `sensed`?
   --> back-off.yaml:12:5
    |
 12 |     sensd.filter(p, p.intensity > 0.5).size() >= 3 &&
@@ -749,7 +759,8 @@ fn conditions_of_ten_thousand_terms_are_read_in_no_time() {
     assert_eq!(mistakes(&long), [] as [&str; 0]);
     let deep = request(&format!("  when: {}\n  then: [ allow: ]\n", row(" == ")));
     assert!(
-        mistakes(&deep)[0].contains("ReflexTooComplex: this is nested more than 64 levels deep")
+        mistakes(&deep)[0]
+            .contains("ReflexTooComplex: expression is nested more than 64 levels deep")
     );
 }
 

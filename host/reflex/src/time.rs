@@ -1,5 +1,4 @@
-//! Lengths of time as people write them. Source: the texts that CEL's `duration()`
-//! takes, which are Go's.
+//! Parses and formats durations. Source: the syntax of CEL's `duration()`, which is Go's.
 
 /// A length of time: seconds and nanoseconds, of one sign.
 pub type Span = (i64, i32);
@@ -24,11 +23,11 @@ const UNITS: [(&str, i128); 8] = [
 /// What is wrong, with what would be right.
 pub fn span(text: &str) -> Result<Span, String> {
     let nanos = read_span(text).ok_or_else(|| {
-        format!("`{text}` is no length of time; write one like `500ms`, `60s` or `1h30m`")
+        format!("invalid duration `{text}`; expected a duration such as `500ms`, `60s` or `1h30m`")
     })?;
     // Source: "Overflow" in the CEL language definition's vectors.
     if i64::try_from(nanos).is_err() {
-        return Err(format!("`{text}` is too long; 292 years are the most"));
+        return Err(format!("duration `{text}` is too long (limit 292 years)"));
     }
     // Both fit: the first by the bound above, the second as a remainder.
     Ok(((nanos / NANOS) as i64, (nanos % NANOS) as i32))
@@ -115,7 +114,7 @@ mod tests {
     fn a_length_of_many_parts_is_too_long_and_never_short() {
         for sign in ["", "-"] {
             let text = format!("{sign}{}", "999999999999999999999999h".repeat(100));
-            assert!(span(&text).unwrap_err().ends_with("292 years are the most"));
+            assert!(span(&text).unwrap_err().ends_with("limit 292 years"));
         }
     }
 

@@ -1,5 +1,4 @@
-//! A rule in words, from what its component says of itself: what wakes it, what it may
-//! do, what it can cost.
+//! A human-readable summary of a compiled rule's manifest: trigger, actions, memory and cost.
 
 use std::time::Duration;
 
@@ -15,9 +14,9 @@ pub fn told(manifest: &Manifest) -> Vec<(&'static str, String)> {
     told.push((
         "may",
         match deeds.as_slice() {
-            [] => "do nothing but remember".to_owned(),
+            [] => "only update its memory".to_owned(),
             deeds => format!(
-                "{}; nothing else, and only what policies permit",
+                "{}; nothing else, and only as policies permit",
                 joined(deeds)
             ),
         },
@@ -36,7 +35,7 @@ pub fn told(manifest: &Manifest) -> Vec<(&'static str, String)> {
             }
         );
         let each = if each {
-            ", for each group by itself"
+            ", separately for each group"
         } else {
             ""
         };
@@ -44,7 +43,7 @@ pub fn told(manifest: &Manifest) -> Vec<(&'static str, String)> {
     }
     told.push((
         "costs",
-        format!("at most {} steps a run", grouped(manifest.cost)),
+        format!("at most {} steps per run", grouped(manifest.cost)),
     ));
     told
 }
@@ -58,10 +57,10 @@ fn wakes(trigger: &Trigger) -> String {
         } => {
             let each = match group_by {
                 None => String::new(),
-                Some(GroupBy::Target) => ", once for each agent they are meant for".to_owned(),
-                Some(GroupBy::Source) => ", once for each who emitted them".to_owned(),
+                Some(GroupBy::Target) => ", once per target".to_owned(),
+                Some(GroupBy::Source) => ", once per source".to_owned(),
             };
-            format!("every {}, to look at {kind} pheromones{each}", span(*every))
+            format!("every {}, to sense {kind} pheromones{each}", span(*every))
         }
         Trigger::Request { to, from } => {
             let to = to
@@ -69,17 +68,17 @@ fn wakes(trigger: &Trigger) -> String {
                 .map_or_else(String::new, |to| format!(" to {to}"));
             let from = from
                 .as_ref()
-                .map_or_else(String::new, |from| format!(" of {from}"));
+                .map_or_else(String::new, |from| format!(" from {from}"));
             let after = match to.is_empty() {
                 true => "",
-                false => ", or once it was routed there",
+                false => ", or after it is routed there",
             };
-            format!("at each request{from}{to}, before it is routed{after}")
+            format!("on each request{from}{to}, before it is routed{after}")
         }
         Trigger::Schedule(Schedule::Every(every)) => format!("every {}", span(*every)),
         Trigger::Schedule(Schedule::Cron(line)) => match Cron::parse(line) {
             Ok(cron) => format!("{} UTC ({line})", lower(&cron.words())),
-            Err(_) => format!("by cron: {line}"),
+            Err(_) => format!("on the cron schedule {line}"),
         },
         Trigger::Health { agent } => {
             let whose = agent.as_deref().unwrap_or("an agent");
@@ -92,13 +91,13 @@ const fn may(deed: Deed) -> &'static str {
     match deed {
         Deed::Emit => "emit pheromones",
         Deed::Call => "call agents",
-        Deed::Route => "lead the request to an agent",
-        Deed::Allow => "let the request pass",
-        Deed::Deny => "refuse the request",
-        Deed::Limit => "hold requests back",
+        Deed::Route => "route the request to an agent",
+        Deed::Allow => "allow the request",
+        Deed::Deny => "deny the request",
+        Deed::Limit => "rate-limit requests",
         Deed::Mark => "set an agent's health",
-        Deed::Log => "write into the log",
-        Deed::Count => "count",
+        Deed::Log => "write to the log",
+        Deed::Count => "increment counters",
     }
 }
 
@@ -142,11 +141,11 @@ mod tests {
         for (trigger, expected) in [
             (
                 "sense: { type: WARNING, group_by: target }",
-                "every 100ms, to look at WARNING pheromones, once for each agent they are meant for",
+                "every 100ms, to sense WARNING pheromones, once per target",
             ),
             (
                 "request: { from: anonymous, to: a }",
-                "at each request of anonymous to a, before it is routed, or once it was routed there",
+                "on each request from anonymous to a, before it is routed, or after it is routed there",
             ),
             ("schedule: { cron: 0 3 * * * }", "at 03:00 UTC (0 3 * * *)"),
             ("schedule: { every: 90s }", "every 90s"),
@@ -162,7 +161,7 @@ mod tests {
             assert_eq!(told[0], ("wakes", expected.to_owned()));
             assert_eq!(
                 told[1].1,
-                "write into the log and count; nothing else, and only what policies permit"
+                "write to the log and increment counters; nothing else, and only as policies permit"
             );
             assert!(told[2].1.starts_with("n (int)"), "{told:?}");
         }

@@ -1,5 +1,5 @@
-//! A block: neighbouring agents with everything that is searched, immutable.
-//! A change replaces the block it falls into and shares all others.
+//! An immutable block of adjacent agents with their postings and vectors. An update replaces
+//! the block it affects and shares all others.
 
 use crate::document::{AgentDoc, AgentKey, Availability};
 use crate::postings::{Builder, ForwardIndex, Postings, Renumbered};

@@ -1,4 +1,4 @@
-//! The words of one block, numbered in the order they came.
+//! A block's term dictionary, numbered in insertion order.
 
 use std::hash::BuildHasher;
 use std::hash::RandomState;

@@ -1,4 +1,4 @@
-//! What is known of an agent, as the index takes it in.
+//! The agent and skill documents that the index takes as input.
 
 use crate::error::Error;
 use crate::limits::{SKILLS_MAX, VECTORS_MAX};

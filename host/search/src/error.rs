@@ -1,4 +1,4 @@
-//! Why a change is refused.
+//! Errors from updating an index.
 
 use crate::limits::{SKILLS_MAX, VECTORS_MAX};
 
@@ -6,7 +6,7 @@ use crate::limits::{SKILLS_MAX, VECTORS_MAX};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// An agent has more skills than one agent may have.
-    #[error("agent `{agent}` has {skills} skills, and may have {SKILLS_MAX}: split its card")]
+    #[error("agent `{agent}` has too many skills ({skills}, limit {SKILLS_MAX}); split its card")]
     Skills {
         /// The agent.
         agent: String,
@@ -15,7 +15,8 @@ pub enum Error {
     },
     /// An agent has more vectors than one agent may have.
     #[error(
-        "agent `{agent}` has {vectors} vectors, and may have {VECTORS_MAX}: give it fewer examples"
+        "agent `{agent}` has too many vectors ({vectors}, limit {VECTORS_MAX}); give it fewer \
+         examples"
     )]
     Vectors {
         /// The agent.

@@ -1,5 +1,5 @@
-//! The index: blocks of neighbouring agents, in the order of their keys. A snapshot
-//! that never changes; a change makes another, which shares what it did not touch.
+//! The index: an immutable snapshot of blocks in key order. An update produces a new snapshot
+//! that shares the unchanged blocks.
 
 use crate::block::{self, Block, OldBlock, Source};
 use crate::document::{AgentDoc, AgentKey};

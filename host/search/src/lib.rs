@@ -1,18 +1,17 @@
-//! Search: which agents' skills resemble the caller's words? Gathers scores,
-//! decides nothing; the router weighs them.
+//! A search index over agents' skills. It only computes scores; the router decides.
 //!
-//! Exact on both halves: BM25 over words, and every vector compared. Snapshots are
-//! immutable, so readers never wait; a change costs what it touches. Invariant: the
-//! same agents give the same hits to the bit, whatever changes led there, on every
-//! processor, so a decision that rests on them can be replayed.
+//! Both halves are exact: BM25 over words, and a full scan of the vectors. Snapshots are
+//! immutable, so readers never wait, and an update costs only the blocks it touches.
 //!
-//! The agents lie in the order of their keys in blocks of some hundred, each with its
-//! own words, postings and vectors. No count is kept over all of them: a question asks
-//! every block, and adds up. That is what makes snapshots cheap and counts exact.
+//! Agents are stored in key order, in blocks of a few hundred, each with its own dictionary,
+//! postings and vectors. There are no global statistics: a query sums them over all blocks,
+//! which keeps snapshots cheap and counts exact.
 //!
-//! In reading order: [`Index`] is the door; `document` is what goes in; `words`,
-//! `dictionary` and `postings` are the lexical half; `block` holds agents; `question`,
-//! `best` and `search` answer.
+//! In reading order: [`Index`] (the entry point); `document` (input); `words`, `dictionary` and
+//! `postings` (the lexical half); `block`; `query`, `top_k` and `search`.
+//!
+//! INVARIANT: the same agents give bit-identical hits on every processor and after any sequence
+//! of updates, so routing decisions can be replayed.
 
 mod block;
 mod dictionary;

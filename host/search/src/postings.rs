@@ -1,6 +1,5 @@
-//! Which texts of one block have which words, and BM25 over them.
-//! Source: Robertson and Zaragoza, "The Probabilistic Relevance Framework:
-//! BM25 and Beyond", 2009.
+//! A block's inverted index, and BM25 scoring over it. Source: Robertson and Zaragoza, "The
+//! Probabilistic Relevance Framework: BM25 and Beyond", 2009.
 
 use crate::dictionary::{Dictionary, Hash};
 use crate::words::words;

@@ -1,4 +1,4 @@
-//! A question's words, looked up in every block.
+//! A query's terms, looked up in every block.
 
 use crate::block::Block;
 use crate::dictionary::{Dictionary, Hash};

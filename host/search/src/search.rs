@@ -1,5 +1,4 @@
-//! From a question to hits: block by block the words' and the vectors' scores, the
-//! best agents of either kept.
+//! Runs a query: scores each block by words and by vectors, and keeps the top agents of each.
 
 use crate::block::Block;
 use crate::document::AgentKey;

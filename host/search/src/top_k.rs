@@ -1,4 +1,4 @@
-//! The best of a stream of scores.
+//! Selects the top k of a stream of scores.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;

@@ -1,5 +1,5 @@
-//! Tests: an index answers by what is in it, whatever happened to it. Blocks are
-//! small in tests, so that they are cut and joined all the time.
+//! Tests that results depend only on an index's contents, not on its update history. Blocks are
+//! small in tests, so they split and merge often.
 
 use crate::{AgentDoc, AgentKey, Hit, Index, SkillDoc, words};
 use proptest::prelude::*;

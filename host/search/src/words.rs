@@ -1,4 +1,4 @@
-//! Text to words, the same way for cards and for questions.
+//! The tokenizer, shared by cards and queries.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! What comes from outside: empty, long, odd, and all alike.
+//! Tests with edge-case input: empty, long, unusual and identical.
 
 #![allow(
     clippy::unwrap_used,
@@ -162,7 +162,7 @@ fn an_agent_that_is_too_large_is_refused_by_name_and_nothing_changes() {
     let error = full.change(&["a".into()], vec![beyond]).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "agent `big` has 65536 skills, and may have 65535: split its card"
+        "agent `big` has too many skills (65536, limit 65535); split its card"
     );
     assert_eq!(error.code(), "search-skills-too-many");
     assert!(matches!(error, Error::Skills { .. }) && full.contains("a"));

@@ -1,5 +1,5 @@
-//! Blocks of the real size: thousands of agents come, change and go, and the index
-//! answers like one that was built at once, and like the definition.
+//! Adds, changes and removes thousands of agents with full-size blocks. The index must match
+//! both a freshly built one and the reference implementation.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! What becomes of files and names at a crash.
+//! Simulates the loss of unsynced data and directory entries in a crash.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! Many callers at once, on threads.
+//! Tests with many concurrent callers.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use super::*;
 use crate::{FsDisk, verify};
@@ -8,6 +9,16 @@ use crate::{FsDisk, verify};
 fn runtime() -> tokio::runtime::Runtime {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(4).build().unwrap()
+}
+
+/// Polls until `is_done`, and fails instead of hanging.
+#[track_caller]
+fn wait_until(is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_done() {
+        assert!(Instant::now() < deadline, "timed out");
+        std::thread::yield_now();
+    }
 }
 
 #[test]
@@ -75,9 +86,7 @@ fn a_group_that_fails_fails_everyone_in_it_and_what_came_after() {
     runtime().block_on(async {
         log.durable(log.append(&record(0)).unwrap()).await.unwrap();
         // Until the writer has signed and sleeps: it is then held in writing.
-        while log.head().is_none_or(|head| head.size < 1) {
-            tokio::task::yield_now().await;
-        }
+        wait_until(|| log.head().is_some_and(|head| head.size > 0));
         disk.hold();
         let first = log.append(&record(1)).unwrap();
         disk.wait_held();
@@ -120,9 +129,7 @@ fn a_log_that_is_taken_away_while_nobody_calls_is_noticed() {
         log.durable(log.append(&record(0)).unwrap()).await.unwrap();
         let live = crate::segment::file_name(0, crate::segment::Part::Log);
         disk.rename(&live, "elsewhere").unwrap();
-        while !log.is_failing() {
-            tokio::task::yield_now().await;
-        }
+        wait_until(|| log.is_failing());
         disk.rename("elsewhere", &live).unwrap();
         log.durable(log.append(&record(1)).unwrap()).await.unwrap();
         assert!(!log.is_failing());
@@ -272,9 +279,7 @@ fn an_idle_log_gets_a_head_over_its_last_records() {
     };
     let (log, _) = Log::open(arc(&disk), config, keys()).unwrap();
     log.append(&record(0)).unwrap();
-    while log.head().is_none_or(|head| head.size == 0) {
-        std::thread::yield_now();
-    }
+    wait_until(|| log.head().is_some_and(|head| head.size > 0));
     assert_eq!(verified(&disk.after_crash(1)).head.unwrap().size, 1);
 }
 

@@ -1,5 +1,5 @@
-//! The machine crashes in the middle of every operation there is, and of what
-//! was not synced any part gets lost. Whatever was acknowledged is there.
+//! Crashes the simulated disk during every operation, losing any part of the unsynced data.
+//! Every acknowledged record must survive.
 
 use super::*;
 use crate::store::Store;

@@ -1,5 +1,5 @@
-//! The disk is full, or fails to sync. Nobody is told that something is kept
-//! that is not, and the log goes on.
+//! Tests with a full disk and failing syncs: no lost record is acknowledged, and the log
+//! continues.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -40,6 +40,7 @@ fn a_failed_sync_loses_its_group_alone_and_its_place_is_never_used_again() {
             while let Err(code) = commit(&mut store, 3, 7) {
                 assert_eq!(code, "audit-disk-failed");
                 refused += 1;
+                assert!(refused < 100, "the log never recovered");
             }
             assert!(refused >= 1);
             assert!(segments(&disk) >= 2, "{context}");

@@ -1,4 +1,4 @@
-//! The process is killed while many write. On the operating system's disk.
+//! Kills the process during concurrent writes to a real disk.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};

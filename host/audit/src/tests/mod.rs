@@ -1,5 +1,4 @@
-//! What takes the whole log to test: crashes, failing disks, tampering, many
-//! callers at once.
+//! Whole-log tests: crashes, disk faults, tampering and concurrency.
 
 mod callers;
 mod crash;

@@ -1,4 +1,4 @@
-//! Somebody changes the files. It is found, and the record named.
+//! Tests that tampering is detected and that the altered record is identified.
 
 use super::*;
 use crate::frame::{Decoded, MARKER_BYTES, PREFIX_BYTES};
@@ -387,7 +387,13 @@ fn a_trail_whose_heads_were_emptied_is_damaged_from_its_first_record() {
         verified(&disk);
         assert!(disk.tamper(&heads, |bytes| bytes.clone_from(&kept)));
         assert!(disk.tamper(&file_name(0, Part::Leaves), Vec::clear));
-        check(&disk, 0, name_in_time(0), &log, "no signed head covers it");
+        check(
+            &disk,
+            0,
+            name_in_time(0),
+            &log,
+            "no signed head covers the record",
+        );
         refuses_to_open(&disk);
     }
 }
@@ -401,7 +407,13 @@ fn heads_cut_back_leave_their_records_damaged() {
         bytes.truncate(first.len());
     }));
     let log = file_name(0, Part::Log);
-    check(&disk, 1, name_in_time(1), &log, "no signed head covers it");
+    check(
+        &disk,
+        1,
+        name_in_time(1),
+        &log,
+        "no signed head covers the record",
+    );
     refuses_to_open(&disk);
 }
 

@@ -1,4 +1,4 @@
-//! One query and many stored vectors, or their sketches, with AVX2.
+//! AVX2 scans of one query over many stored vectors or sketches.
 
 use std::arch::x86_64::{
     __m128i, __m256i, _MM_HINT_T0, _mm_loadu_si128, _mm_prefetch, _mm256_add_epi16,

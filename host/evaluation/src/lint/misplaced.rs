@@ -1,5 +1,5 @@
-//! Skills whose examples all ask for what another agent does. Looked at one by one, short
-//! examples differ too much from any description to tell.
+//! Finds skills whose examples, taken together, fit another agent. A single short example
+//! differs too much from any description to show this.
 
 use std::sync::Arc;
 
@@ -90,7 +90,7 @@ fn finding(agent: &Agent, skill: &Skill, fits: &Fits<'_>) -> Finding {
             "its examples all fit the description of `{other}` ({best:.2}) better than its own \
              ({own:.2})"
         ),
-        fix: format!("move them to `{other}`, or say in the description that this is done"),
+        fix: format!("move them to `{other}`, or mention this task in the description"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Which skills will nobody reach, and what has to be added to which card?
+//! Lints agent cards: finds skills that routing will not reach, and suggests fixes.
 
 mod misplaced;
 mod names;
@@ -201,8 +201,8 @@ fn few(agent: &Agent, learnt: &BTreeMap<(&str, &str), usize>) -> Vec<Finding> {
     };
     let skills = &agent.card.skills;
     if skills.is_empty() {
-        let what = "the card has no skills, so that no question finds the agent";
-        let fix = "add a skill to the card, with three to five examples of what people ask";
+        let what = "the card has no skills, so no question is routed to the agent";
+        let fix = "add a skill to the card, with three to five example questions";
         return vec![finding(
             Kind::NoSkills,
             None,
@@ -222,13 +222,13 @@ fn few(agent: &Agent, learnt: &BTreeMap<(&str, &str), usize>) -> Vec<Finding> {
     if !without.is_empty() {
         let ids = without.iter().map(|skill| skill.id.as_str());
         what.push(format!(
-            "without examples, so found by descriptions alone: {}",
+            "no examples, so matched by description only: {}",
             some_of(ids)
         ));
     }
     if !with_one.is_empty() {
         let ids = with_one.iter().map(|skill| skill.id.as_str());
-        what.push(format!("too few to learn from: {}", some_of(ids)));
+        what.push(format!("too few examples to train on: {}", some_of(ids)));
     }
     if what.is_empty() {
         return Vec::new();
@@ -237,7 +237,7 @@ fn few(agent: &Agent, learnt: &BTreeMap<(&str, &str), usize>) -> Vec<Finding> {
         [only] => Some(*only),
         _ => None,
     };
-    let fix = "add three to five examples of each in the words that people use".to_owned();
+    let fix = "add three to five examples to each, worded as callers would ask".to_owned();
     vec![finding(Kind::FewExamples, skill, what.join("; "), fix)]
 }
 
@@ -266,11 +266,11 @@ fn out_of_reach(route: &RouteReport) -> Option<Finding> {
         skill: Some(route.skill.clone()),
         other: Some(other.clone()),
         what: format!(
-            "{lines} of its {held_out} texts go to `{other}` (`{}`) when each is held out",
+            "{lines} of its {held_out} texts are routed to `{other}` (`{}`) when held out",
             taker.skill
         ),
         fix: format!(
-            "add examples that only this skill answers, or take what both do from `{other}`"
+            "add examples that only this skill answers, or remove the overlap from `{other}`"
         ),
     })
 }
@@ -357,8 +357,12 @@ mod tests {
             let findings = few(agent, &examples(&lesson));
             findings.first().map(|finding| finding.what.clone())
         };
-        assert!(found(1).unwrap().starts_with("without examples"));
-        assert!(found(2).unwrap().starts_with("too few to learn from"));
+        assert!(found(1).unwrap().starts_with("no examples"));
+        assert!(
+            found(2)
+                .unwrap()
+                .starts_with("too few examples to train on")
+        );
         assert_eq!(found(3), None);
     }
 

@@ -1,5 +1,5 @@
-//! What a card calls itself and its skills, and nobody is called: sentences, and what
-//! other cards have as an example.
+//! Finds agent names and skill ids that cannot be routed to by name, because they are sentences
+//! or appear as examples on other cards.
 
 use std::sync::Arc;
 
@@ -35,11 +35,11 @@ fn finding(agent: &Agent, names: &[&str]) -> Finding {
         skill: None,
         other: None,
         what: format!(
-            "nobody is led here by what the card gives as a name: {}",
+            "these names on the card do not route to the agent: {}",
             some_of(names.iter().copied())
         ),
-        fix: "give the agent a name of at most three words, and each skill an id without \
-              spaces, that are no example on another card"
+        fix: "use an agent name of at most three words and skill ids without spaces, none of \
+             which is an example on another card"
             .to_owned(),
     }
 }

@@ -1,5 +1,5 @@
-//! Who says the same as others, and whose examples say something else than its
-//! description: agents compared by the directions of their texts.
+//! Compares agents by the cosine similarity of their texts, to find near-duplicates and
+//! examples that contradict their description.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -208,8 +208,8 @@ fn alike(
         .map(|(_, other)| of(name, other) + of(other, name));
     let more = match lines.sum::<usize>() {
         0 => String::new(),
-        1 => "; 1 text of one goes to another when held out".to_owned(),
-        lines => format!("; {lines} texts of one go to another when held out"),
+        1 => "; 1 held-out text is routed to another of them".to_owned(),
+        lines => format!("; {lines} held-out texts are routed to another of them"),
     };
     Some(Finding {
         kind: Kind::Alike,
@@ -217,11 +217,11 @@ fn alike(
         skill: None,
         other: Some((*nearest).to_owned()),
         what: format!(
-            "says nearly the same as {} (cosine {cosine:.2}){more}",
+            "is nearly identical to {} (cosine {cosine:.2}){more}",
             some_of(others.iter().map(|(_, other)| *other))
         ),
-        fix: "say in each description what only this one does, with examples; or keep one of \
-              them"
+        fix: "state in each description what only that agent does, with examples, or keep only \
+             one of them"
             .to_owned(),
     })
 }
@@ -242,7 +242,7 @@ fn contradiction(
             "the example \"{shown}\" fits the description of `{other}` ({cosine:.2}) better than \
              its own ({fits:.2})"
         ),
-        fix: format!("move the example to `{other}`, or say in the description that this is done"),
+        fix: format!("move the example to `{other}`, or mention this task in the description"),
     }
 }
 
@@ -295,8 +295,8 @@ mod tests {
         let found = alike("a", &others, &taken).unwrap();
         assert_eq!(
             found.what,
-            "says nearly the same as `b`, `c`, `d` and 2 more (cosine 0.99); 2 texts of one go \
-             to another when held out"
+            "is nearly identical to `b`, `c`, `d` and 2 more (cosine 0.99); 2 held-out texts are \
+             routed to another of them"
         );
         assert_eq!(found.other.as_deref(), Some("b"));
         assert_eq!(alike("a", &[], &taken), None);

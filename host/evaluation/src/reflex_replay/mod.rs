@@ -1,9 +1,8 @@
-//! What would a reflex have done? It is woken with what history has, reacts and remembers
-//! as it would in the mesh, and nobody does what it wants. Beside it the version in force,
-//! on the same: a reflex is a function of its arguments, so that tells what differs.
+//! Replays history through a reflex. The reflex reacts and updates its memory as it would in
+//! the mesh, but its actions are not performed. The deployed version runs on the same input; a
+//! reflex is a pure function, so comparing the two shows what would change.
 //!
-//! In reading order: [`past`] (what there was to wake it, moment by moment), this file,
-//! [`report`].
+//! In reading order: [`timeline`], this file, [`report`].
 
 pub mod report;
 #[cfg(test)]

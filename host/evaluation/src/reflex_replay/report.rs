@@ -1,4 +1,4 @@
-//! What came of a rehearsal.
+//! The report of a reflex replay.
 
 use super::timeline::Woken;
 use crate::replay::report::Open;

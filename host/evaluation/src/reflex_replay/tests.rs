@@ -1,4 +1,4 @@
-//! A past by hand, and rules that do what a test says.
+//! Tests with scripted history and fake rules.
 
 use super::*;
 use kgents_engine::deciders::pheromone::Pheromone;

@@ -1,4 +1,5 @@
-//! What there was in some part of the past to wake a rule, one moment after the other.
+//! Reconstructs, in time order, the events that would have triggered a rule in a period of
+//! history.
 
 use crate::error::Error;
 use crate::progress::{Step, Told};

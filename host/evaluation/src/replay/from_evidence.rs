@@ -1,4 +1,4 @@
-//! One question, decided again from the evidence of then.
+//! Decides one question again from its recorded evidence.
 //!
 //! What an agent's absence changes is known where it was the chosen one: then the
 //! others were judged without it when it was decided. An agent that came after the

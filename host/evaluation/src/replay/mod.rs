@@ -1,11 +1,9 @@
-//! What would have become of the past's questions under other settings? History has
-//! what the router was given, so the router itself decides again. Where a change needs
-//! the words, they are decided anew if they were kept; else it is said that nobody can
-//! tell. Nothing is estimated.
+//! Replays past questions under other settings. History holds the router's inputs, so the
+//! router itself decides again. A change that needs a question's text is evaluated if the text
+//! was stored, and is otherwise reported as undetermined. Nothing is estimated.
 //!
-//! In reading order: [`rights`] (who may be led to whom), [`tried`] (what is tried),
-//! `weighed` (one question again, from its evidence), [`anew`] (from its words),
-//! `tally` (many, with their repetitions), [`report`].
+//! In reading order: [`rights`], [`overrides`], `from_evidence`, [`reroute`], `tally`,
+//! [`report`].
 
 mod from_evidence;
 pub mod overrides;

@@ -1,4 +1,4 @@
-//! What is tried.
+//! The candidate settings of a replay.
 
 use super::Rights;
 use kgents_engine::Router;

@@ -1,4 +1,4 @@
-//! What came of a replay.
+//! The report of a routing replay.
 
 use serde::Serialize;
 
@@ -38,16 +38,19 @@ impl Untold {
     pub const fn words(self) -> &'static str {
         match self {
             Self::Words => {
-                "their words would have to be weighed again, and are not kept (`history.text` in mesh.yaml)"
+                "their text is needed to route them again, and is not stored (`history.text` in \
+                 mesh.yaml)"
             }
-            Self::Forgotten => "their callers' words were erased",
-            Self::Absent => "what decided them the first time is not in history any more",
+            Self::Forgotten => "their callers' text was erased",
+            Self::Absent => "their original decision is no longer in history",
             Self::Fallback => {
-                "whether their callers may be led to the fallback: the policies of then are not at hand"
+                "the policies of that time are unavailable, so it is unknown whether their \
+                 callers could be routed to the fallback"
             }
-            Self::Unknown => "they could have gone to an agent that is not there any more",
+            Self::Unknown => "they could have been routed to an agent that no longer exists",
             Self::Drifted => {
-                "by now they are decided otherwise anyway: cards or lessons have changed"
+                "they are already routed differently, because cards or training examples have \
+                 changed"
             }
         }
     }

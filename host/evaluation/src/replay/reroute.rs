@@ -1,6 +1,6 @@
-//! Questions that are decided anew from their words, twice: as things are, and as they
-//! are tried. What is decided otherwise already as things are tells nothing of what is
-//! tried.
+//! Routes a question again from its text, under both the current and the candidate settings. A
+//! question that already routes differently under the current settings says nothing about the
+//! candidate.
 
 use super::Tried;
 use super::report::{Led, Untold};

@@ -1,4 +1,4 @@
-//! Who may be led to whom, by policies that are at hand.
+//! Evaluates which agents a caller may be routed to under a given set of policies.
 
 use crate::error::Error;
 use kgents_gateway::Card;

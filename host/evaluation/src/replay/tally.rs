@@ -1,4 +1,4 @@
-//! Many questions and their repetitions, counted by what became of them.
+//! Counts replayed questions and their repeats by outcome.
 
 use super::Span;
 use super::report::{Difference, Led, Open, Replay, Untold};

@@ -1,4 +1,4 @@
-//! The past by hand, decided again by the built router.
+//! Tests that replay scripted history through the built router.
 
 use super::*;
 use crate::lines::Labelled;

@@ -1,5 +1,5 @@
-//! One question on its way: the mesh's own routing, among agents that need not exist,
-//! with a model of them in force.
+//! Routes questions with the mesh's own pipeline and a trained model, over agents that need not
+//! be running.
 
 mod train;
 

@@ -1,4 +1,4 @@
-//! What is learnt of the agents of a trial: as the mesh's teacher learns it.
+//! Trains the classifier for a trial the same way the mesh does.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -1,5 +1,5 @@
-//! How a host enters: the component model's canonical ABI for the one function of
-//! `wit/reflex`, by hand, since one function needs no generator.
+//! The component model's canonical ABI for the one function of `wit/reflex`, written without a
+//! bindings generator.
 
 use core::ptr;
 

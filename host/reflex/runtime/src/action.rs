@@ -1,5 +1,5 @@
-//! What a value must be to become part of an action. A rule that computes nonsense is
-//! told so at its place, and the mesh never sees it.
+//! Validates computed action values. An invalid value becomes a fault at its place in the
+//! specification and never reaches the mesh.
 
 use crate::fault::{Fault, Outcome};
 use crate::records::Status;

@@ -1,6 +1,5 @@
-//! Memory for one call. Things are put behind one another and all forgotten before the
-//! next call, so that texts, lists and maps are plain references that can be copied.
-//! When it is used up, that is a [`Fault`], never a trap.
+//! A bump allocator that is reset before each call, so strings, lists and maps are plain `Copy`
+//! references. Exhausting it is a [`Fault`], never a trap.
 
 use core::cell::Cell;
 use core::mem::{MaybeUninit, align_of, size_of};
@@ -19,14 +18,14 @@ pub struct Arena {
 }
 
 impl Arena {
-    /// A room that has nothing yet.
+    /// An arena that has nothing yet.
     #[cfg(target_family = "wasm")]
     pub(crate) const EMPTY: Self = Self {
         next: Cell::new(0),
         end: Cell::new(0),
     };
 
-    /// A room of these bytes, which nobody else uses from now on.
+    /// An arena of these bytes, which nobody else uses from now on.
     pub fn new(memory: &'static mut [u8]) -> Self {
         let start = memory.as_mut_ptr().expose_provenance();
         Self {
@@ -38,7 +37,7 @@ impl Arena {
     /// Forgets everything; what is free now is between these addresses.
     ///
     /// # Safety
-    /// The bytes between them are this room's alone, and nothing that it ever gave is
+    /// The bytes between them are this arena's alone, and nothing that it ever gave is
     /// used again.
     #[cfg(target_family = "wasm")]
     pub(crate) unsafe fn start_again(&self, start: usize, end: usize) {
@@ -82,7 +81,7 @@ impl Arena {
         let bytes = most.checked_mul(size_of::<T>()).ok_or(Fault::Memory)?;
         let start = self.take(bytes, align_of::<T>())?;
         // SAFETY: `take` gives each byte once, aligned; whatever it holds is fine for
-        // `MaybeUninit`, and it lives as long as this room is borrowed.
+        // `MaybeUninit`, and it lives as long as this arena is borrowed.
         let slots =
             unsafe { slice::from_raw_parts_mut(ptr::with_exposed_provenance_mut(start), most) };
         Ok(ListBuilder {

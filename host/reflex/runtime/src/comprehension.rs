@@ -1,5 +1,5 @@
-//! Lists, and what can be asked of each member; over a map it goes over the keys.
-//! Where a condition may have no value, its `try_` form is used.
+//! List indexing and comprehensions; a comprehension over a map iterates its keys. The `try_`
+//! forms take a predicate that can fault.
 
 use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};

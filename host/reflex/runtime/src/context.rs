@@ -1,4 +1,4 @@
-//! What a rule sees, by what woke it.
+//! The variables available to a rule, one context type per trigger.
 
 use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};

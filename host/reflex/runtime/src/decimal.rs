@@ -1,6 +1,5 @@
-//! The fewest decimal digits that tell a double from all others. Rust's own are as
-//! exact, but bring tables that weigh more than a whole rule; this is the method of
-//! Steele and White with whole numbers of any length, and takes about a microsecond.
+//! Shortest round-trip formatting of doubles (Steele and White, with big integers), in about a
+//! microsecond. Rust's own formatter is as exact, but its tables are larger than a whole rule.
 
 /// Numbers of 32 bits that hold the largest double times ten, or the smallest's divisor.
 const PARTS: usize = 36;

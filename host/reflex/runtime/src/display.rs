@@ -1,4 +1,4 @@
-//! Values as text: `string(x)`, and JSON for payloads.
+//! Formats values as strings, for `string(x)`, and as JSON, for payloads.
 
 use crate::arena::{Arena, TextBuilder};
 use crate::decimal;

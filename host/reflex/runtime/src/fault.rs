@@ -1,5 +1,5 @@
-//! What an expression can come to instead of a value. CEL's errors: they end the rule
-//! unless `&&`, `||`, `all` or `exists` has its answer without them.
+//! CEL evaluation errors. A fault ends the rule unless `&&`, `||`, `all` or `exists` can decide
+//! its result without the failed operand.
 
 /// A value, or why there is none.
 pub type Outcome<T> = Result<T, Fault>;
@@ -43,18 +43,19 @@ impl Fault {
         match self {
             Self::Range => "out of range",
             Self::Zero => "division by zero",
-            Self::Absent => "nothing is there; ask `has(…)` first",
-            Self::Key => "no such key; ask `key in map` first",
-            Self::Twice => "a key is there twice",
-            Self::Place => "no such place in the list",
-            Self::Unreadable => "a text that cannot be converted",
-            Self::NoText => "these bytes are no text",
+            Self::Absent => "value is not set; check with `has(…)` first",
+            Self::Key => "no such key; check with `key in map` first",
+            Self::Twice => "duplicate map key",
+            Self::Place => "list index out of range",
+            Self::Unreadable => "string cannot be converted",
+            Self::NoText => "bytes are not valid UTF-8",
+            // INVARIANT: the engine recognizes this fault by its text.
             Self::Memory => "more memory than a reflex may have",
             Self::Share => "not between 0.0 and 1.0",
             Self::Infinite => "not a finite number",
-            Self::Past => "must last longer than no time",
+            Self::Past => "duration must be positive",
             Self::Status => "not one of unknown, healthy, degraded, failed",
-            Self::Cause => "woken by something else than its trigger",
+            Self::Cause => "event does not match the rule's trigger",
         }
     }
 }

@@ -1,21 +1,20 @@
-//! What compiled reflexes stand on: the values, operators and functions of CEL, in
-//! memory that is bounded and forgotten after each call.
+//! The runtime library of compiled reflexes: CEL's values, operators and functions, in bounded
+//! memory that is reset after each call.
 //!
-//! A rule becomes Rust that reads like itself: `now - memory.last` is
-//! `subtract(context.now, context.memory.timestamp("last")?)?`. This crate is compiled once
-//! per rustc on the machine that compiles reflexes, so it has no dependencies.
+//! Generated Rust mirrors the rule: `now - memory.last` becomes `subtract(ctx.now,
+//! ctx.memory.timestamp("last")?)?`. This crate is compiled once per rustc version on the
+//! machine that compiles reflexes, so it has no dependencies.
 //!
 //! In reading order:
-//! - `fault`: what an expression can come to instead of a value;
-//! - `arena`: memory for one call, so that every value is `Copy`;
-//! - `records`: the WIT package's records, laid out as the component model wants them;
-//! - `context`: what a rule sees, by what woke it;
-//! - `number`, `time`, `written` (times as texts), `text`, `show`, `decimal`: values, and
-//!   what can be done to them;
-//! - `logic`, `each`, `map`: `&&` and `||`, `filter` and its like, maps;
-//! - `matcher`: regular expressions, as tables;
-//! - `action`: what a value must be to become part of an action;
-//! - `door`: how a host enters, WebAssembly only.
+//! - `fault`: evaluation errors;
+//! - `arena`: per-call memory, which lets every value be `Copy`;
+//! - `records`: the WIT records in their canonical ABI layout;
+//! - `context`: the variables available to a rule;
+//! - `number`, `time`, `time_parse`, `text`, `display`, `decimal`: values and their operations;
+//! - `logic`, `comprehension`, `map`: `&&` and `||`, comprehensions, maps;
+//! - `matcher`: regular expressions as DFA tables;
+//! - `action`: validation of action values;
+//! - `abi`: the exported entry point, WebAssembly only.
 #![no_std]
 
 #[cfg(test)]

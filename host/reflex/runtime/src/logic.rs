@@ -1,5 +1,6 @@
-//! `&&` and `||` where an operand may have no value: what decides without it counts.
-//! Of two faults the first is told, but used-up memory before all: a mesh refuses for it.
+//! `&&` and `||` over operands that can fault. An operand that decides the result wins over a
+//! fault. Of two faults the first is reported, except that out-of-memory takes priority,
+//! because the mesh denies the request for it.
 
 use crate::fault::{Fault, Outcome};
 

@@ -1,5 +1,4 @@
-//! Maps, as pairs behind one another: rules have small ones, and going through a few
-//! pairs is faster than a table.
+//! Maps as association lists: the maps in rules are small, so a linear scan beats a hash table.
 
 use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};

@@ -1,4 +1,5 @@
-//! Regular expressions as tables: one step a byte, whatever the pattern and the text.
+//! Matches regular expressions with a DFA table, in one step per byte for any pattern and
+//! input.
 
 /// A regular expression as a table.
 #[derive(Debug)]

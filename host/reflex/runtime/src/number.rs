@@ -1,5 +1,5 @@
-//! Arithmetic that never wraps, and conversions that never guess. What cannot fail
-//! (comparisons, and all that doubles do) is written with Rust's own operators.
+//! Checked arithmetic and numeric conversions. Infallible operations (comparisons and double
+//! arithmetic) use Rust's own operators instead.
 
 use crate::fault::{Fault, Outcome};
 

@@ -1,6 +1,5 @@
-//! The records of `wit/reflex`, laid out as the component model lays them out in
-//! memory. So what the host writes is read where it lies, and what a rule answers is
-//! read where it lies: nothing is converted, and no code is there to convert it.
+//! The records of `wit/reflex` in their canonical ABI memory layout, so arguments and results
+//! are read in place with no conversion code.
 //!
 //! INVARIANT: order, types and tags are those of `reflex.wit`; a test passes every
 //! record through a component and back.

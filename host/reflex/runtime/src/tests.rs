@@ -1,5 +1,5 @@
-//! What the functions give, natively. That rules give the same as components, and what
-//! CEL's own vectors want, is tested by the compiler's crate.
+//! Native tests of the runtime functions. The compiler crate tests them inside components and
+//! against the CEL conformance vectors.
 
 use std::boxed::Box;
 use std::format;

@@ -1,4 +1,4 @@
-//! Texts and bytes. Texts are counted in Unicode code points.
+//! String and bytes functions. String length is counted in Unicode code points.
 
 use crate::arena::Arena;
 use crate::fault::{Fault, Outcome};

@@ -1,4 +1,4 @@
-//! Points in time and lengths of time, to the nanosecond.
+//! Timestamps and durations with nanosecond precision.
 
 use crate::fault::Outcome;
 use crate::number::{Convert, Minus, Plus};

@@ -1,4 +1,4 @@
-//! Points in time and lengths of time as texts: RFC 3339, and numbers with units.
+//! Parses RFC 3339 timestamps and durations such as `1h30m`.
 
 use crate::fault::{Fault, Outcome};
 use crate::time::{SECOND, Span, Timestamp, utc};

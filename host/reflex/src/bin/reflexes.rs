@@ -1,6 +1,6 @@
-//! `reflexes SPECIFICATIONS OUT`: compiles every `NAME.yaml` of a folder to `OUT/NAME.wasm`,
-//! with its machine code in `OUT/NAME.cwasm`. Part of the build; `cargo xtask build`
-//! runs it. Its examples decide whether a rule is shipped.
+//! `reflexes SPECIFICATIONS OUT`: compiles every `NAME.yaml` in a directory to `OUT/NAME.wasm`
+//! and precompiles it to `OUT/NAME.cwasm`. `cargo xtask build` runs it. A rule that fails one
+//! of its examples fails the build.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -29,7 +29,7 @@ fn main() -> ExitCode {
 }
 
 fn folder(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir_all(to).with_context(|| format!("cannot make `{}`", to.display()))?;
+    fs::create_dir_all(to).with_context(|| format!("cannot create `{}`", to.display()))?;
     let engine = ReflexEngine::new(ReflexConfig::default())?;
     // Beside what it makes: what was compiled before is not compiled again.
     let builder = Builder::new(to.join("cache"));

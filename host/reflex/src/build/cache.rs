@@ -1,5 +1,5 @@
-//! What was compiled already, by the digest of what it was made from. Several processes
-//! may share the folder: files appear whole or not at all.
+//! A content-addressed cache of build outputs. Files are written atomically, so several
+//! processes can share the directory.
 
 use std::fs;
 use std::io::Write;
@@ -61,7 +61,7 @@ impl Cache {
                 false => Ok(()),
             };
             if let Err(error) = removed {
-                tracing::warn!(path = %path.display(), %error, "what nobody uses cannot be deleted");
+                tracing::warn!(path = %path.display(), %error, "cannot delete an unused cache entry");
             }
         }
     }

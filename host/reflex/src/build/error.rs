@@ -1,4 +1,4 @@
-//! Why a rule did not become a component.
+//! Errors from building a rule's component.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 pub enum Error {
     /// There is no Rust compiler.
     #[error(
-        "compiling a reflex takes rustc, and there is none on the PATH; https://rustup.rs installs \
-         it, and reflexes that are compiled already run without it"
+        "rustc is not on the PATH; install it from https://rustup.rs to compile reflexes \
+         (compiled reflexes run without it)"
     )]
     NoRustc,
     /// The Rust compiler is too old.
     #[error(
-        "rustc {found} is too old for reflexes, {needed} is the first that will do; `rustup update` brings a newer one"
+        "rustc {found} is too old to compile reflexes ({needed} or later is required); run \
+         `rustup update`"
     )]
     OldRustc {
         /// Its version.
@@ -23,15 +24,15 @@ pub enum Error {
         needed: String,
     },
     /// The Rust compiler cannot write WebAssembly yet.
-    #[error("this rustc cannot write WebAssembly yet: `rustup target add {target}`")]
+    #[error("rustc has no WebAssembly target installed; run `rustup target add {target}`")]
     NoTarget {
         /// The missing target.
         target: &'static str,
     },
     /// The Rust compiler refused what this one wrote.
     #[error(
-        "rustc refused the Rust of `{name}`, which is a mistake in kgents and not in the \
-         specification; please report it with `{}`", kept.display()
+        "rustc rejected the code generated for `{name}`; this is a bug in kgents, not in the \
+         specification: please report it and attach `{}`", kept.display()
     )]
     Refused {
         /// The reflex.
@@ -43,14 +44,14 @@ pub enum Error {
     },
     /// It took too long.
     #[error(
-        "rustc was stopped after {seconds} s; the machine is very busy, or the rule very large"
+        "rustc timed out after {seconds} s; the machine is overloaded or the rule is very large"
     )]
     Slow {
         /// How long it may take.
         seconds: u64,
     },
     /// The system stopped it, as it used more than it may or there is.
-    #[error("rustc was stopped ({status}): there may be too little memory for it")]
+    #[error("rustc was killed ({status}); it may have run out of memory")]
     Stopped {
         /// How it ended.
         status: String,
@@ -59,8 +60,8 @@ pub enum Error {
     },
     /// It was stopped at a rule.
     #[error(
-        "the rule is too large to compile within a minute and 4 GiB of memory; make several \
-         smaller ones of it"
+        "the rule is too large to compile within one minute and 4 GiB of memory; split it into \
+         smaller rules"
     )]
     Large,
     /// A file or process cannot be had.

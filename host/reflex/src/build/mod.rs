@@ -1,8 +1,7 @@
-//! From the Rust of a rule to a component: one call of rustc, against a runtime that is
-//! compiled when it is first needed.
+//! Builds a component from a rule's generated Rust, with one rustc call against a runtime
+//! library that is compiled on first use.
 //!
-//! In reading order: `toolchain` (which rustc), `confined` (what it may do), `cache`, and
-//! here the two steps.
+//! In reading order: `toolchain`, `sandbox`, `cache`, and then the two build steps here.
 
 mod cache;
 mod error;

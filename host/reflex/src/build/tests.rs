@@ -1,12 +1,12 @@
-//! From a specification to a component that reacts, with the real rustc and the real
-//! engine. What expressions mean is tested by `semantics`.
+//! Builds and runs specifications with the real rustc and engine. `semantics` tests what
+//! expressions evaluate to.
 
 use std::path::Path;
 
 use kgents_engine::reflexes::{Reflex, ReflexConfig, ReflexEngine};
 
 use super::*;
-use crate::examples::run;
+use crate::examples::prove;
 use crate::semantics::folder;
 
 /// Compiles a specification, whose examples must hold.

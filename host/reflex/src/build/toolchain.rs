@@ -1,4 +1,4 @@
-//! Which Rust compiler there is.
+//! Finds rustc and checks its version and target.
 
 use std::fs;
 use std::io;

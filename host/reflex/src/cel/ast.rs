@@ -1,4 +1,4 @@
-//! An expression as it was written, before anybody knows a type.
+//! The untyped syntax tree of an expression.
 
 use std::ops::Range;
 

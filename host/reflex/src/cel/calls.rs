@@ -1,4 +1,4 @@
-//! Functions, operators and macros: what is called, with what, and what it gives.
+//! Type-checks calls of functions, operators and macros.
 
 use std::ops::Range;
 
@@ -37,7 +37,7 @@ impl Checker<'_> {
         else {
             return self.say(Problem::new(
                 tree.at.clone(),
-                "`has` takes one member, for example `has(memory.last)`",
+                "`has` takes one field, for example `has(memory.last)`",
             ));
         };
         let kind = if let Some(found) = self.remembered(of, name) {
@@ -73,12 +73,12 @@ impl Checker<'_> {
             return self.no_function(name, ALONE.iter().map(|(known, _)| *known));
         };
         let [from] = with else {
-            let message = format!("`{}` takes one value, not {}", name.text, with.len());
+            let message = format!("`{}` takes one argument, found {}", name.text, with.len());
             return self.say(Problem::new(tree.at.clone(), message));
         };
         let value = self.expr(from)?;
         if !functions::converts(&value.of, to) {
-            let message = format!("{} cannot become {}", a(&value.of), a(to));
+            let message = format!("cannot convert {} to {}", a(&value.of), a(to));
             return self.say(Problem::new(from.at.clone(), message));
         }
         if let Kind::Literal(Literal::String(text)) = &value.kind {
@@ -160,9 +160,9 @@ impl Checker<'_> {
             None => self.say(
                 Problem::new(
                     tree.at.clone(),
-                    format!("`{zone}` is no time zone and no offset from UTC"),
+                    format!("invalid time zone or UTC offset `{zone}`"),
                 )
-                .hint("write one like \"Europe/Berlin\" or \"+02:00\""),
+                .hint("use a name such as \"Europe/Berlin\" or an offset such as \"+02:00\""),
             ),
         }
     }
@@ -174,7 +174,10 @@ impl Checker<'_> {
     ) -> Option<Expr> {
         let at = name.at.clone();
         if let Some(instead) = functions::refused(&name.text) {
-            let message = format!("`{}` is CEL, but not for reflexes", name.text);
+            let message = format!(
+                "`{}` is valid CEL but is not supported in reflexes",
+                name.text
+            );
             return self.say(Problem::new(at, message).hint(instead));
         }
         if let Some(why) = functions::beyond(&name.text) {
@@ -187,7 +190,8 @@ impl Checker<'_> {
     fn matches(&mut self, text: &Tree, pattern: &Tree) -> Option<Expr> {
         let text = self.typed(text, &Type::String);
         let Node::Literal(Literal::String(written)) = &pattern.kind else {
-            let message = "the pattern must stand here as a text, so that it can be compiled";
+            let message =
+                "the pattern must be a string literal, because it is compiled with the rule";
             return self.say(Problem::new(pattern.at.clone(), message));
         };
         match pattern::automaton(written) {
@@ -216,7 +220,7 @@ impl Checker<'_> {
         };
         let Node::Name(local) = &variable.kind else {
             let message = format!(
-                "`{}` takes a name and what to do with it, for example `sensed.{}(p, {})`",
+                "`{}` takes a variable name and an expression, for example `sensed.{}(p, {})`",
                 name.text,
                 name.text,
                 if of == Macro::Map {
@@ -233,7 +237,7 @@ impl Checker<'_> {
             Type::Map(key, _) => (**key).clone(),
             other => {
                 let message = format!(
-                    "`{}` goes over a list or a map, not {}",
+                    "`{}` requires a list or a map, found {}",
                     name.text,
                     a(other)
                 );
@@ -304,7 +308,7 @@ impl Checker<'_> {
         }
         let given: Vec<String> = types.iter().map(a).collect();
         let message = format!(
-            "`{}` takes {}, not {}",
+            "`{}` takes {}; found {}",
             functions::written(function),
             functions::takes(function),
             given.join(" and ")

@@ -1,6 +1,5 @@
-//! From a tree to an expression in which every name is resolved and every part has one
-//! type. Whatever is wrong is told, all of it; what only follows from another mistake
-//! is not.
+//! The type checker: resolves every name in a syntax tree and gives every node a type. It
+//! reports all errors except those that only follow from another.
 
 use super::Problem;
 use super::ast::{Kind as Node, Name, Tree};
@@ -48,7 +47,7 @@ impl<'a> Checker<'a> {
         if adopt(&mut expr, want) {
             return Some(expr);
         }
-        let message = format!("this is {}, and {} is wanted", a(&expr.of), a(want));
+        let message = format!("expected {}, found {}", a(want), a(&expr.of));
         let problem = Problem::new(tree.at.clone(), message);
         self.say(match instead(&expr, want) {
             Some(hint) => problem.hint(hint),
@@ -61,15 +60,18 @@ impl<'a> Checker<'a> {
         match &tree.kind {
             Node::Literal(literal) => Some(of_literal(literal.clone())),
             Node::Null => self.say(
-                Problem::new(tree.at.clone(), "`null` is CEL, but not for reflexes")
-                    .hint("whether something is there, `has(…)` tells"),
+                Problem::new(
+                    tree.at.clone(),
+                    "`null` is valid CEL but is not supported in reflexes",
+                )
+                .hint("use `has(…)` to test whether a value is present"),
             ),
             Node::Name(name) => self.name(name, tree),
             Node::Member(of, name) => self.member(of, name),
             Node::Call(None, name, with) => self.alone(tree, name, with),
             Node::Call(Some(on), name, with) => self.method(tree, on, name, with),
             Node::List(items) => {
-                let (items, of) = self.same(items, "a list")?;
+                let (items, of) = self.same(items, "the items of a list")?;
                 Some(Expr::new(Kind::List(items), Type::List(Box::new(of))))
             }
             Node::Map(entries) => self.map(tree, entries),
@@ -84,7 +86,7 @@ impl<'a> Checker<'a> {
             Node::If(parts) => {
                 let [test, yes, no] = parts.as_ref();
                 let test = self.typed(test, &Type::Bool);
-                let (branches, of) = self.same(&[yes, no], "both ends of `?:`")?;
+                let (branches, of) = self.same(&[yes, no], "both branches of `?:`")?;
                 let [yes, no] = <[Expr; 2]>::try_from(branches).ok()?.map(Box::new);
                 Some(Expr::new(Kind::If(Box::new(test?), yes, no), of))
             }
@@ -104,11 +106,11 @@ impl<'a> Checker<'a> {
         let problem = |message: String| Problem::new(tree.at.clone(), message);
         if name == "memory" && self.scope.remembers() {
             return self.say(problem(
-                "`memory` alone is no value; write `memory.NAME`".into(),
+                "`memory` is not a value by itself; write `memory.NAME`".into(),
             ));
         }
         if let Some(who) = scope::who_has(name) {
-            return self.say(problem(format!("`{name}` is there only for {who}")));
+            return self.say(problem(format!("`{name}` is only available in {who}")));
         }
         let locals = self.locals.iter().map(|(name, ..)| name.as_str());
         let message = unknown(name, self.scope.names().into_iter().chain(locals));
@@ -164,10 +166,13 @@ impl<'a> Checker<'a> {
                 Some(Expr::new(kind, value))
             }
             of => {
-                let message = format!("{} has no `{}`", a(of), name.text);
+                let message = format!("{} has no field `{}`", a(of), name.text);
                 let problem = Problem::new(name.at.clone(), message);
                 self.say(if METHODS.iter().any(|(known, _)| *known == name.text) {
-                    problem.hint(format!("as a function it has brackets: `{}()`", name.text))
+                    problem.hint(format!(
+                        "to call the method, add parentheses: `{}()`",
+                        name.text
+                    ))
                 } else {
                     problem
                 })
@@ -204,7 +209,7 @@ impl<'a> Checker<'a> {
         let (values, value) = self.same(&values, "the values of a map")?;
         let (keys, key) = keys?;
         if !matches!(key, Type::Bool | Type::Int | Type::Uint | Type::String) {
-            let message = format!("{} cannot be the key of a map", a(&key));
+            let message = format!("{} cannot be a map key", a(&key));
             return self.say(Problem::new(tree.at.clone(), message));
         }
         let kind = Kind::Map(keys.into_iter().zip(values).collect());
@@ -239,7 +244,7 @@ impl<'a> Checker<'a> {
         let odd = exprs.iter().position(|expr| !fits(expr, &first))?;
         let (expr, tree) = (exprs.get(odd)?, trees.get(odd)?.as_ref());
         let message = format!(
-            "{what} must be of one type; this is {} after {}",
+            "{what} must have one type; found {} after {}",
             a(&expr.of),
             a(&first)
         );

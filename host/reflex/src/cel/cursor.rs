@@ -1,4 +1,4 @@
-//! Tokens one after another, and what is said where the wrong one stands.
+//! A cursor over tokens, with the parser's "expected X, found Y" errors.
 
 use std::ops::Range;
 
@@ -77,18 +77,21 @@ impl Cursor {
     pub fn unexpected(&self, wanted: &str) -> Problem {
         let found = match self.peek() {
             None => {
-                return Problem::new(self.here(), format!("it ends where {wanted} should stand"));
+                return Problem::new(
+                    self.here(),
+                    format!("expected {wanted}, found the end of the expression"),
+                );
             }
             Some(Token::Mark(mark)) => format!("`{mark}`"),
             Some(Token::Word(word) | Token::Ticked(word)) => format!("`{word}`"),
-            Some(Token::Text(_) | Token::Bytes(_)) => "a text".to_owned(),
+            Some(Token::Text(_) | Token::Bytes(_)) => "a string".to_owned(),
             Some(_) => "a number".to_owned(),
         };
-        let problem = Problem::new(self.here(), format!("{found} stands where {wanted} should"));
+        let problem = Problem::new(self.here(), format!("expected {wanted}, found {found}"));
         match self.peek() {
-            Some(Token::Word(word)) if word == "and" => problem.hint("CEL writes `&&`"),
-            Some(Token::Word(word)) if word == "or" => problem.hint("CEL writes `||`"),
-            Some(Token::Word(word)) if word == "not" => problem.hint("CEL writes `!`"),
+            Some(Token::Word(word)) if word == "and" => problem.hint("use `&&` instead of `and`"),
+            Some(Token::Word(word)) if word == "or" => problem.hint("use `||` instead of `or`"),
+            Some(Token::Word(word)) if word == "not" => problem.hint("use `!` instead of `not`"),
             _ => problem,
         }
     }

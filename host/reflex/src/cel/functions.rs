@@ -1,6 +1,6 @@
-//! Which functions and operators there are, what they take and what they give: one
-//! table for all. Source: "List of Standard Definitions" of the CEL language
-//! definition, and of its strings extension what is named below.
+//! The signatures of the supported functions and operators. Source: "List of Standard
+//! Definitions" in the CEL language definition, and the parts of its strings extension named
+//! below.
 
 use crate::diagnostic::NO_MODEL;
 use crate::program::{Function, Type};
@@ -47,26 +47,20 @@ pub const ALONE: [(&str, Option<Type>); 12] = [
 
 /// What CEL or its extensions have and reflexes do not, with what to do instead.
 const REFUSED: [(&str, &str); 14] = [
-    (
-        "dyn",
-        "every value of a reflex has one type, known beforehand",
-    ),
-    (
-        "type",
-        "every value of a reflex has one type, known beforehand",
-    ),
+    ("dyn", "every value in a reflex has a static type"),
+    ("type", "every value in a reflex has a static type"),
     ("charAt", "use `startsWith`, `contains` or `matches`"),
     ("indexOf", "use `contains`, `matches` or `split`"),
     ("lastIndexOf", "use `contains`, `matches` or `split`"),
     ("substring", "use `split` or `replace`"),
-    ("format", "write the text with `${…}` in it"),
-    ("quote", "a payload is written as JSON by itself"),
-    ("reverse", "what is sensed is strongest first"),
-    ("bind", "`cel.bind` is not there; write the value twice"),
-    ("sort", "what is sensed is strongest first"),
+    ("format", "use a string with `${…}` interpolation"),
+    ("quote", "payloads are encoded as JSON automatically"),
+    ("reverse", "`sensed` is already sorted, strongest first"),
+    ("bind", "`cel.bind` is not available; repeat the expression"),
+    ("sort", "`sensed` is already sorted, strongest first"),
     ("transformList", "use `map`"),
-    ("transformMap", "use `map`, which gives a list"),
-    ("optMap", "ask with `has(…)` first"),
+    ("transformMap", "use `map`, which returns a list"),
+    ("optMap", "check with `has(…)` first"),
 ];
 
 /// Why a function of CEL is not there, if it is one of CEL's.
@@ -101,7 +95,7 @@ pub fn beyond(name: &str) -> Option<&'static str> {
     }
     REACHES
         .contains(&name.as_str())
-        .then_some("a reflex reaches nothing by itself: it has no sockets and no files")
+        .then_some("a reflex cannot do I/O: it has no network or file access")
 }
 
 /// What a function gives for operands of these types; nothing where it takes none
@@ -219,18 +213,20 @@ pub fn written(function: Function) -> &'static str {
 /// What a function takes, for who gave it something else.
 pub const fn takes(function: Function) -> &'static str {
     match function {
-        Function::Equal | Function::NotEqual => "two values of one type",
+        Function::Equal | Function::NotEqual => "two values of the same type",
         Function::Less | Function::LessEqual | Function::Greater | Function::GreaterEqual => {
             "two numbers, or two strings, bytes, bools, timestamps or durations"
         }
         Function::Add => {
-            "two numbers, strings, bytes, lists or durations of one type, or a timestamp and a duration"
+            "two numbers, strings, bytes, lists or durations of the same type, or a timestamp \
+             and a duration"
         }
         Function::Subtract => {
-            "two numbers or durations of one type, two timestamps, or a timestamp and a duration"
+            "two numbers or durations of the same type, two timestamps, or a timestamp and a \
+             duration"
         }
-        Function::Multiply | Function::Divide => "two numbers of one type",
-        Function::Modulo => "two whole numbers of one type",
+        Function::Multiply | Function::Divide => "two numbers of the same type",
+        Function::Modulo => "two integers of the same type",
         Function::Negate => "an int or a double",
         Function::Not => "a bool",
         Function::Hash => "a string",
@@ -238,14 +234,15 @@ pub const fn takes(function: Function) -> &'static str {
         Function::Index => "a list and an int, or a map and a key",
         Function::Size => "a string, bytes, a list or a map",
         Function::Contains | Function::StartsWith | Function::EndsWith => "two strings",
-        Function::LowerAscii | Function::UpperAscii | Function::Trim => "a string alone",
-        Function::Replace => "a string, what to replace and what with",
-        Function::Split => "a string and what stands between its parts",
-        Function::JoinWith => "a list of strings, and a string to put between them if you like",
+        Function::LowerAscii | Function::UpperAscii | Function::Trim => "a string and no arguments",
+        Function::Replace => "a string, a substring and its replacement",
+        Function::Split => "a string and a separator",
+        Function::JoinWith => "a list of strings and an optional separator",
         Function::Convert => "one value",
         Function::Hours | Function::Minutes | Function::Seconds | Function::Milliseconds => {
-            "a timestamp, with a zone like \"Europe/Berlin\" or \"+02:00\" if you like, or a duration"
+            "a timestamp with an optional time zone such as \"Europe/Berlin\" or \"+02:00\", or \
+             a duration"
         }
-        _ => "a timestamp, with a zone like \"Europe/Berlin\" or \"+02:00\" if you like",
+        _ => "a timestamp with an optional time zone such as \"Europe/Berlin\" or \"+02:00\"",
     }
 }

@@ -68,8 +68,7 @@ pub(super) fn conjunction(all: &Expr) -> Option<String> {
             };
             if seen.iter().any(is_apart) {
                 return Some(
-                    "no number meets all of these conditions at once; did you mean `||`?"
-                        .to_owned(),
+                    "no number satisfies all of these conditions; did you mean `||`?".to_owned(),
                 );
             }
             seen.push((value, bounds));
@@ -137,24 +136,24 @@ fn wrong_text(
             )
         }
         (Kind::Field(_, Field::PheromoneType), Trigger::Sense { kind, .. }) if !kind.is_empty() => {
-            ("the type of what this rule senses", vec![kind])
+            ("the sensed pheromone type", vec![kind])
         }
         (Kind::Field(_, Field::RequestTarget | Field::ChangeAgent), _)
             if text.contains(|c: char| !matches!(c, 'a'..='z' | '0'..='9' | '-')) =>
         {
             return Some(format!(
-                "an agent's name has only a-z, 0-9 and `-`, so it never matches `{text}`"
+                "an agent name contains only a-z, 0-9 and `-`, so it never matches `{text}`"
             ));
         }
         (Kind::Call(Function::LowerAscii, on), _)
             if is_computed(on) && text.contains(|c: char| c.is_ascii_uppercase()) =>
         {
-            return Some(format!("a text in lower case never matches `{text}`"));
+            return Some(format!("a lower-case string never matches `{text}`"));
         }
         (Kind::Call(Function::UpperAscii, on), _)
             if is_computed(on) && text.contains(|c: char| c.is_ascii_lowercase()) =>
         {
-            return Some(format!("a text in upper case never matches `{text}`"));
+            return Some(format!("an upper-case string never matches `{text}`"));
         }
         _ => return None,
     };
@@ -195,7 +194,12 @@ fn out_of_range(
         _ => return None,
     };
     let (least, most) = (range.start(), range.end());
-    (!can_hold(&range, number)).then(|| format!("`{name}` is between {least} and {most}, so this comparison with {number} has the same result every time"))
+    (!can_hold(&range, number)).then(|| {
+        format!(
+            "`{name}` is between {least} and {most}, so this comparison with {number} always has \
+         the same result"
+        )
+    })
 }
 
 /// Whether a call is on something else than a literal; one on a literal is a test of the function.

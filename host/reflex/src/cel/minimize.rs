@@ -1,7 +1,6 @@
-//! States of an automaton that lead to the same become one. States are told apart by what
-//! they lead to, each time by the smaller part of what was taken for one until then: n log n
-//! steps, where rounds over all states take as many rounds as the pattern is long. Source:
-//! Hopcroft, "An n log n algorithm for minimizing states in a finite automaton", 1971.
+//! DFA minimization by partition refinement, in n log n steps; refining all states in rounds
+//! would take as many rounds as the pattern is long. Source: Hopcroft, "An n log n algorithm
+//! for minimizing states in a finite automaton", 1971.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -1,10 +1,9 @@
-//! CEL, the Common Expression Language, as reflexes have it: text to a typed
-//! expression, or to every mistake in it with its place.
+//! The front end for the subset of CEL (Common Expression Language) that reflexes use. It turns
+//! text into a typed expression, or into a list of errors with their positions.
 //!
-//! Reading order: [`token`] and [`quoted`] (text to tokens), [`parse`] (tokens, by a `cursor`,
-//! to a [`tree`]), [`check`] and [`calls`] (a tree to a typed expression, by [`scope`],
-//! [`functions`] and [`types`]), [`value`] (the values of actions, with `${…}` in them), [`pattern`]
-//! (regular expressions to tables, by way of a `dialect`; states that are alike `merge`).
+//! In reading order: [`token`] and [`string_literal`] (lexer); [`parse`], `cursor` and [`ast`]
+//! (parser); [`check`], `calls`, [`scope`], [`functions`] and [`types`] (type checker);
+//! [`value`] (`${…}` interpolation); [`pattern`], `re2` and `minimize` (regular expressions).
 
 pub mod ast;
 mod calls;

@@ -1,6 +1,5 @@
-//! Tokens to a tree, by the grammar of the CEL language definition. Recursion goes
-//! only as deep as [`DEPTH_MAX`]; rows of `&&` and `||` are kept flat, whatever their
-//! length.
+//! A recursive-descent parser for the grammar of the CEL language definition. Recursion is
+//! limited to [`DEPTH_MAX`]; chains of `&&` and `||` stay flat at any length.
 
 use std::ops::Range;
 
@@ -69,7 +68,9 @@ pub fn parse(text: &str, from: usize, braced: bool) -> Result<(Tree, usize), Pro
     let tree = parser.expression()?;
     match parser.tokens.peek() {
         None => Ok((tree, end)),
-        Some(_) => Err(parser.tokens.unexpected("an operator or the end")),
+        Some(_) => Err(parser
+            .tokens
+            .unexpected("an operator or the end of the expression")),
     }
 }
 
@@ -186,7 +187,7 @@ impl Parser {
                     return Err(refused(
                         self.tokens.here(),
                         "`.?`",
-                        "ask with `has(…)` first",
+                        "check with `has(…)` first",
                     ));
                 }
                 let name = self.name()?;
@@ -203,7 +204,7 @@ impl Parser {
             } else if matches!(self.tokens.peek(), Some(Token::Mark("{"))) {
                 return Err(refused(
                     self.tokens.here(),
-                    "a message",
+                    "a message literal",
                     "use a map: `{\"key\": value}`",
                 ));
             } else {
@@ -248,7 +249,7 @@ impl Parser {
                 return self.named(begin, word, rooted);
             }
             Some(Token::Word(word)) if word != "in" => {
-                let what = format!("`{word}` is a word that CEL keeps for itself");
+                let what = format!("`{word}` is a reserved word in CEL");
                 return Err(Problem::new(at, what));
             }
             Some(token) if !rooted => match literal(token, negative) {
@@ -330,7 +331,11 @@ fn literal(token: Token, negative: bool) -> Option<Result<Literal, String>> {
             };
             match whole {
                 Some(whole) => Literal::Int(whole),
-                None => return Some(Err(format!("`{number}` does not fit an int (64 bits)"))),
+                None => {
+                    return Some(Err(format!(
+                        "`{number}` is out of range for an int (64 bits)"
+                    )));
+                }
             }
         }
         _ => return None,
@@ -340,14 +345,18 @@ fn literal(token: Token, negative: bool) -> Option<Result<Literal, String>> {
 fn too_deep(at: Range<usize>) -> Problem {
     Problem::new(
         at,
-        format!("this is nested more than {DEPTH_MAX} levels deep"),
+        format!("expression is nested more than {DEPTH_MAX} levels deep"),
     )
     .too_complex()
-    .hint("split it, or join texts in `\"${a}${b}\"`")
+    .hint("split the expression, or concatenate strings with `\"${a}${b}\"`")
 }
 
 fn refused(at: Range<usize>, what: &str, instead: &str) -> Problem {
-    Problem::new(at, format!("{what} is CEL, but not for reflexes")).hint(instead)
+    Problem::new(
+        at,
+        format!("{what} is valid CEL but is not supported in reflexes"),
+    )
+    .hint(instead)
 }
 
 #[cfg(test)]
@@ -417,29 +426,49 @@ mod tests {
     #[test]
     fn what_fits_no_rule_says_what_should_stand_there() {
         for (text, at, message) in [
-            ("", 0..0, "it ends where a value should stand"),
-            ("a +", 2..3, "it ends where a value should stand"),
+            (
+                "",
+                0..0,
+                "expected a value, found the end of the expression",
+            ),
+            (
+                "a +",
+                2..3,
+                "expected a value, found the end of the expression",
+            ),
             (
                 "a b",
                 2..3,
-                "`b` stands where an operator or the end should",
+                "expected an operator or the end of the expression, found `b`",
             ),
-            ("(a", 1..2, "it ends where `)` should stand"),
-            ("a ? b", 4..5, "it ends where `:` should stand"),
-            ("f(a,)", 4..5, "`)` stands where a value should"),
+            ("(a", 1..2, "expected `)`, found the end of the expression"),
+            (
+                "a ? b",
+                4..5,
+                "expected `:`, found the end of the expression",
+            ),
+            ("f(a,)", 4..5, "expected a value, found `)`"),
             (
                 "a.1",
                 1..3,
-                "a number stands where an operator or the end should",
+                "expected an operator or the end of the expression, found a number",
             ),
-            ("if", 0..2, "`if` is a word that CEL keeps for itself"),
+            ("if", 0..2, "`if` is a reserved word in CEL"),
             (
                 "9223372036854775808",
                 0..19,
-                "`9223372036854775808` does not fit an int (64 bits)",
+                "`9223372036854775808` is out of range for an int (64 bits)",
             ),
-            ("A{b: 1}", 1..2, "a message is CEL, but not for reflexes"),
-            ("a.?b", 3..4, "`.?` is CEL, but not for reflexes"),
+            (
+                "A{b: 1}",
+                1..2,
+                "a message literal is valid CEL but is not supported in reflexes",
+            ),
+            (
+                "a.?b",
+                3..4,
+                "`.?` is valid CEL but is not supported in reflexes",
+            ),
         ] {
             let problem = parse(text, 0, false).unwrap_err();
             assert_eq!(

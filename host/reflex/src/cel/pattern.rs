@@ -1,6 +1,6 @@
-//! Regular expressions to tables, once, when the rule is compiled: matching then takes
-//! one step a byte, whatever the expression. What a pattern means is RE2's business, as
-//! CEL says: it matches anywhere, on Unicode, and `\w` and its like are ASCII.
+//! Compiles regular expressions to DFA tables at build time, so matching takes one step per
+//! byte. As CEL specifies, patterns have RE2 semantics: unanchored, over Unicode, with ASCII
+//! `\w`, `\d` and `\s`.
 
 use std::collections::HashMap;
 
@@ -27,7 +27,7 @@ const BUILD_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// of its own, of which tens of thousands can be optional.
 const STEPS_MAX: usize = 1 << 28;
 
-const TOO_LARGE: &str = "this pattern needs too large a table; make it shorter or less general";
+const TOO_LARGE: &str = "pattern is too complex to compile; make it shorter or more specific";
 
 /// The state that has failed for good, and the one that has matched for good.
 const ENDS: usize = 2;
@@ -266,7 +266,7 @@ mod tests {
             &"a".repeat(1_001),
         ] {
             let said = automaton(blown).unwrap_err();
-            assert!(said.contains("too large a table"), "{blown}: {said}");
+            assert!(said.contains("too complex to compile"), "{blown}: {said}");
         }
     }
 

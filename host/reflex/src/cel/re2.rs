@@ -1,5 +1,5 @@
-//! Patterns of RE2 as those of a parser to which `\w`, `\d`, `\s` and `\b` are Unicode's, and
-//! which knows brackets within brackets.
+//! Translates RE2 patterns for the Rust regex parser, in which `\w`, `\d`, `\s` and `\b` are
+//! Unicode-aware and character classes nest.
 
 use std::str::Chars;
 
@@ -82,8 +82,8 @@ fn bracketed(letters: &mut Chars<'_>, written: &mut String) -> Result<(), String
         if is_letter && behind.is_some_and(|behind| !behind.starts_with(']')) {
             written.extend(letters.next());
             if !member(letters, written)? {
-                let message =
-                    "a range ends with a letter, not with a class; write `\\-` for a dash";
+                let message = "a range must end with a character, not a class; write `\\-` for a literal \
+                     dash";
                 return Err(message.to_owned());
             }
         }
@@ -101,7 +101,9 @@ fn member(letters: &mut Chars<'_>, written: &mut String) -> Result<bool, String>
     if let Some((name, behind)) = named.and_then(|named| named.split_once(":]")) {
         if !NAMED.contains(&name.strip_prefix('^').unwrap_or(name)) {
             let known = NAMED.join(", ");
-            return Err(format!("`[:{name}:]` is no class; there are {known}"));
+            return Err(format!(
+                "unknown character class `[:{name}:]`; expected one of {known}"
+            ));
         }
         written.push_str(&format!("[:{name}:]"));
         *letters = behind.chars();

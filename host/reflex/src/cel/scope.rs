@@ -1,5 +1,5 @@
-//! The names that an expression may use, by what wakes the rule and what it remembers,
-//! and what is in the mesh's own records.
+//! The variables in scope for a rule's trigger and memory, and the fields of the built-in
+//! records.
 
 use kgents_engine::reflexes::{Cell, Scalar, Trigger};
 
@@ -19,11 +19,11 @@ pub struct Scope<'a> {
 /// Every name there is, and which rules have it.
 const NAMES: [(&str, &str); 6] = [
     ("now", "every rule"),
-    ("memory", "rules that say what they remember (`memory`)"),
-    ("sensed", "rules that `sense`"),
-    ("group", "rules that sense and `group_by`"),
-    ("request", "rules that a `request` wakes"),
-    ("health", "rules that an agent's `health` wakes"),
+    ("memory", "rules that declare `memory`"),
+    ("sensed", "rules with a `sense` trigger"),
+    ("group", "rules with a `sense` trigger and `group_by`"),
+    ("request", "rules with a `request` trigger"),
+    ("health", "rules with a `health` trigger"),
 ];
 
 impl Scope<'_> {
@@ -153,7 +153,7 @@ impl std::fmt::Display for Type {
             Self::Map(key, value) => return write!(formatter, "map({key}, {value})"),
             Self::Record(Record::Pheromone) => "pheromone",
             Self::Record(Record::Request) => "request",
-            Self::Record(Record::Change) => "change of health",
+            Self::Record(Record::Change) => "health change",
         })
     }
 }

@@ -1,5 +1,5 @@
-//! Strings and bytes in quotes, with their escapes. Source: "String and Bytes
-//! Values" of the CEL language definition.
+//! Lexes string and bytes literals and their escapes. Source: "String and Bytes Values" in the
+//! CEL language definition.
 
 use super::Problem;
 use super::token::Kind;
@@ -47,7 +47,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn until(&mut self, quote: &str, raw: bool, begin: usize) -> Result<(), Problem> {
         let open = || {
-            let what = format!("the text that begins here has no end: `{quote}` is missing");
+            let what = format!("unterminated string: missing closing `{quote}`");
             Problem::new(begin..begin + 1, what)
         };
         loop {
@@ -112,11 +112,8 @@ impl Reader<'_> {
         put.ok_or_else(|| {
             let end = begin + 1 + letter.len_utf8();
             let written = self.text.get(begin..end).unwrap_or("\\");
-            Problem::new(
-                begin..end,
-                format!("`{written}` is no escape that CEL knows"),
-            )
-            .hint("a backslash itself is `\\\\`, or put an `r` before the quotes: r'…'")
+            Problem::new(begin..end, format!("invalid escape sequence `{written}`"))
+                .hint("write `\\\\` for a literal backslash, or use a raw string: r'…'")
         })
     }
 

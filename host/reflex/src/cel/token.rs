@@ -1,4 +1,4 @@
-//! Text to tokens, each with its place. Source: the lexis of the CEL language
+//! The lexer: turns text into tokens with byte ranges. Source: the lexis of the CEL language
 //! definition.
 
 use std::ops::Range;
@@ -44,17 +44,17 @@ const MARKS: [&str; 24] = [
 
 /// What people write out of habit, and what CEL writes.
 const CHARACTER_HINTS: [(char, &str); 9] = [
-    ('=', "`==` compares"),
-    ('&', "`&&` is \"and\""),
-    ('|', "`||` is \"or\""),
-    ('“', "use plain quotes: \"…\""),
-    ('”', "use plain quotes: \"…\""),
-    ('‘', "use plain quotes: '…'"),
-    ('’', "use plain quotes: '…'"),
-    ('`', "it needs its other backtick"),
+    ('=', "use `==` to compare"),
+    ('&', "use `&&` for logical and"),
+    ('|', "use `||` for logical or"),
+    ('“', "use straight quotes: \"…\""),
+    ('”', "use straight quotes: \"…\""),
+    ('‘', "use straight quotes: '…'"),
+    ('’', "use straight quotes: '…'"),
+    ('`', "add the closing backtick"),
     (
         '$',
-        "`${…}` is for the values of actions; here it is CEL already",
+        "`${…}` is only for action values; this is already a CEL expression",
     ),
 ];
 
@@ -99,9 +99,10 @@ fn past_space(text: &str, mut place: usize) -> Result<usize, Problem> {
             return Ok(place);
         }
         let Some(length) = after.find('\n') else {
-            let message = "a comment that no end of line ends would hide all that follows";
+            let message = "a comment that is not ended by a line break would hide the rest of the \
+                 expression";
             return Err(Problem::new(place..place + 2, message)
-                .hint("say it in a YAML comment (#) above, or write the text with `|`"));
+                .hint("use a YAML comment (#) above, or write the expression as a `|` block"));
         };
         place += length;
     }
@@ -131,7 +132,7 @@ fn token(text: &str, place: usize, rest: &str) -> Result<(Kind, usize), Problem>
     }
     let problem = Problem::new(
         place..place + first.len_utf8(),
-        format!("`{}` means nothing here", first.escape_debug()),
+        format!("unexpected character `{}`", first.escape_debug()),
     );
     let habit = CHARACTER_HINTS
         .into_iter()
@@ -202,14 +203,14 @@ fn number(rest: &str, place: usize) -> Result<(Kind, usize), Problem> {
     let at = place..place + end;
     value
         .map(|value| (value, at.end))
-        .ok_or_else(|| Problem::new(at, format!("`{written}` is too large for a number")))
+        .ok_or_else(|| Problem::new(at, format!("number `{written}` is too large")))
 }
 
 /// What begins with a digit and is none; a length of time is the usual one.
 fn no_number(written: &str, place: usize) -> Problem {
     let problem = Problem::new(
         place..place + written.len(),
-        format!("`{written}` is no number"),
+        format!("invalid number `{written}`"),
     );
     match crate::time::span(written) {
         Ok(_) => problem.hint(format!("write `duration(\"{written}\")`")),
@@ -261,19 +262,24 @@ mod tests {
     #[test]
     fn what_is_no_token_says_what_would_be() {
         for (text, message, hint) in [
-            ("a = 1", "`=` means nothing here", "`==` compares"),
-            ("60s", "`60s` is no number", "write `duration(\"60s\")`"),
-            ("12ab", "`12ab` is no number", ""),
+            ("a = 1", "unexpected character `=`", "use `==` to compare"),
+            ("60s", "invalid number `60s`", "write `duration(\"60s\")`"),
+            ("12ab", "invalid number `12ab`", ""),
             (
                 "99999999999999999999",
-                "`99999999999999999999` is too large for a number",
+                "number `99999999999999999999` is too large",
                 "",
             ),
-            ("“a”", "`“` means nothing here", "use plain quotes: \"…\""),
+            (
+                "“a”",
+                "unexpected character `“`",
+                "use straight quotes: \"…\"",
+            ),
             (
                 "a // b",
-                "a comment that no end of line ends would hide all that follows",
-                "say it in a YAML comment (#) above, or write the text with `|`",
+                "a comment that is not ended by a line break would hide the rest of the \
+                 expression",
+                "use a YAML comment (#) above, or write the expression as a `|` block",
             ),
         ] {
             let problem = tokens(text, 0, false).unwrap_err();

@@ -1,5 +1,4 @@
-//! What is asked of types: whether an expression is of one, could be, or how it would
-//! become one.
+//! Type compatibility, inference for empty lists and maps, and conversion hints.
 
 use kgents_engine::reflexes::Moment;
 
@@ -99,7 +98,7 @@ pub fn instead(expr: &Expr, want: &Type) -> Option<String> {
             Some(format!("write `timestamp(\"{text}\")`"))
         }
         _ if expr.of != *want && functions::converts(&expr.of, want) => {
-            Some(format!("`{want}(…)` makes one of it"))
+            Some(format!("convert it with `{want}(…)`"))
         }
         _ => None,
     }

@@ -1,5 +1,5 @@
-//! Values of actions: text in which `${…}` is CEL. `"${e}"` alone keeps the type of e,
-//! in longer text it is `string(e)`, and `$${` is a literal `${`.
+//! String interpolation in action values. `"${e}"` alone keeps the type of e, within a longer
+//! string it is `string(e)`, and `$${` is a literal `${`.
 
 use super::Problem;
 use super::ast::Tree;
@@ -72,8 +72,10 @@ fn pieces(text: &str) -> Result<Vec<Piece>, Problem> {
         }
         let (tree, end) = parse(text, begin + 2, true)?;
         if end >= text.len() {
-            let message = "`${` has no `}` that closes it";
-            return Err(Problem::new(begin..begin + 2, message).hint("`$${` writes a literal `${`"));
+            let message = "`${` has no closing `}`";
+            return Err(
+                Problem::new(begin..begin + 2, message).hint("write `$${` for a literal `${`")
+            );
         }
         pieces.push(Piece::Code(tree));
         place = end + 1;
@@ -103,8 +105,8 @@ fn whole(tree: &Tree, want: &ExpectedType, checker: &mut Checker<'_>) -> Option<
 }
 
 fn no_text(tree: &Tree, expr: &Expr) -> Problem {
-    let message = format!("a {} has no text of its own", expr.of);
-    Problem::new(tree.at.clone(), message).hint("take one value of it, or its `size()`")
+    let message = format!("cannot convert a {} to a string", expr.of);
+    Problem::new(tree.at.clone(), message).hint("use one of its values, or its `size()`")
 }
 
 /// `string(e)`, unless it is one.
@@ -129,7 +131,7 @@ fn as_written(
         ExpectedType::Exactly(Type::Duration) => span(&written),
         ExpectedType::Exactly(Type::Timestamp) => moment(&written),
         ExpectedType::Exactly(of) => Err(format!(
-            "this is text, and a value of type {of} is wanted; for CEL write \"${{…}}\""
+            "expected a value of type {of}, found a string; for CEL, write \"${{…}}\""
         )),
     };
     match literal {
@@ -168,11 +170,11 @@ fn joined(
             Some(Expr::new(kind, of.clone()))
         }
         ExpectedType::Exactly(of) if *of != Type::String => {
-            let message = format!("this is text, and a value of type {of} is wanted");
+            let message = format!("expected a value of type {of}, found a string");
             let problem = Problem::new(0..text.len(), message);
             checker
                 .found
-                .push(problem.hint("let `${…}` be all there is"));
+                .push(problem.hint("remove the text around `${…}`"));
             None
         }
         _ => Some(joined),

@@ -1,4 +1,4 @@
-//! Actions, with each value at its place of the specification.
+//! Generates code for actions, tagging each value with its path in the specification.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};

@@ -1,4 +1,4 @@
-//! Functions and operators, by the types of their operands.
+//! Generates code for functions and operators, selected by operand type.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};

@@ -1,5 +1,4 @@
-//! A piece of Rust with what has to be known to put it into another: how tightly it
-//! holds together, and whether it may have no value.
+//! A fragment of generated Rust, with its precedence and whether it can fault.
 
 use proc_macro2::TokenStream;
 use quote::quote;

@@ -1,4 +1,4 @@
-//! Comprehensions: `list.filter(x, …)` and its like.
+//! Generates code for comprehensions such as `list.filter(x, …)`.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::quote;

@@ -1,4 +1,4 @@
-//! Expressions as Rust, node by node.
+//! Generates code for expressions.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Literals. Each is one token, whatever is in it.
+//! Generates literals. Each is a single token, whatever it contains.
 
 use proc_macro2::{Literal as Token, TokenStream};
 use quote::{format_ident, quote};

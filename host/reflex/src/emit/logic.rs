@@ -1,4 +1,4 @@
-//! `&&` and `||`, whose operands may have no value.
+//! Generates code for `&&` and `||`, whose operands can fault.
 
 use quote::quote;
 

@@ -1,4 +1,4 @@
-//! Names, types and comments of the Rust that is written.
+//! Identifiers, types and comments in generated code.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::quote;

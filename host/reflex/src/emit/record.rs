@@ -1,4 +1,4 @@
-//! Members of the mesh's records.
+//! Generates field accesses on the built-in records.
 
 use proc_macro2::Ident;
 use quote::{format_ident, quote};

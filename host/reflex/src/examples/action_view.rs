@@ -1,6 +1,5 @@
-//! Actions as examples see them: a name, and fields by the names that the
-//! specification gives them. What was done and what is wanted are both put so, and
-//! compared.
+//! A common form for comparing actual and expected actions: the action's name, and its fields
+//! under their names in the specification.
 
 use std::fmt;
 

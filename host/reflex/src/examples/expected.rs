@@ -1,4 +1,4 @@
-//! What must come of an example, and what is missing of it.
+//! Compares a rule's reaction with an example's `expect`.
 
 use kgents_engine::reflexes::{Level, Reaction};
 
@@ -26,10 +26,10 @@ impl Example {
         if self.wanted.is_empty() {
             return reaction
                 .fired
-                .then(|| format!("nothing should happen, but there was {}", listed(&done)));
+                .then(|| format!("expected nothing, got {}", listed(&done)));
         }
         if !reaction.fired {
-            return Some("it does not act: its condition does not hold".to_owned());
+            return Some("the rule did not fire: its condition is false".to_owned());
         }
         let mut left: Vec<&Seen> = done.iter().collect();
         for wanted in &self.wanted {
@@ -50,11 +50,9 @@ impl Example {
         let listed = listed(done);
         if came < expected && done.iter().any(|done| wanted.is(done)) {
             let action = wanted.action;
-            return format!(
-                "{expected} `{action}` are expected, and {came} came; there was {listed}"
-            );
+            return format!("expected {expected} `{action}` actions, got {came}: {listed}");
         }
-        format!("there is no {wanted}; there was {listed}")
+        format!("expected {wanted}; got {listed}")
     }
 }
 
@@ -86,7 +84,8 @@ impl Reader<'_> {
         let mut wanted = Vec::new();
         for (part, expected) in parts.into_iter().zip(actions) {
             if part.entries().len() != 1 {
-                let message = "this must be one action, with a `-` of its own";
+                let message =
+                    "expected one action per list item; start each action with its own `-`";
                 self.say(Mistake::at(part.node, part.path, message));
                 continue;
             }

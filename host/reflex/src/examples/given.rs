@@ -1,4 +1,4 @@
-//! What is so when a rule is woken; what an example does not say is as usual.
+//! Builds a stimulus and memory from an example's `given`, with defaults for omitted fields.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ impl Reader<'_> {
         if groups && group.is_none() {
             wrong(
                 "group",
-                "this rule runs once for each group: say which `group`".into(),
+                "`group` is required, because this rule runs once per group".into(),
             );
         }
         let (sense, request, health) = match scope.trigger {
@@ -67,13 +67,13 @@ impl Reader<'_> {
             ("health", given.health.is_some(), health),
         ] {
             if there && !fits {
-                wrong(name, format!("`{name}` is not what wakes this rule"));
+                wrong(name, format!("`{name}` does not match this rule's trigger"));
             }
         }
         if health && given.health.is_none() {
             wrong(
                 "health",
-                "say what changed, for example `health: { status: failed }`".into(),
+                "give the health change, for example `health: { status: failed }`".into(),
             );
         }
         let cause = match scope.trigger {
@@ -96,7 +96,7 @@ impl Reader<'_> {
                     if other {
                         wrong(
                             "sensed",
-                            format!("not all of these belong to the group `{group}`"),
+                            format!("not all of these pheromones belong to group `{group}`"),
                         );
                     }
                 }
@@ -111,7 +111,7 @@ impl Reader<'_> {
                     if filter.is_some() && filter != value {
                         wrong(
                             "request",
-                            "this request does not wake the rule: see its trigger".into(),
+                            "this request does not match the rule's trigger".into(),
                         );
                     }
                 }
@@ -125,7 +125,7 @@ impl Reader<'_> {
                 if agent.as_ref().is_some_and(|agent| *agent != whose) {
                     wrong(
                         "health",
-                        "this change does not wake the rule: see its trigger".into(),
+                        "this health change does not match the rule's trigger".into(),
                     );
                 }
                 Cause::Health(Change {
@@ -170,7 +170,7 @@ impl Reader<'_> {
             let part = part.get(name).unwrap_or_else(|| part.clone());
             let cell = scope.memory.iter().find(|cell| cell.name == *name);
             let read = match cell {
-                None if scope.memory.is_empty() => Err("this rule remembers nothing".to_owned()),
+                None if scope.memory.is_empty() => Err("this rule declares no `memory`".to_owned()),
                 None => Err(unknown(
                     name,
                     scope.memory.iter().map(|cell| cell.name.as_str()),
@@ -254,7 +254,7 @@ fn value(fact: &Fact, of: Scalar) -> Result<Value, String> {
         (Fact::Text(text), Scalar::Duration) => Value::Span(time::nanos(text)?),
         _ => {
             return Err(format!(
-                "this memory holds a value of type {}",
+                "expected a value of type {}, as declared under `memory`",
                 crate::cel::scope::scalar(of)
             ));
         }

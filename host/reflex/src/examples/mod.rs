@@ -1,8 +1,8 @@
-//! Examples of a rule, which are its tests: a [`Stimulus`] and a memory to give the
-//! compiled rule, and a judge of what it made of them, [`Example::unmet`].
+//! A rule's examples, which are its tests. Each has a [`Stimulus`] and a memory as input, and
+//! [`Example::unmet`] checks the reaction.
 //!
-//! Reading order: [`given`] (what is so when the rule is woken), [`expected`] (what
-//! must come of it), [`seen`] (actions as both sides compare them), [`prove`] (runs them).
+//! In reading order: `given` (input), `expected` (assertions), `action_view` (the form in which
+//! actions are compared), `run`.
 
 mod action_view;
 mod expected;

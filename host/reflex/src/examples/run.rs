@@ -1,4 +1,4 @@
-//! Lets a compiled rule meet its examples.
+//! Runs a compiled rule against its examples.
 
 use kgents_engine::reflexes::Reflex;
 
@@ -20,7 +20,7 @@ pub fn prove(reflex: &Reflex, examples: &[Example]) -> Vec<Unmet> {
     let unmet = examples.iter().filter_map(|example| {
         let reason = match reflex.react(&example.stimulus, &example.memory) {
             Ok(Ok(reaction)) => example.unmet(&reaction)?,
-            Ok(Err(fault)) => format!("`{}` has no value: {}", fault.place, fault.reason),
+            Ok(Err(fault)) => format!("`{}` failed to evaluate: {}", fault.place, fault.reason),
             Err(error) => error.to_string(),
         };
         Some(Unmet {

@@ -1,4 +1,4 @@
-//! Expressions: what a rule asks and computes, with the type of every part.
+//! Typed expressions.
 
 /// The type of a value. Source: the CEL specification's types, without `dyn`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,6 +1,5 @@
-//! A rule once it is checked: every expression has a type, every name is resolved and
-//! every literal read. What the checker makes and the emitter writes down; neither
-//! knows the other's insides.
+//! The typed intermediate representation of a rule, with names resolved and literals parsed. It
+//! is the only interface between the checker and the emitter.
 
 mod expression;
 

@@ -1,4 +1,4 @@
-//! What a rule does: the actions of `then`, each value with the type it must have.
+//! Reads and type-checks the actions under `then`.
 
 use kgents_document::{Node, Value};
 use kgents_engine::reflexes::Trigger;
@@ -34,7 +34,8 @@ impl Reader<'_> {
             let named = part.entries();
             let [(key, of)] = named.as_slice() else {
                 if self.sound(&part) {
-                    let message = "this must be one action, with a `-` of its own";
+                    let message =
+                        "expected one action per list item; start each action with its own `-`";
                     self.say(Mistake::at(part.node, part.path, message));
                 }
                 continue;
@@ -44,17 +45,26 @@ impl Reader<'_> {
                 self.say(Mistake::at(part.node, &*part.path, message).hint(hint));
             };
             if alone && matches!(name, "emit" | "call") {
-                let message = format!("`{name}` reaches others, and this rule says it does not");
-                wrong(message, "say `io_pattern: mesh-only` under `spec`");
+                let message = format!(
+                    "`{name}` affects other agents, which this rule's `io_pattern` does not allow"
+                );
+                wrong(message, "set `io_pattern: mesh-only` under `spec`");
             }
             if matches!(name, "route" | "allow" | "deny") {
                 if !matches!(scope.trigger, Trigger::Request { .. }) {
-                    let message = format!("there is no request here to `{name}`");
-                    wrong(message, "let a `request` wake the rule, or use `limit`");
+                    let message = format!(
+                        "`{name}` requires a request, and this rule is not triggered by one"
+                    );
+                    wrong(message, "use a `request` trigger, or use `limit`");
                 }
                 if let Some(first) = verdict {
-                    let message = format!("after `{first}` nothing is left to `{name}`");
-                    wrong(message, "one rule gives one verdict on a request");
+                    let message = format!(
+                        "`{first}` already decides the request, so `{name}` cannot follow it"
+                    );
+                    wrong(
+                        message,
+                        "use only one of `route`, `allow` and `deny` in a rule",
+                    );
                 }
                 verdict = verdict.or(Some(name));
             }
@@ -184,7 +194,7 @@ impl Values<'_, '_> {
         if let Kind::Literal(Literal::Duration(seconds, nanos)) = value.kind
             && !((0, 1)..=(hours_max * 3_600, 0)).contains(&(seconds, nanos))
         {
-            let message = format!("must be above 0 and at most {hours_max}h");
+            let message = format!("must be greater than 0 and at most {hours_max}h");
             self.reader
                 .say(Mistake::at(part.node, &*part.path, message));
             self.whole = false;
@@ -233,7 +243,7 @@ impl Values<'_, '_> {
             let Some((place, of)) = self.scope.remembered(&key.name) else {
                 let known = self.scope.memory.iter().map(|cell| cell.name.as_str());
                 let message = if self.scope.memory.is_empty() {
-                    format!("`{}` is not among what the rule remembers", key.name)
+                    format!("`{}` is not declared in this rule's memory", key.name)
                 } else {
                     unknown(&key.name, known)
                 };
@@ -260,7 +270,7 @@ impl Values<'_, '_> {
             // The one that is wanted may be there, misspelt.
             (None, None) if !self.reader.sound(self.of) => None,
             _ => {
-                let message = "a limit has either `factor` or `rate`";
+                let message = "a limit needs exactly one of `factor` and `rate`";
                 let mistake = Mistake::at(self.of.node, &*self.of.path, message);
                 self.reader.say(mistake);
                 None
@@ -310,7 +320,9 @@ fn status(text: &str) -> Result<(), String> {
         return Ok(());
     }
     let known = STATUSES.join("`, `");
-    Err(format!("`{text}` is not known; known are `{known}`"))
+    Err(format!(
+        "unknown status `{text}`; expected one of `{known}`"
+    ))
 }
 
 impl Reader<'_> {
@@ -333,7 +345,7 @@ impl Reader<'_> {
                 ExpectedType::Exactly(of) => format!("a value of type {of}"),
                 ExpectedType::Text | ExpectedType::Scalar => "text".to_owned(),
             };
-            let message = format!("this is {}, and {wanted} is wanted", part.node.kind());
+            let message = format!("expected {wanted}, found {}", part.node.kind());
             self.say(Mistake::at(part.node, &*part.path, message));
         }
         literal.map(of_literal)

@@ -1,8 +1,7 @@
-//! From a document to a rule: each part of it is read as far as it goes, so that one
-//! mistake does not hide the next.
+//! Reads a rule from a YAML document, continuing after errors so that one does not hide the
+//! next.
 //!
-//! Reading order: [`refused`] (what no reflex can do), [`trigger`] (what wakes it),
-//! [`actions`] (what it does).
+//! In reading order: [`unsupported`], [`trigger`], [`actions`].
 
 pub mod actions;
 pub mod part;
@@ -69,7 +68,7 @@ impl<'a> Reader<'a> {
             // What the schema might miss still ends as a mistake.
             Err(_) => {
                 let name = part.path.rsplit('.').next().unwrap_or_default();
-                let message = format!("this is nothing that `{name}` can be");
+                let message = format!("invalid value for `{name}`");
                 self.say(Mistake::at(part.node, &*part.path, message));
                 None
             }

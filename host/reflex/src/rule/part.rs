@@ -1,4 +1,4 @@
-//! A part of the document and where it is.
+//! A document node with its path.
 
 use kgents_document::{Key, Node, Value};
 

@@ -1,4 +1,4 @@
-//! What wakes a rule, and what it remembers.
+//! Reads a rule's trigger and memory declarations.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Reader<'_> {
         let named = part.entries();
         let [(key, _)] = named.as_slice() else {
             let message =
-                "a rule is woken by one thing: `sense`, `request`, `schedule` or `health`";
+                "a rule needs exactly one trigger: `sense`, `request`, `schedule` or `health`";
             self.say(Mistake::at(part.node, &*part.path, message));
             return None;
         };
@@ -91,7 +91,7 @@ impl Reader<'_> {
                     cron: Some(cron),
                 } => Schedule::Cron(cron),
                 _ => {
-                    let message = "a schedule has either `every` or `cron`";
+                    let message = "a schedule needs exactly one of `every` and `cron`";
                     self.say(Mistake::at(of.node, of.path, message));
                     return None;
                 }
@@ -128,7 +128,7 @@ impl Reader<'_> {
         };
         let entries = part.entries();
         if entries.len() > MEMORY_MAX {
-            let message = format!("a reflex remembers at most {MEMORY_MAX} things");
+            let message = format!("too many `memory` entries (limit {MEMORY_MAX})");
             self.say(Mistake::at(part.node, &*part.path, message).too_complex());
         }
         for (key, entry) in entries {

@@ -1,5 +1,5 @@
-//! What a reflex is asked for and cannot do, told by name with why and what to do
-//! instead.
+//! Diagnostics for features that reflexes do not support, each with a reason and an
+//! alternative.
 
 use kgents_document::{Node, Value, distance};
 
@@ -69,7 +69,7 @@ pub fn needs(spec: &Part<'_>) -> Vec<Mistake> {
     {
         say(
             part,
-            "a reflex cannot use Python: it becomes WebAssembly that imports nothing",
+            "a reflex cannot use Python: it compiles to WebAssembly with no imports",
         );
     }
     found
@@ -82,14 +82,15 @@ pub fn said(mistake: kgents_document::Mistake) -> Mistake {
     let written = mistake.message.split('`').nth(1).unwrap_or_default();
     if mistake.path.starts_with("spec.then[") && written == "propose" {
         return Mistake {
-            message: "`propose` is not there yet: this mesh has no proposals".to_owned(),
-            hint: Some("`emit` an INTENT that says what you would change".to_owned()),
+            message: "`propose` is not supported: this mesh has no proposals".to_owned(),
+            hint: Some("`emit` an INTENT that describes the change instead".to_owned()),
             ..mistake
         };
     }
     let slip = REACHES.iter().any(|known| distance(known, written) <= 2);
     if mistake.path == "spec.io_pattern" && !written.is_empty() && !slip {
-        let message = format!("a reflex cannot reach `{written}`: it has no sockets and no files");
+        let message =
+            format!("a reflex cannot access `{written}`: it has no network or file access");
         return Mistake { message, ..mistake }.too_complex().hint(AN_AGENT);
     }
     mistake

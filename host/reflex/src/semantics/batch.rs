@@ -1,5 +1,5 @@
-//! Many expressions as one component. Each is a rule of its own, written as the product
-//! writes it, that remembers its value; the nanoseconds of `now` choose among them.
+//! Compiles many expressions into one component. Each becomes a normally generated rule that
+//! stores its value in memory; the nanoseconds of `now` select which one runs.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
-//! Compiled expressions mean what CEL says: by the specification's own vectors, and by
-//! another implementation on made-up conditions. Hundreds of them become one component by
-//! one call of rustc, and run in the real engine.
+//! Tests that compiled expressions follow CEL semantics, with the specification's conformance
+//! vectors and by differential testing. Hundreds of expressions are built into one component by
+//! one rustc call and run in the real engine.
 
 mod batch;
 mod peer;

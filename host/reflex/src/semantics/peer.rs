@@ -1,6 +1,6 @@
-//! Compiled conditions against another implementation of CEL (`@bufbuild/cel`, from npm
-//! like the vectors): made-up conditions, each with many made-up memories. The `cel`
-//! crate would cost 40 s of processor time to build.
+//! Differential tests against another CEL implementation (`@bufbuild/cel`, from npm like the
+//! vectors), on generated conditions and memories. The `cel` crate would take 40 s of CPU time
+//! to build.
 
 use std::fs;
 

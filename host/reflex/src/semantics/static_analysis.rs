@@ -1,6 +1,5 @@
-//! What is read off a condition against the condition itself: with less in the air than
-//! [`crate::sight`] says it needs, and while it pauses, the compiled rule has to say false,
-//! whatever else.
+//! Soundness tests for [`crate::static_analysis`]: the compiled condition must be false
+//! whenever the derived pheromone minimum is not met or the derived pause holds.
 
 use std::time::Duration;
 

@@ -1,48 +1,48 @@
-//! What a rule can do.
+//! The actions of a rule.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One thing to do; one of these.
+/// An action. Set exactly one field.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Action {
-    /// Emits a pheromone: a signal to others, which fades.
+    /// Emits a pheromone: a signal to other agents that decays over time.
     #[serde(default)]
     pub emit: Option<Emit>,
-    /// Sends an agent a message; nobody waits for its answer.
+    /// Sends a message to an agent without waiting for the response.
     #[serde(default)]
     pub call: Option<Call>,
-    /// Leads the request to an agent, ahead of routing by meaning.
+    /// Routes the request to an agent, ahead of semantic routing.
     #[serde(default)]
     pub route: Option<Route>,
-    /// Lets the request pass without asking further reflexes. Policies still decide.
+    /// Allows the request and skips the remaining reflexes. Policies still apply.
     #[serde(default)]
     pub allow: Option<Allow>,
-    /// Refuses the request.
+    /// Denies the request.
     #[serde(default)]
     pub deny: Option<Deny>,
-    /// Holds requests back for a while: to an agent, of a caller, or of one to the other.
+    /// Temporarily rate-limits requests to an agent, from a caller, or both.
     #[serde(default)]
     pub limit: Option<Limit>,
-    /// Sets an agent's health for a while, whatever its probes say.
+    /// Temporarily sets an agent's health, overriding its probes.
     #[serde(default)]
     pub mark: Option<Mark>,
-    /// Remembers values under names of `memory`.
+    /// Stores values under names declared in `memory`.
     #[serde(default)]
     #[schemars(extend("examples" = [{"last": "${now}"}]))]
     pub remember: Option<BTreeMap<String, Value>>,
-    /// Writes a line into the log.
+    /// Writes a log line.
     #[serde(default)]
     pub log: Option<Log>,
-    /// Adds to a counter, which the metrics show.
+    /// Increments a counter that is exported as a metric.
     #[serde(default)]
     pub count: Option<Count>,
 }
 
-/// A value: as written, or text in which `${…}` is CEL.
+/// A literal value, or a string in which `${…}` is CEL.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[expect(missing_docs, reason = "they are what YAML has")]
@@ -53,7 +53,7 @@ pub enum Value {
     Text(String),
 }
 
-/// A share: 0 to 1, or `"${…}"` of type double.
+/// A fraction from 0 to 1, or `"${…}"` of type double.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[expect(missing_docs, reason = "they are what YAML has")]
@@ -62,7 +62,7 @@ pub enum Share {
     Text(String),
 }
 
-/// A whole number, or `"${…}"` of type uint.
+/// A non-negative integer, or `"${…}"` of type uint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[expect(missing_docs, reason = "they are what YAML has")]
@@ -75,22 +75,22 @@ pub enum Whole {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Emit {
-    /// Its type, for example `SCARCITY`.
+    /// The pheromone type, for example `SCARCITY`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The agent it is meant for; without one it is for everybody.
+    /// The target agent. Default: broadcast.
     #[serde(default)]
     pub target: Option<String>,
-    /// 0 to 1; without it 1.
+    /// The initial intensity, 0 to 1. Default: 1.
     #[serde(default)]
     pub intensity: Option<Share>,
-    /// Until it is half as strong, for example `10m`, which it is without one.
+    /// The time in which the intensity halves. Default: `10m`.
     #[serde(default)]
     pub half_life: Option<String>,
-    /// When it is gone however strong it was, for example `1h`.
+    /// The time after which it expires at any intensity, for example `1h`.
     #[serde(default)]
     pub ttl: Option<String>,
-    /// Facts that travel with it, by name.
+    /// Named values attached to the pheromone.
     #[serde(default)]
     pub payload: BTreeMap<String, Value>,
 }
@@ -101,11 +101,11 @@ pub struct Emit {
 pub struct Call {
     /// The agent's name.
     pub agent: String,
-    /// What it is told.
+    /// The message text.
     pub text: String,
 }
 
-/// Where a request is led.
+/// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Route {
@@ -113,12 +113,12 @@ pub struct Route {
     pub agent: String,
 }
 
-/// Nothing is to be said: `allow: {}`.
+/// Takes no fields: `allow: {}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Allow {}
 
-/// Why a request is refused.
+/// The reason for denying a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Deny {
@@ -126,77 +126,77 @@ pub struct Deny {
     pub reason: String,
 }
 
-/// What is held back, how much, and how long.
+/// A temporary rate limit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Limit {
-    /// Requests to this agent; without it to any.
+    /// Limits requests to this agent. Default: any agent.
     #[serde(default)]
     pub agent: Option<String>,
-    /// Requests of this caller; without it of all together.
+    /// Limits requests from this caller. Default: all callers combined.
     #[serde(default)]
     pub caller: Option<String>,
-    /// Lets through this share of what went through lately. Either this or `rate`.
+    /// Allows this fraction of the recent request rate. Set either this or `rate`.
     #[serde(default)]
     pub factor: Option<Share>,
-    /// Lets through so many in a time, for example `20/s`. Either this or `factor`.
+    /// Allows a fixed rate, for example `20/s`. Set either this or `factor`.
     #[serde(default)]
     pub rate: Option<Rate>,
-    /// How long it is in force, for example `60s`.
+    /// How long the limit lasts, for example `60s`.
     #[serde(rename = "for")]
     pub lasts: String,
 }
 
-/// So many requests in a time.
+/// A number of requests per period.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Rate {
     /// For example `20/s`, `100/m` or `5/10s`.
     Short(#[schemars(extend("format" = "kgents-rate", "examples" = ["20/s"]))] String),
-    /// The same in parts.
+    /// The rate as separate fields.
     Parts(RateParts),
 }
 
-/// So many requests in a time, in parts.
+/// A rate as separate fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RateParts {
-    /// So many …
+    /// The number of requests per period.
     pub requests: Whole,
-    /// … in this time, for example `1s`.
+    /// The period, for example `1s`.
     pub per: String,
-    /// At most so many at once; without it as many as `requests`.
+    /// The maximum burst. Default: `requests`.
     #[serde(default)]
     pub burst: Option<Whole>,
 }
 
-/// An agent's health, for a while.
+/// A temporary override of an agent's health.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Mark {
     /// The agent's name.
     pub agent: String,
-    /// `healthy`, `degraded` or `failed`; `unknown` leaves it to the probes again.
+    /// `healthy`, `degraded` or `failed`; `unknown` returns control to the probes.
     pub status: String,
-    /// How long, for example `5m`.
+    /// How long the override lasts, for example `5m`.
     #[serde(rename = "for")]
     pub lasts: String,
-    /// One sentence for a person.
+    /// A one-sentence, human-readable reason.
     pub reason: String,
 }
 
-/// A line for the log.
+/// A log line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Log {
-    /// What it says.
+    /// The log message.
     pub text: String,
-    /// How loud; without it `info`.
+    /// The log level. Default: `info`.
     #[serde(default)]
     pub level: Level,
 }
 
-/// How loud a line of the log is.
+/// A log level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the names say it")]
@@ -208,14 +208,14 @@ pub enum Level {
     Error,
 }
 
-/// A counter and what is added.
+/// A counter increment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Count {
-    /// The counter's name: a-z, 0-9 and `_`; never computed.
+    /// The counter's name: a-z, 0-9 and `_`. Must be a literal.
     #[schemars(extend("format" = "kgents-word", "examples" = ["warnings_seen"]))]
     pub name: String,
-    /// How much; without it 1.
+    /// The increment. Default: 1.
     #[serde(default)]
     pub by: Option<Whole>,
 }

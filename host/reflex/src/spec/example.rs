@@ -1,4 +1,4 @@
-//! Examples of a rule, which are its tests: what is given, and what must come of it.
+//! A rule's examples, which are its tests: input and expected actions.
 
 use std::collections::BTreeMap;
 
@@ -7,104 +7,104 @@ use serde::{Deserialize, Serialize};
 
 use super::{Allow, Level};
 
-/// A situation, and what the rule does in it.
+/// A test case: an input and the expected actions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Example {
-    /// What it shows, in a few words.
+    /// A short name for the test case.
     #[schemars(length(min = 1, max = 200))]
     pub name: String,
-    /// What is so when the rule is woken; what is not given is as usual.
+    /// The input when the rule is triggered. Omitted fields take their defaults.
     #[serde(default)]
     pub given: Given,
     /// The actions that must occur, with the fields that matter; or `nothing`.
     pub expect: Expect,
 }
 
-/// What is so when a rule is woken.
+/// The input when a rule is triggered.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Given {
-    /// The time; without it 2026-01-01T00:00:00Z, a Thursday.
+    /// The current time. Default: 2026-01-01T00:00:00Z, a Thursday.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-moment"))]
     pub now: Option<String>,
-    /// For rules that `group_by`: whose turn it is.
+    /// For rules with `group_by`: the current group.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name"))]
     pub group: Option<String>,
-    /// What the rule remembers; without it nothing.
+    /// The rule's memory. Default: empty.
     #[serde(default)]
     pub memory: BTreeMap<String, Fact>,
-    /// For rules that `sense`: what is in the air.
+    /// For rules with a `sense` trigger: the active pheromones.
     #[serde(default)]
     pub sensed: Option<Vec<Sensed>>,
-    /// For rules that a `request` wakes.
+    /// For rules with a `request` trigger: the request.
     #[serde(default)]
     pub request: Option<GivenRequest>,
-    /// For rules that an agent's `health` wakes.
+    /// For rules with a `health` trigger: the health change.
     #[serde(default)]
     pub health: Option<GivenHealth>,
 }
 
-/// A value as it is; nothing is computed in examples.
+/// A literal value. Examples do not evaluate CEL.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[expect(missing_docs, reason = "they are what YAML has")]
 pub enum Fact {
     Truth(bool),
     Whole(i64),
-    /// Above what an `i64` holds; the schema has it among the numbers.
+    /// Above `i64::MAX`; the schema covers it as a number.
     #[schemars(skip)]
     Natural(u64),
     Real(f64),
     Text(String),
 }
 
-/// A pheromone in the air.
+/// An active pheromone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Sensed {
-    /// How strong it is now; without it 1.
+    /// The current intensity. Default: 1.
     #[serde(default)]
     #[schemars(range(min = 0, max = 1))]
     pub intensity: Option<f64>,
-    /// Who emitted it; without it the group, or `somebody`.
+    /// The emitter. Default: the group, or `somebody`.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name"))]
     pub source: Option<String>,
-    /// Whom it is meant for; without it the group, or everybody.
+    /// The target agent. Default: the group, or broadcast.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name"))]
     pub target: Option<String>,
-    /// When it was emitted; without it now.
+    /// The time it was emitted. Default: `now`.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-moment"))]
     pub emitted_at: Option<String>,
 }
 
-/// A request on its way.
+/// An incoming request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GivenRequest {
-    /// What is wanted; without it `SendMessage`.
+    /// The request method. Default: `SendMessage`.
     #[serde(default)]
     pub method: Option<String>,
-    /// Who asks; without it whom the trigger names, or `somebody`.
+    /// The caller. Default: the trigger's `from`, or `somebody`.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name"))]
     pub caller: Option<String>,
-    /// The agent that was named; without it whom the trigger names, or nobody.
+    /// The agent that the request names. Default: the trigger's `to`, or none.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name"))]
     pub target: Option<String>,
-    /// The skill that was named; without it none.
+    /// The skill that the request names. Default: none.
     #[serde(default)]
     pub skill: Option<String>,
-    /// The caller's words; without it none.
+    /// The message text. Default: empty.
     #[serde(default)]
     pub text: String,
-    /// Headers by their names in lower case; without it none.
+    /// Request headers, with lower-case names. Default: none.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
 }
@@ -113,21 +113,21 @@ pub struct GivenRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GivenHealth {
-    /// Whose; without it whom the trigger names, or `somebody`.
+    /// The agent. Default: the trigger's `agent`, or `somebody`.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name"))]
     pub agent: Option<String>,
-    /// What it was; without it `healthy`.
+    /// The previous status. Default: `healthy`.
     #[serde(default = "Status::healthy")]
     pub was: Status,
-    /// What it is now.
+    /// The new status.
     pub status: Status,
-    /// Why, in one sentence.
+    /// A one-sentence reason.
     #[serde(default)]
     pub reason: String,
 }
 
-/// What an agent's health can be.
+/// An agent's health status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the names say it")]
@@ -144,25 +144,25 @@ impl Status {
     }
 }
 
-/// What a rule does in an example.
+/// The expected result of an example.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Expect {
     /// `nothing`
     Nothing(Nothing),
-    /// At least these.
+    /// The rule performs at least these actions.
     Actions(#[schemars(length(min = 1))] Vec<Expected>),
 }
 
-/// The word for a rule that does not act.
+/// The keyword for a rule that does not fire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Nothing {
-    /// Its condition does not hold.
+    /// The rule's condition is false.
     Nothing,
 }
 
-/// An action that must occur; fields that are not named are free. One of these.
+/// An expected action. Set exactly one; omitted fields match any value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are the actions, by their names")]
@@ -189,7 +189,7 @@ pub struct Expected {
     pub count: Option<ExpectedCount>,
 }
 
-/// What matters of a pheromone that must be emitted.
+/// The fields to check on an `emit` action.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]
@@ -207,12 +207,12 @@ pub struct ExpectedEmit {
     #[serde(default)]
     #[schemars(extend("format" = "kgents-span"))]
     pub ttl: Option<String>,
-    /// At least these facts.
+    /// The payload contains at least these values.
     #[serde(default)]
     pub payload: BTreeMap<String, Fact>,
 }
 
-/// What matters of a message that must be sent.
+/// The fields to check on a `call` action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]
@@ -223,7 +223,7 @@ pub struct ExpectedCall {
     pub text: Option<String>,
 }
 
-/// Where a request must be led.
+/// The fields to check on a `route` action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]
@@ -232,7 +232,7 @@ pub struct ExpectedRoute {
     pub agent: Option<String>,
 }
 
-/// Why a request must be refused.
+/// The fields to check on a `deny` action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]
@@ -241,7 +241,7 @@ pub struct ExpectedDeny {
     pub reason: Option<String>,
 }
 
-/// What matters of how requests must be held back.
+/// The fields to check on a `limit` action.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]
@@ -259,17 +259,17 @@ pub struct ExpectedLimit {
     pub lasts: Option<String>,
 }
 
-/// So many requests in a time.
+/// A number of requests per period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum ExpectedRate {
     /// For example `20/s`, `100/m` or `5/10s`.
     Short(#[schemars(extend("format" = "kgents-rate", "examples" = ["20/s"]))] String),
-    /// What matters of it, in parts.
+    /// The rate as separate fields.
     Parts(ExpectedRateParts),
 }
 
-/// What matters of so many requests in a time.
+/// The fields to check on a rate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]
@@ -283,7 +283,7 @@ pub struct ExpectedRateParts {
     pub burst: Option<u64>,
 }
 
-/// What matters of how an agent's health must be set.
+/// The fields to check on a `mark` action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]
@@ -299,7 +299,7 @@ pub struct ExpectedMark {
     pub reason: Option<String>,
 }
 
-/// What matters of a line that must be written.
+/// The fields to check on a `log` action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]
@@ -310,7 +310,7 @@ pub struct ExpectedLog {
     pub level: Option<Level>,
 }
 
-/// What matters of a counter that must grow.
+/// The fields to check on a `count` action.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[expect(missing_docs, reason = "they are those of the action")]

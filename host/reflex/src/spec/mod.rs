@@ -1,5 +1,5 @@
-//! The ReflexSpec as people write it. The doc comments are what editors show, by way
-//! of the schema; what is wrong with a document is told by the same schema.
+//! The ReflexSpec document. The doc comments become the descriptions in the JSON schema, which
+//! editors display and the compiler validates documents against.
 
 mod action;
 mod example;
@@ -13,7 +13,7 @@ use kgents_engine::reflexes::{GroupBy, Scalar};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A small rule that the mesh follows by itself. `kgents reflex test` runs its examples.
+/// A small rule that the mesh runs automatically. `kgents reflex test` runs its examples.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(title = "Reflex")]
@@ -22,16 +22,16 @@ pub struct Reflex {
     pub api_version: ReflexVersion,
     /// `Reflex`
     pub kind: ReflexKind,
-    /// What the rule is called.
+    /// The rule's name and Kubernetes metadata.
     pub metadata: Metadata,
-    /// What it does.
+    /// The rule's definition.
     pub spec: Spec,
 }
 
 /// The version of the Reflex resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ReflexVersion {
-    /// The only one.
+    /// The only supported value.
     #[serde(rename = "reflex.kgents.io/v1")]
     V1,
 }
@@ -39,11 +39,11 @@ pub enum ReflexVersion {
 /// The kind of the Reflex resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ReflexKind {
-    /// The only one.
+    /// The only supported value.
     Reflex,
 }
 
-/// What a rule is called.
+/// A rule's name and Kubernetes metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Metadata {
@@ -61,93 +61,93 @@ pub struct Metadata {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// What wakes a rule, when it acts, and what it does then.
+/// A rule's trigger, condition and actions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Spec {
-    /// One sentence for whoever meets this rule in a log.
+    /// A one-sentence description, shown in logs.
     #[serde(default)]
     #[schemars(length(max = 300))]
     pub description: String,
-    /// A reflex cannot ask a language model: only `false` is possible.
+    /// Must be `false`: a reflex cannot use a language model.
     #[serde(default)]
     pub requires_llm: bool,
-    /// A reflex cannot use Python: only an empty list is possible.
+    /// Must be empty: a reflex cannot use Python.
     #[serde(default)]
     pub requires_python_libs: Vec<String>,
-    /// How far it reaches. `emit` and `call` need `mesh-only`.
+    /// The I/O that the rule may do. `emit` and `call` require `mesh-only`.
     #[serde(default)]
     pub io_pattern: IoPattern,
-    /// What wakes it: one of `sense`, `request`, `schedule`, `health`.
+    /// The event that runs the rule: one of `sense`, `request`, `schedule`, `health`.
     pub trigger: Trigger,
-    /// What it remembers from one run to the next, as `memory.NAME`; nothing is there
-    /// at first, so ask with `has(memory.NAME)`.
+    /// Values kept between runs, read as `memory.NAME`. Each is unset at first, so check
+    /// with `has(memory.NAME)`.
     #[serde(default)]
     #[schemars(extend("examples" = [{"last": {"type": "timestamp"}}]))]
     pub memory: BTreeMap<String, Memory>,
-    /// The condition, in CEL; without one it always holds. `false` turns the rule off.
+    /// The condition, in CEL. Default: `true`. `false` disables the rule.
     #[serde(default)]
     #[schemars(extend("examples" = ["sensed.filter(p, p.intensity > 0.5).size() >= 3"]))]
     pub when: Condition,
-    /// What is done, in this order, all of it or nothing. In values `${…}` is CEL.
+    /// The actions, in order; all or none are performed. In values, `${…}` is CEL.
     #[schemars(length(min = 1))]
     pub then: Vec<Action>,
-    /// Examples are its tests: a version that fails one is never put into use.
+    /// The rule's tests. A version that fails one is never deployed.
     #[serde(default)]
     pub examples: Vec<Example>,
 }
 
-/// How far a rule reaches.
+/// The I/O that a rule may do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum IoPattern {
-    /// It decides about what passes through this node, and nothing else.
+    /// The rule only affects traffic through this node.
     #[default]
     None,
-    /// It may also emit pheromones and call agents.
+    /// The rule may also emit pheromones and call agents.
     MeshOnly,
-    /// As `mesh-only`, for a mesh whose agents live in Kubernetes.
+    /// The same as `mesh-only`, for a mesh whose agents run in Kubernetes.
     K8sApi,
 }
 
-/// What wakes a rule; one of these.
+/// The event that runs a rule. Set exactly one field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Trigger {
-    /// Looks at pheromones again and again; they are in `sensed`, strongest first.
+    /// Polls pheromones, which are available as `sensed`, strongest first.
     #[serde(default)]
     pub sense: Option<Sense>,
-    /// Sees each request before it is routed, as `request`.
+    /// Runs before each request is routed; the request is available as `request`.
     #[serde(default)]
     pub request: Option<Request>,
-    /// At its time.
+    /// Runs on a schedule.
     #[serde(default)]
     pub schedule: Option<Schedule>,
-    /// When an agent's health changes; the change is in `health`.
+    /// Runs when an agent's health changes; the change is available as `health`.
     #[serde(default)]
     pub health: Option<Health>,
 }
 
-/// Which pheromones are looked at, and how often.
+/// The pheromones to poll, and how often.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Sense {
-    /// Their type.
+    /// The pheromone type.
     #[serde(rename = "type")]
     #[schemars(extend("format" = "kgents-pheromone", "enum" = KINDS))]
     pub kind: String,
-    /// Between two looks; 10ms to 1h.
+    /// The polling interval, 10ms to 1h.
     #[serde(default = "hundred_ms")]
     #[schemars(extend("format" = "kgents-span", "examples" = ["100ms", "5s"]))]
     pub every: String,
-    /// Runs once for each value that pheromones have here, with that value in `group`
-    /// and a memory of its own.
+    /// Runs the rule once per distinct value of this pheromone field. The value is available
+    /// as `group`, and each group has its own memory.
     #[serde(default)]
     #[schemars(with = "Option<Group>")]
     pub group_by: Option<GroupBy>,
 }
 
-/// As fast as a person notices.
+/// The shortest delay that a person notices.
 fn hundred_ms() -> String {
     "100ms".to_owned()
 }
@@ -157,55 +157,55 @@ fn hundred_ms() -> String {
 #[schemars(rename_all = "snake_case")]
 #[expect(dead_code, reason = "only its schema is used")]
 enum Group {
-    /// Whom they are meant for; broadcasts are in no group.
+    /// The target agent. Broadcasts belong to no group.
     Target,
-    /// Who emitted them.
+    /// The emitter.
     Source,
 }
 
-/// Which requests wake the rule; without both, all.
+/// The requests that trigger the rule. Default: all requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Request {
-    /// Only requests that reach this agent, named by the caller or found by the mesh.
+    /// Only requests to this agent, whether the caller names it or the mesh routes to it.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name", "examples" = ["translation"]))]
     pub to: Option<String>,
-    /// Only requests of this caller; `anonymous` is who shows no identity.
+    /// Only requests from this caller; `anonymous` matches unauthenticated callers.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name", "examples" = ["anonymous"]))]
     pub from: Option<String>,
 }
 
-/// When the rule runs; one of these.
+/// The rule's schedule. Set exactly one field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
-    /// So often, from a minute on at whole multiples of it since the Unix epoch; 1s to 24h.
+    /// The interval, 1s to 24h. Intervals of a minute or more are aligned to the Unix epoch.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-span", "examples" = ["5m"]))]
     pub every: Option<String>,
-    /// Minute, hour, day, month and weekday as cron has them, in UTC.
+    /// A cron expression (minute, hour, day, month, weekday), in UTC.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-cron", "examples" = ["0 3 * * *"]))]
     pub cron: Option<String>,
 }
 
-/// Whose health wakes the rule.
+/// The health changes that trigger the rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Health {
-    /// Only this agent's.
+    /// Only changes of this agent.
     #[serde(default)]
     #[schemars(extend("format" = "kgents-name", "examples" = ["translation"]))]
     pub agent: Option<String>,
 }
 
-/// One thing that a rule remembers.
+/// A value that a rule keeps between runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Memory {
-    /// What it holds.
+    /// The value's type.
     #[serde(rename = "type")]
     #[schemars(with = "Holds")]
     pub of: Scalar,
@@ -231,7 +231,7 @@ enum Holds {
 pub enum Condition {
     /// CEL of type bool.
     Code(#[schemars(length(min = 1))] String),
-    /// Always, or never.
+    /// A constant: always or never.
     Fixed(bool),
 }
 

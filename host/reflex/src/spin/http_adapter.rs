@@ -1,5 +1,5 @@
-//! The HTTP faces that the build made (`xtask/src/faces.rs`): one for each number of reflexes,
-//! in one file, with the module that all of them hold written once.
+//! Unpacks the prebuilt HTTP adapter components (`xtask/src/faces.rs`). One file holds an
+//! adapter for each number of reflexes, and stores their shared module once.
 
 use std::io::Read as _;
 

@@ -1,4 +1,4 @@
-//! The two manifests. Names are RFC 1123 labels, so none needs to be quoted.
+//! Writes the Spin and SpinKube manifests. Names are RFC 1123 labels, so none needs quoting.
 
 use std::fmt::Write as _;
 

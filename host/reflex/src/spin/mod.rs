@@ -1,9 +1,6 @@
-//! Compiled reflexes as a Spin application: an HTTP face that was made beforehand, the
-//! reflexes as they are, and a manifest that puts them behind the face's imports. What runs
-//! Spin applications runs it, SpinKube and `kgents up -f` alike.
-//!
-//! Reading order: this file, `face` (one of those that the build made), `texts` (the
-//! manifests).
+//! Packages compiled reflexes as a Spin application: a prebuilt HTTP adapter, the unchanged
+//! reflexes, and a manifest that binds them to the adapter's imports. It runs on any Spin host,
+//! including SpinKube and `kgents up -f`.
 
 mod http_adapter;
 mod manifests;
@@ -74,9 +71,10 @@ impl fmt::Display for Room {
         } = self;
         write!(
             f,
-            "{reflexes} of at most {reflexes_max} reflexes: Spin gives a component \
-             {MEMORIES_PER_COMPONENT} memories, and the face and each reflex take one; a process \
-             has {MEMORIES_PER_PROCESS}, so it answers {requests_at_once} requests at once"
+            "{reflexes} of at most {reflexes_max} reflexes: Spin allows \
+             {MEMORIES_PER_COMPONENT} memories per component, and the HTTP adapter and each \
+             reflex use one; with {MEMORIES_PER_PROCESS} per process, it serves \
+             {requests_at_once} concurrent requests"
         )
     }
 }
@@ -97,9 +95,9 @@ pub enum Error {
     Empty,
     /// There are too many.
     #[error(
-        "{reflexes} reflexes do not fit into one application, {reflexes_max} do: Spin gives a \
-         component {MEMORIES_PER_COMPONENT} memories, and the face and each reflex take one; make \
-         several"
+        "too many reflexes for one application ({reflexes}, limit {reflexes_max}): Spin allows \
+         {MEMORIES_PER_COMPONENT} memories per component, and the HTTP adapter and each reflex \
+         use one; split them into several applications"
     )]
     TooMany {
         /// Those that were given.
@@ -108,13 +106,13 @@ pub enum Error {
         reflexes_max: usize,
     },
     /// Two have one name.
-    #[error("two reflexes are called `{name}`; rename one, callers tell them apart by it")]
+    #[error("duplicate reflex name `{name}`; rename one, because callers select reflexes by name")]
     Twice {
         /// The name.
         name: String,
     },
     /// The faces are not those that this version was built with.
-    #[error("the HTTP faces that belong to this program are damaged; install it again")]
+    #[error("the HTTP adapters embedded in this binary are corrupt; reinstall kgents")]
     Faces,
 }
 

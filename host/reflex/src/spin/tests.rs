@@ -82,7 +82,7 @@ fn an_application_holds_the_reflexes_as_they_are_and_says_who_is_behind_what() {
     );
     let room = made.room.to_string();
     assert!(room.starts_with("2 of at most 31 reflexes"), "{room}");
-    assert!(room.ends_with("answers 333 requests at once"), "{room}");
+    assert!(room.ends_with("serves 333 concurrent requests"), "{room}");
     assert!(text("spinapp.yaml").contains("image: registry.example/rules:0.1.0"));
 }
 
@@ -113,7 +113,7 @@ fn what_does_not_fit_together_is_refused_by_name() {
         (
             ["a", "b", "c", "d"].map(reflex).to_vec(),
             "spin-faces",
-            "install it again",
+            "reinstall kgents",
         ),
     ];
     for (reflexes, code, told) in cases {

@@ -1,5 +1,4 @@
-//! What a search is by its definition, agent by agent, with nothing kept between
-//! questions. Written apart from the index, for its tests.
+//! A naive, stateless reference implementation of search, independent of the index.
 
 use super::{AgentDoc, Hit, SkillDoc, words};
 use kgents_encoder::{Embedding, Quantized};

@@ -1,4 +1,4 @@
-//! Agents to test with: few words and few vectors, so that there are many ties.
+//! Test agents with few distinct words and vectors, to produce many ties.
 
 use super::{AgentDoc, SkillDoc};
 use kgents_encoder::{DIMENSIONS, Embedding};
