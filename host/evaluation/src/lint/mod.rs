@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use self::misplaced::misplaced;
 use self::names::no_names;
-use self::similarity::{self, Profiles};
+use self::similarity::Profiles;
 use crate::progress::Told;
 use crate::trial::Trial;
 

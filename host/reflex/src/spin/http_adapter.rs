@@ -11,7 +11,7 @@ const BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Of every component: magic, and the version that tells it from a module.
 const PREAMBLE: &[u8] = b"\0asm\x0d\0\x01\0";
 
-/// The face for so many reflexes, one at least; `None` when there is none, or the file is
+/// The adapter for so many reflexes, one at least; `None` when there is none, or the file is
 /// damaged.
 pub(super) fn of(faces: &[u8], reflexes: usize) -> Option<Vec<u8>> {
     let mut pieces = Vec::new();

@@ -6,10 +6,10 @@ use kgents_engine::reflexes::Manifest;
 
 use super::{FACE, component_file};
 
-/// What a reflex exports, and the face imports under other names.
+/// What a reflex exports, and the adapter imports under other names.
 const EXPORT: &str = "kgents:reflex/react@0.1.0";
 
-/// `spin.toml`. What the reflexes say of themselves stands in the order of the face's imports:
+/// `spin.toml`. What the reflexes say of themselves stands in the order of the adapter's imports:
 /// that is how it knows who is behind which, and what it tells who asks.
 pub(super) fn manifest(name: &str, reflexes: &[Manifest]) -> String {
     let mut dependencies = String::new();

@@ -13,7 +13,7 @@ use kgents_engine::reflexes::{Manifest, manifest};
 use crate::formats;
 
 /// Memories that Spin lets one component have, unless `SPIN_WASMTIME_INSTANCE_MEMORIES` says
-/// another number; the face takes one, and so does each reflex.
+/// another number; the adapter takes one, and so does each reflex.
 const MEMORIES_PER_COMPONENT: usize = 32;
 
 /// Memories that a process of Spin has for all that it does at once, unless
@@ -57,7 +57,7 @@ pub struct Room {
     pub reflexes: usize,
     /// Most that there can be.
     pub reflexes_max: usize,
-    /// Requests that one process of Spin answers at once: each takes a memory for the face and
+    /// Requests that one process of Spin answers at once: each takes a memory for the adapter and
     /// for every reflex.
     pub requests_at_once: usize,
 }
@@ -111,7 +111,7 @@ pub enum Error {
         /// The name.
         name: String,
     },
-    /// The faces are not those that this version was built with.
+    /// The adapters are not those that this version was built with.
     #[error("the HTTP adapters embedded in this binary are corrupt; reinstall kgents")]
     Faces,
 }
@@ -191,10 +191,10 @@ pub fn application(
     })
 }
 
-/// The face's file.
+/// The adapter's file.
 const FACE: &str = "face.wasm";
 
-/// The file of a reflex; never the face's, whatever its name.
+/// The file of a reflex; never the adapter's, whatever its name.
 fn component_file(name: &str) -> String {
     format!("reflex-{name}.wasm")
 }

@@ -27,7 +27,7 @@ fn reflex(name: &str) -> (String, Vec<u8>) {
     (format!("{name}.yaml"), component)
 }
 
-/// Three faces, whose module is `M`.
+/// Three adapters, whose module is `M`.
 fn faces() -> Vec<u8> {
     let pieces: [&[u8]; 7] = [
         b"M",
