@@ -587,7 +587,7 @@ fn two_actions_that_are_wanted_are_two_that_are_done() {
         example
             .unmet(&reaction)
             .unwrap()
-            .contains("no remember with last 2026-01-01T00:00:00Z")
+            .contains("expected remember with last 2026-01-01T00:00:00Z")
     );
 }
 

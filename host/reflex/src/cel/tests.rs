@@ -165,7 +165,7 @@ fn what_is_wrong_is_told_where_it_stands_and_with_what_would_be_right() {
         (
             "sensed.size",
             "size",
-            "a list(pheromone) has no `size`",
+            "a list(pheromone) has no field `size`",
             "to call the method, add parentheses: `size()`",
         ),
         (

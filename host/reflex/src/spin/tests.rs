@@ -107,7 +107,7 @@ fn what_does_not_fit_together_is_refused_by_name() {
     let file = ("x.wasm".to_owned(), b"\0asm\x01\0\0\0".to_vec());
     let cases = [
         (vec![], "spin-no-reflexes", "at least one"),
-        (many, "spin-too-many-reflexes", "32 reflexes"),
+        (many, "spin-too-many-reflexes", "(32, limit 31)"),
         (vec![reflex("a"), reflex("a")], "spin-reflex-twice", "`a`"),
         (vec![file], "reflex-no-component", "`x.wasm`"),
         (
