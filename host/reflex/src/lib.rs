@@ -178,7 +178,11 @@ fn broken(text: &str, mistake: kgents_document::Mistake) -> Mistake {
     let mistake = Mistake::from(mistake);
     let index = usize::try_from(mistake.line).unwrap_or(0).saturating_sub(1);
     let line = text.lines().nth(index).unwrap_or_default();
-    if line.trim_start_matches(' ').starts_with('\t') {
+    let is_about_tabs = mistake
+        .message
+        .split(' ')
+        .any(|word| matches!(word, "tab" | "tabs"));
+    if line.trim_start_matches(' ').starts_with('\t') || is_about_tabs {
         return mistake.hint("indent YAML with spaces, not tabs");
     }
     if line.contains("${") && !line.contains("\"${") {

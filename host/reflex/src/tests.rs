@@ -150,7 +150,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
                 ("limit: { agent: l-gent }", "remember: { lst: 1 }"),
             ],
             &[
-                "line 20, column 16: unknown name `grup`; did you mean `group`?",
+                "line 20, column 16: `grup` is not known; did you mean `group`?",
                 "line 21, column 36: unknown name `lst`; did you mean `last`?",
             ],
         ),

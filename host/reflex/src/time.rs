@@ -114,7 +114,7 @@ mod tests {
     fn a_length_of_many_parts_is_too_long_and_never_short() {
         for sign in ["", "-"] {
             let text = format!("{sign}{}", "999999999999999999999999h".repeat(100));
-            assert!(span(&text).unwrap_err().ends_with("limit 292 years"));
+            assert!(span(&text).unwrap_err().ends_with("(limit 292 years)"));
         }
     }
 
