@@ -1,8 +1,8 @@
-//! The log's settings, checked once.
+//! The log's settings and their validation.
 
 use std::sync::Arc;
 
-use crate::Error;
+use crate::error::Error;
 
 /// Milliseconds since the Unix epoch. The log never asks the time itself.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;

@@ -1,4 +1,4 @@
-//! What the log stands on: a folder of files that grow at their end.
+//! The storage abstraction: a directory of append-only files.
 //!
 //! The log promises durability only by what this trait promises, so that the
 //! same code is tested on a disk that loses whatever was not synced.
@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::Error;
+use crate::error::{Error, Failure};
 
 /// Held by the process that writes the log.
 const LOCK: &str = "lock";
@@ -24,7 +24,7 @@ pub struct FileId {
 
 /// What a name stands for at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct FileStat {
     /// The file that has the name.
     pub file: FileId,
     /// Bytes in it.
@@ -51,7 +51,7 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// `NotFound`, or what the system says.
-    fn find(&self, name: &str) -> io::Result<Standing>;
+    fn find(&self, name: &str) -> io::Result<FileStat>;
     /// Gives a file another name, replacing what had it, in one step.
     ///
     /// # Errors
@@ -129,13 +129,7 @@ impl FsDisk {
     /// [`Error::Locked`] if another has it, else [`Error::DiskFailed`].
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let fail = |operation| {
-            move |source| {
-                Error::from(crate::Failure::new(
-                    operation,
-                    &dir.display().to_string(),
-                    source,
-                ))
-            }
+            move |source| Error::from(Failure::new(operation, &dir.display().to_string(), source))
         };
         let fresh = !dir.exists();
         fs::DirBuilder::new()
@@ -178,7 +172,7 @@ impl FsDisk {
             Some(_) => Ok(()),
             None => Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "this log was opened for reading",
+                "the log is open read-only",
             )),
         }
     }
@@ -198,9 +192,9 @@ impl Disk for FsDisk {
         Ok(Box::new(options.open(self.dir.join(name))?))
     }
 
-    fn find(&self, name: &str) -> io::Result<Standing> {
+    fn find(&self, name: &str) -> io::Result<FileStat> {
         let found = fs::metadata(self.dir.join(name))?;
-        Ok(Standing {
+        Ok(FileStat {
             file: id_of(&found),
             length: found.len(),
         })
@@ -329,8 +323,8 @@ mod tests {
         let disk = FsDisk::open(dir.path()).unwrap();
         let mut file = disk.create("a").unwrap();
         file.append(b"hello").unwrap();
-        let standing = disk.find("a").unwrap();
-        assert_eq!((standing.file, standing.length), (file.id().unwrap(), 5));
+        let stat = disk.find("a").unwrap();
+        assert_eq!((stat.file, stat.length), (file.id().unwrap(), 5));
         disk.rename("a", "b").unwrap();
         assert_eq!(disk.find("a").unwrap_err().kind(), io::ErrorKind::NotFound);
         disk.create("a").unwrap();

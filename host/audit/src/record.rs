@@ -1,10 +1,11 @@
-//! What one entry of the log is: the intent before an interaction, or its
-//! outcome, each with opaque state that must be exactly as durable.
+//! A log entry: the intent before an interaction, or its outcome. Each can carry opaque state
+//! that must be exactly as durable as the entry.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{AgentAuditEvent, Error};
+use crate::error::Error;
+use crate::event::AgentAuditEvent;
 
 /// The longest record, in bytes of JSON. Events hold no content, so this is
 /// room for carried state; a longer one is a mistake of its maker.
@@ -78,7 +79,7 @@ impl Record {
         let why = match written {
             Err(error) => error.to_string(),
             Ok(()) if length > RECORD_BYTES_MAX => {
-                format!("is {length} bytes, at most {RECORD_BYTES_MAX} may be kept")
+                format!("is too large ({length} bytes, limit {RECORD_BYTES_MAX})")
             }
             Ok(()) => return Ok(()),
         };
@@ -101,7 +102,7 @@ impl Record {
         if self.event().is_empty() {
             return Err(Error::Record {
                 field: "event",
-                why: "is empty; give it a name".to_owned(),
+                why: "is empty; set an event name".to_owned(),
             });
         }
         let Self::Outcome(outcome) = self else {
@@ -110,7 +111,7 @@ impl Record {
         match &outcome.event.spec.routing {
             Some(routing) if !(0.0..=1.0).contains(&routing.confidence) => Err(Error::Record {
                 field: "spec.routing.confidence",
-                why: format!("is {}, it must be from 0 to 1", routing.confidence),
+                why: format!("must be between 0 and 1, found {}", routing.confidence),
             }),
             _ => Ok(()),
         }
@@ -119,12 +120,12 @@ impl Record {
 
 /// Whose intent or outcome a record is: all that the log itself looks at.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Glance {
+pub(crate) enum RecordSummary {
     Intent(Box<str>),
     Outcome(Box<str>),
 }
 
-impl Glance {
+impl RecordSummary {
     pub(crate) fn of(record: &Record) -> Self {
         match record {
             Record::Intent(intent) => Self::Intent(intent.event.as_str().into()),
@@ -164,8 +165,8 @@ impl Glance {
 /// The name of the event in bytes that may be damaged, as far as it can be
 /// made out: what stands between quotes after `evt-`.
 pub(crate) fn name_in(bytes: &[u8]) -> Option<String> {
-    if let Ok(glance) = Glance::decode(bytes) {
-        return Some(glance.event().to_owned());
+    if let Ok(summary) = RecordSummary::decode(bytes) {
+        return Some(summary.event().to_owned());
     }
     let start = bytes.windows(5).position(|five| five == b"\"evt-")?;
     let rest = bytes.get(start.checked_add(1)?..)?;
@@ -204,10 +205,13 @@ mod tests {
         };
         assert_eq!(back.carried.unwrap().get(), r#"{"spent": 1.50}"#);
         assert_eq!(
-            Glance::decode(&bytes).unwrap(),
-            Glance::Outcome("evt-1".into())
+            RecordSummary::decode(&bytes).unwrap(),
+            RecordSummary::Outcome("evt-1".into())
         );
-        assert_eq!(Glance::of(&outcome(0.5)), Glance::decode(&bytes).unwrap());
+        assert_eq!(
+            RecordSummary::of(&outcome(0.5)),
+            RecordSummary::decode(&bytes).unwrap()
+        );
     }
 
     #[test]
@@ -249,10 +253,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_decoders_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-            let _ = Record::decode(&bytes);
-            let _ = Glance::decode(&bytes);
-            let _ = name_in(&bytes);
+        fn a_mutated_record_is_rejected_or_has_a_matching_summary(at: prop::sample::Index, byte in 0x20_u8..0x7f) {
+            let mut bytes = Vec::new();
+            outcome(0.5).encode(&mut bytes).unwrap();
+            *at.get_mut(&mut bytes) = byte;
+            let name = name_in(&bytes);
+            if let Ok(record) = Record::decode(&bytes) {
+                let summary = RecordSummary::of(&record);
+                prop_assert_eq!(name.as_deref(), Some(summary.event()));
+                prop_assert_eq!(RecordSummary::decode(&bytes).unwrap(), summary);
+            }
         }
 
         #[test]

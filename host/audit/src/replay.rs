@@ -1,17 +1,17 @@
-//! Reading the log from a position on: to bring derived state up at start, or
-//! to look at it from another process.
+//! Reads the log from a position onward, to rebuild derived state at startup or to inspect it
+//! from another process.
 
 use std::sync::Arc;
 
 use crate::chain::{self, Link};
 use crate::disk::Disk;
-use crate::examine::Exhibit;
-use crate::log::Position;
-use crate::record::name_in;
-use crate::scan::{Found, Scan};
+use crate::error::{Damage, Error, Failure};
+use crate::integrity::RecordView;
+use crate::position::Position;
+use crate::record::{Record, name_in};
+use crate::scan::{Scan, ScanItem};
 use crate::segment::{Part, file_name};
 use crate::tail::is_torn;
-use crate::{Damage, Error, Failure, Record};
 
 /// Where the records of one segment lie.
 #[derive(Clone, Copy, Debug)]
@@ -93,28 +93,28 @@ impl Replay {
             let segment = span.number;
             let fail = |error| Failure::new("read", &file_name(segment, Part::Log), error);
             let bad = match scan.next().map_err(fail)? {
-                Found::End => {
+                ScanItem::End => {
                     self.close()?;
                     continue;
                 }
-                Found::Record { index, .. } if index < self.from => continue,
-                Found::Record {
+                ScanItem::Record { index, .. } if index < self.from => continue,
+                ScanItem::Record {
                     index,
                     offset,
                     payload,
                 } => {
                     let record = Record::decode(payload).map_err(|why| {
-                        let exhibit = Exhibit {
+                        let view = RecordView {
                             index,
                             segment,
                             offset,
                             payload,
                         };
-                        exhibit.damage(format!("it cannot be read: {why}"))
+                        view.damage(format!("cannot decode the record: {why}"))
                     })?;
                     return Ok(Some((Position::at(index), record)));
                 }
-                Found::Bad(bad) => bad,
+                ScanItem::Bad(bad) => bad,
             };
             if span.end == u64::MAX && is_torn(scan, segment, &bad, 0).map_err(fail)? {
                 self.scan = None;
@@ -146,7 +146,7 @@ impl Replay {
             event: None,
             file: file_name(span.number, Part::Log),
             offset: scan.offset(),
-            why: "it ends too early or too late: the segment after it says otherwise".to_owned(),
+            why: "the segment does not end where the next segment's header says".to_owned(),
         })
     }
 }

@@ -1,5 +1,4 @@
-//! Reading a segment frame by frame, in chunks, checking that each frame is
-//! whole and each marker where it belongs.
+//! Scans a segment's frames in chunks, checking each checksum and each marker's position.
 
 use std::io;
 
@@ -11,7 +10,7 @@ const CHUNK_BYTES: usize = 256 * 1024;
 
 /// What stands next in a segment.
 #[derive(Debug)]
-pub(crate) enum Found<'a> {
+pub(crate) enum ScanItem<'a> {
     /// A record.
     Record {
         index: u64,
@@ -89,7 +88,7 @@ impl Scan {
     }
 
     /// The next record, or what stands in its place.
-    pub(crate) fn next(&mut self) -> io::Result<Found<'_>> {
+    pub(crate) fn next(&mut self) -> io::Result<ScanItem<'_>> {
         loop {
             let ahead = self.buffer.get(self.at..).unwrap_or_default();
             match frame::decode(ahead) {
@@ -99,24 +98,26 @@ impl Scan {
                     }
                     let left = self.buffer.get(self.at..).unwrap_or_default();
                     if left.is_empty() {
-                        return Ok(Found::End);
+                        return Ok(ScanItem::End);
                     }
-                    return Ok(self.bad("it is cut off", true));
+                    return Ok(self.bad("truncated frame", true));
                 }
                 Decoded::Marker(marker) => {
                     let here = (self.segment, self.offset, self.index);
                     let there = (marker.segment, marker.offset, marker.first);
                     if here != there {
                         let why = format!(
-                            "a group stands here (segment {}, byte {}, record {}) that was written \
-                             at segment {}, byte {}, record {}",
+                            "the group at segment {}, byte {}, record {} was written at segment \
+                             {}, byte {}, record {}",
                             here.0, here.1, here.2, there.0, there.1, there.2
                         );
                         return Ok(self.bad(&why, false));
                     }
                     self.pass(MARKER_BYTES);
                 }
-                Decoded::Header(_) => return Ok(self.bad("a header stands among records", false)),
+                Decoded::Header(_) => {
+                    return Ok(self.bad("unexpected segment header among records", false));
+                }
                 Decoded::Bad(why) => return Ok(self.bad(why, true)),
                 Decoded::Record(payload) => {
                     let length = payload.len();
@@ -125,7 +126,7 @@ impl Scan {
                     self.pass(PREFIX_BYTES.saturating_add(length));
                     self.index = self.index.saturating_add(1);
                     let payload = self.buffer.get(from..self.at).unwrap_or_default();
-                    return Ok(Found::Record {
+                    return Ok(ScanItem::Record {
                         index,
                         offset,
                         payload,
@@ -140,9 +141,9 @@ impl Scan {
         self.offset = self.offset.saturating_add(bytes as u64);
     }
 
-    fn bad(&self, why: &str, may_be_torn: bool) -> Found<'static> {
+    fn bad(&self, why: &str, may_be_torn: bool) -> ScanItem<'static> {
         let bytes = self.buffer.get(self.at..).unwrap_or_default();
-        Found::Bad(Bad {
+        ScanItem::Bad(Bad {
             index: self.index,
             offset: self.offset,
             why: why.to_owned(),

@@ -1,8 +1,6 @@
-//! A disk in memory that loses, at a crash, whatever was not synced: any of
-//! the writes, in any order, torn in the middle, and names of files too. It
-//! runs out of space and fails when told to. Everything follows from a seed.
-//!
-//! For tests, of this room and of those that build on it.
+//! An in-memory disk with seeded fault injection, for tests of this crate and its dependents. A
+//! crash drops, reorders or tears any unsynced write, including directory entries. The disk can
+//! also run out of space or fail on demand.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,8 +10,7 @@ mod loss;
 
 use loss::{Change, Content, NameChange, Random, write_at};
 
-use crate::disk::{FileId, Standing};
-use crate::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, FileId, FileStat};
 
 /// A disk in memory. Clones are the same disk.
 #[derive(Clone, Debug)]
@@ -23,13 +20,13 @@ pub struct SimDisk {
 
 #[derive(Debug)]
 struct Shared {
-    world: Mutex<World>,
+    world: Mutex<SimState>,
     /// Wakes operations that are held, and those who wait for one to be.
     gate: Condvar,
 }
 
 #[derive(Debug)]
-struct World {
+struct SimState {
     files: Vec<Content>,
     /// Names as the process sees them.
     names: BTreeMap<String, usize>,
@@ -51,7 +48,7 @@ impl SimDisk {
     /// An empty disk whose accidents follow from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self::with(World {
+        Self::with(SimState {
             files: Vec::new(),
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
@@ -68,7 +65,7 @@ impl SimDisk {
         })
     }
 
-    fn with(world: World) -> Self {
+    fn with(world: SimState) -> Self {
         Self {
             shared: Arc::new(Shared {
                 world: Mutex::new(world),
@@ -151,7 +148,7 @@ impl SimDisk {
             content.now.clone_from(&content.durable);
             content
         };
-        Self::with(World {
+        Self::with(SimState {
             files: world.files.iter().map(survive).collect(),
             durable_names: names.clone(),
             names,
@@ -182,11 +179,11 @@ impl SimDisk {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, World> {
+    fn lock(&self) -> MutexGuard<'_, SimState> {
         self.world.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn wait<'a>(&self, world: MutexGuard<'a, World>) -> MutexGuard<'a, World> {
+    fn wait<'a>(&self, world: MutexGuard<'a, SimState>) -> MutexGuard<'a, SimState> {
         self.gate
             .wait(world)
             .unwrap_or_else(PoisonError::into_inner)
@@ -194,7 +191,7 @@ impl Shared {
 
     /// Counts an operation that changes something. If the machine crashes in
     /// it, it happens in part, which nobody learns: `change` runs, and fails.
-    fn operate<T>(&self, change: impl FnOnce(&mut World) -> io::Result<T>) -> io::Result<T> {
+    fn operate<T>(&self, change: impl FnOnce(&mut SimState) -> io::Result<T>) -> io::Result<T> {
         let mut world = self.lock();
         while world.held && !world.crashed {
             world.waiting = world.waiting.saturating_add(1);
@@ -202,7 +199,7 @@ impl Shared {
             world = self.wait(world);
             world.waiting = world.waiting.saturating_sub(1);
         }
-        let crash = || Err(io::Error::other("the machine has crashed"));
+        let crash = || Err(io::Error::other("simulated crash"));
         if world.crashed {
             return crash();
         }
@@ -217,7 +214,7 @@ impl Shared {
     }
 }
 
-impl World {
+impl SimState {
     fn content_of(&mut self, name: &str) -> Option<&mut Content> {
         let id = *self.names.get(name)?;
         self.files.get_mut(id)
@@ -262,9 +259,9 @@ impl Disk for SimDisk {
         Ok(Box::new(SimFile { shared, id }))
     }
 
-    fn find(&self, name: &str) -> io::Result<Standing> {
+    fn find(&self, name: &str) -> io::Result<FileStat> {
         let file = self.open(name)?;
-        Ok(Standing {
+        Ok(FileStat {
             file: file.id()?,
             length: file.length()?,
         })
@@ -338,7 +335,7 @@ impl DiskFile for SimFile {
                 let quarters = random.next() % 4;
                 world.content(self.id)?.lose(&mut random, quarters);
                 world.random = random;
-                return Err(io::Error::other("the disk did not take it"));
+                return Err(io::Error::other("simulated sync failure"));
             }
             let content = world.content(self.id)?;
             for change in std::mem::take(&mut content.pending) {
@@ -358,7 +355,7 @@ impl DiskFile for SimFile {
         self.shared.operate(|world| {
             if world.failing_cuts > 0 {
                 world.failing_cuts = world.failing_cuts.saturating_sub(1);
-                return Err(io::Error::other("the disk did not cut it"));
+                return Err(io::Error::other("simulated truncate failure"));
             }
             let content = world.content(self.id)?;
             let freed = content.now.len().saturating_sub(length);

@@ -1,20 +1,21 @@
-//! The log as its one writer has it: commits groups, begins segments, signs
-//! heads. No threads and no clock; everything happens when it is called.
+//! The writer's state machine: commits groups, rolls segments and signs heads. It has no
+//! threads and no clock.
 
 use std::io::{Error, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::config::Config;
+use crate::derived_file::DerivedFile;
 use crate::disk::{Disk, DiskFile, FileId};
+use crate::error::Failure;
+use crate::event::timestamp;
 use crate::frame::{self, MARKER_BYTES, Marker, PREFIX_BYTES};
 use crate::merkle::{Tree, leaf};
 use crate::note::{Head, NoteSigner};
 use crate::open_intents::OpenIntents;
-use crate::record::Glance;
+use crate::record::RecordSummary;
 use crate::replay::Span;
 use crate::segment::{Follows, Header, Part, file_name};
-use crate::sidecar::Sidecar;
-use crate::{Failure, timestamp};
 
 /// How late a head must be to be signed before the next group is written: this
 /// many times `Config::head_ms`, and at least so many milliseconds.
@@ -27,7 +28,7 @@ pub(crate) struct Group {
     /// Room for the marker, then the frames.
     bytes: Vec<u8>,
     /// Where each frame ends in `bytes`, and whose record it is.
-    entries: Vec<(usize, Glance)>,
+    entries: Vec<(usize, RecordSummary)>,
 }
 
 impl Group {
@@ -49,12 +50,12 @@ impl Group {
     }
 
     /// Adds a record, framed already.
-    pub(crate) fn push(&mut self, framed: &[u8], glance: Glance) {
+    pub(crate) fn push(&mut self, framed: &[u8], summary: RecordSummary) {
         if self.bytes.is_empty() {
             self.bytes.resize(MARKER_BYTES, 0);
         }
         self.bytes.extend_from_slice(framed);
-        self.entries.push((self.bytes.len(), glance));
+        self.entries.push((self.bytes.len(), summary));
     }
 
     fn mark(&mut self, marker: Marker) {
@@ -65,13 +66,13 @@ impl Group {
     }
 
     /// The payloads, taking the glances along.
-    fn drain(&mut self) -> impl Iterator<Item = (Glance, &[u8])> {
+    fn drain(&mut self) -> impl Iterator<Item = (RecordSummary, &[u8])> {
         let mut start = MARKER_BYTES;
         let bytes = &self.bytes;
-        self.entries.drain(..).map(move |(end, glance)| {
+        self.entries.drain(..).map(move |(end, summary)| {
             let from = start.saturating_add(PREFIX_BYTES);
             start = end;
-            (glance, bytes.get(from..end).unwrap_or_default())
+            (summary, bytes.get(from..end).unwrap_or_default())
         })
     }
 }
@@ -88,13 +89,13 @@ pub(crate) struct Current {
     /// False once a write or sync failed: what lies beyond `durable` is not
     /// known then, so nothing is ever written there again.
     pub(crate) usable: bool,
-    pub(crate) leaves: Sidecar,
-    pub(crate) heads: Sidecar,
+    pub(crate) leaves: DerivedFile,
+    pub(crate) heads: DerivedFile,
 }
 
 /// What is carried from segment to segment.
 #[derive(Default)]
-pub(crate) struct Ledger {
+pub(crate) struct CarriedState {
     /// Over all durable records.
     pub(crate) tree: Tree,
     pub(crate) open: OpenIntents,
@@ -112,7 +113,7 @@ pub(crate) struct Store {
     config: Config,
     signer: NoteSigner,
     current: Current,
-    ledger: Ledger,
+    ledger: CarriedState,
     spans: Spans,
     head_signed_ms: u64,
 }
@@ -123,7 +124,7 @@ impl Store {
         config: Config,
         signer: NoteSigner,
         current: Current,
-        ledger: Ledger,
+        ledger: CarriedState,
         spans: Vec<Span>,
     ) -> Self {
         Self {
@@ -188,9 +189,9 @@ impl Store {
     /// `commit`, so that nobody waits for the hashing.
     pub(crate) fn absorb(&mut self, group: &mut Group) {
         let ledger = &mut self.ledger;
-        for (glance, payload) in group.drain() {
+        for (summary, payload) in group.drain() {
             let hash = leaf(payload);
-            ledger.open.note(glance, ledger.tree.size(), payload);
+            ledger.open.note(summary, ledger.tree.size(), payload);
             ledger.tree.push(hash);
             self.current.leaves.push(&hash);
         }
@@ -261,16 +262,16 @@ impl Store {
         let current = &self.current;
         let name = file_name(current.number, Part::Log);
         let displaced = |why| Failure::displaced(&name, why);
-        let standing = self.disk.find(&name).map_err(|error| match error.kind() {
+        let stat = self.disk.find(&name).map_err(|error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::NotADirectory => displaced(error),
-            _ => Failure::new("look for", &name, error),
+            _ => Failure::new("stat", &name, error),
         })?;
-        if standing.file != current.id {
-            return Err(displaced(Error::other("another file has its name")));
+        if stat.file != current.id {
+            return Err(displaced(Error::other("the file was replaced")));
         }
-        if standing.length < current.durable {
-            let (length, durable) = (standing.length, current.durable);
-            let why = format!("it was cut to {length} of {durable} bytes");
+        if stat.length < current.durable {
+            let (length, durable) = (stat.length, current.durable);
+            let why = format!("the file was truncated to {length} of {durable} bytes");
             return Err(displaced(Error::other(why)));
         }
         Ok(())
@@ -298,7 +299,7 @@ impl Store {
         current.usable = false;
         let cut = current.file.truncate(current.durable);
         if let Err(error) = cut.and_then(|()| current.file.sync()) {
-            tracing::warn!(segment = current.number, %error, "cannot cut what failed to be written");
+            tracing::warn!(segment = current.number, %error, "cannot truncate the segment after a failed write");
         }
     }
 }
@@ -307,7 +308,7 @@ impl Store {
 /// of it is torn by the time that the first group is written.
 pub(crate) fn begin(
     disk: &dyn Disk,
-    ledger: &mut Ledger,
+    ledger: &mut CarriedState,
     follows: Option<Follows>,
 ) -> Result<(Current, Span), Failure> {
     let number = ledger.next_number;
@@ -341,9 +342,9 @@ fn make(disk: &dyn Disk, header: &Header) -> Result<(Current, Span), Failure> {
     file.append(&bytes).map_err(fail("write"))?;
     file.sync().map_err(fail("sync"))?;
     let id = file.id().map_err(fail("read"))?;
-    let leaves = Sidecar::create(disk, number, Part::Leaves)?;
-    let heads = Sidecar::create(disk, number, Part::Heads)?;
-    disk.sync_dir().map_err(fail("sync the folder of"))?;
+    let leaves = DerivedFile::create(disk, number, Part::Leaves)?;
+    let heads = DerivedFile::create(disk, number, Part::Heads)?;
+    disk.sync_dir().map_err(fail("sync the directory of"))?;
     let durable = bytes.len() as u64;
     let current = Current {
         number,

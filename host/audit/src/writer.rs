@@ -1,15 +1,13 @@
-//! The one thread that writes.
-//!
-//! Appends gather in a group. The writer takes the whole group, brings it to
-//! the disk, and wakes those who wait for it; meanwhile the next gathers.
+//! The writer thread. It takes the pending group, writes and syncs it, and wakes its waiters
+//! while the next group accumulates.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::error::{Error, Failure};
 use crate::queue::{Shared, State};
 use crate::store::{Group, Store};
-use crate::{Error, Failure};
 
 /// The least time, in milliseconds, between two looks at the log when nothing
 /// else is to be done: a disk that fails is not tried all the time.
@@ -46,22 +44,22 @@ impl Writer {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if thread.is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the audit writer ended unexpectedly");
+            tracing::error!("the audit writer exited unexpectedly");
         }
     }
 }
 
 /// Ends for all when the writer does, even by a panic.
-struct Ending<'a>(&'a Shared);
+struct ShutdownGuard<'a>(&'a Shared);
 
-impl Drop for Ending<'_> {
+impl Drop for ShutdownGuard<'_> {
     fn drop(&mut self) {
         self.0.end(Err(Error::Closed));
     }
 }
 
 fn run(shared: &Shared, mut store: Store, head_ms: u64) {
-    let _ending = Ending(shared);
+    let _ending = ShutdownGuard(shared);
     let mut group = Group::default();
     let ended = loop {
         match next(shared, &mut group, head_ms) {
@@ -145,7 +143,7 @@ fn write(shared: &Shared, store: &mut Store, number: u64, group: &mut Group) {
             tracing::error!(
                 code = error.code(),
                 error = cause,
-                "audit records were not kept"
+                "cannot persist audit records"
             );
             shared.fail(number, before, error);
         }
@@ -168,10 +166,10 @@ fn report(shared: &Shared, signed: Result<(), Failure>, store: &Store) {
             let (code, cause) = (error.code(), &error as &dyn std::error::Error);
             if matches!(error, Error::Displaced(_)) {
                 if shared.mark_failing() {
-                    tracing::error!(code, error = cause, "the audit log is not where it was");
+                    tracing::error!(code, error = cause, "the audit log was moved or replaced");
                 }
             } else {
-                tracing::warn!(code, error = cause, "the audit head could not be written");
+                tracing::warn!(code, error = cause, "cannot write the audit head");
             }
         }
     }

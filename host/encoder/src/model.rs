@@ -1,11 +1,19 @@
-//! A packed model in memory: its bytes checked, its tensors ready for the kernels.
+//! Loads and validates a packed model, with its tensors laid out for the kernels.
 
 use sha2::{Digest, Sha256};
 
 use crate::DIMENSIONS;
 use crate::error::Error;
-use crate::pack::{MAGIC, PANEL, VERSION, hex};
 use crate::wordpiece::WordPiece;
+
+/// How a packed model begins.
+pub(crate) const MAGIC: &[u8; 8] = b"kgmodel\n";
+
+/// The one format version that is written and read.
+pub(crate) const VERSION: u32 = 1;
+
+/// Outputs in one panel of a dense layer's weights.
+pub(crate) const PANEL: usize = 16;
 
 /// Bytes of a SHA-256 digest.
 const DIGEST_BYTES: usize = 32;
@@ -144,7 +152,7 @@ impl Model {
         if tokenizer.len() != dimensions.words {
             return Err(Error::Vocabulary {
                 problem: format!(
-                    "has {} tokens, the weights are for {}",
+                    "has {} tokens, but the weights expect {}",
                     tokenizer.len(),
                     dimensions.words
                 ),
@@ -193,8 +201,8 @@ impl<'a> Reader<'a> {
         let digest = Sha256::digest(body);
         if digest.as_slice() != trailer {
             return Err(Error::Corrupt {
-                found: hex(&digest),
-                stated: hex(trailer),
+                found: hex::encode(digest),
+                stated: hex::encode(trailer),
             });
         }
         Ok(reader)
@@ -288,7 +296,7 @@ impl<'a> Reader<'a> {
         Err(Error::Dimension {
             field: "length",
             found: self.rest.len() as u64,
-            allowed: "0 bytes more than its header says",
+            allowed: "no bytes beyond what its header declares",
         })
     }
 }

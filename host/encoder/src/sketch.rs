@@ -1,6 +1,6 @@
-//! Sketches: a stored vector at half a byte a number, and how far that is from it. Together they
-//! tell which vectors cannot be near a query, and are read in half the time; only what may be near
-//! is compared in full. So nothing is lost, whatever the vectors are like.
+//! Sketches: a 4-bit quantization of a stored vector, with its error. A sketch gives an upper
+//! bound on the cosine with a query and is half the size, so a scan compares in full only the
+//! vectors that can pass its threshold. The pruning is lossless for any vectors.
 
 use crate::DIMENSIONS;
 use crate::vector::Quantized;
@@ -56,7 +56,7 @@ impl Sketch {
 
 /// A query, made ready to be compared with sketches.
 #[derive(Debug, Clone)]
-pub(crate) struct Rough {
+pub(crate) struct CoarseQuery {
     /// At most [`STEP_MAX`] in magnitude.
     pub(crate) steps: Box<[i8; DIMENSIONS]>,
     /// 15 times the sum of all steps.
@@ -67,9 +67,9 @@ pub(crate) struct Rough {
     distance: f32,
 }
 
-impl Rough {
+impl CoarseQuery {
     /// Of a query of length 1, whose numbers are `steps` times `step`.
-    pub(crate) fn of(steps: &[i16; DIMENSIONS], step: f32) -> Rough {
+    pub(crate) fn of(steps: &[i16; DIMENSIONS], step: f32) -> CoarseQuery {
         let exact = steps.map(|value| f32::from(value) * step);
         let largest = exact.iter().fold(0.0f32, |max, value| max.max(value.abs()));
         let size = (largest / STEP_MAX).max(f32::MIN_POSITIVE);
@@ -78,7 +78,7 @@ impl Rough {
         let squares: f32 = rests
             .map(|(value, step)| (value - f32::from(*step) * size).powi(2))
             .sum();
-        Rough {
+        CoarseQuery {
             sum: steps.iter().map(|step| 15 * i32::from(*step)).sum(),
             steps: Box::new(steps),
             scale: size * LEVEL / 2.0,
@@ -90,14 +90,14 @@ impl Rough {
     /// and as much more as the two distances allow.
     #[inline(always)]
     pub(crate) fn bound(&self, product: i32, sketch: &Sketch) -> f32 {
-        let rough = (2 * product - self.sum) as f32 * self.scale;
-        rough + sketch.distance * (1.0 + self.distance) + (self.distance + ROUNDING)
+        let coarse = (2 * product - self.sum) as f32 * self.scale;
+        coarse + sketch.distance * (1.0 + self.distance) + (self.distance + ROUNDING)
     }
 }
 
 /// A query and sketches of what it is compared with.
 pub(crate) struct Bounds<'a> {
-    pub(crate) query: &'a Rough,
+    pub(crate) query: &'a CoarseQuery,
     pub(crate) sketches: &'a [Sketch],
     /// One for each.
     pub(crate) out: &'a mut [f32],
@@ -132,8 +132,9 @@ impl Bounds<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vector::{Embedding, Query};
-    use crate::{Kernel, quantize};
+    use crate::kernel::Kernel;
+    use crate::query::Query;
+    use crate::vector::{Embedding, quantize};
     use proptest::prelude::*;
 
     /// Any direction, also such as a model never gives: a few large numbers, the rest near zero.

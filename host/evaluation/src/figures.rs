@@ -1,4 +1,4 @@
-//! What became of many labelled questions, in figures.
+//! Routing metrics over a set of labelled questions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -11,9 +11,11 @@ use kgents_routing::routing::method_name;
 use serde::Serialize;
 
 use crate::clock::Times;
+use crate::error::Error;
+use crate::fleet::Fleet;
 use crate::lines::{FileError, Labelled, clipped};
-use crate::trial::ACCEPT;
-use crate::{Error, Fleet, Step, Told, Trial};
+use crate::progress::{Step, Told};
+use crate::trial::{ACCEPT, Trial};
 
 /// Share of all questions that is taken to be out of scope where a threshold is
 /// chosen: how many such lines a file has says little about how many people ask.
@@ -156,9 +158,10 @@ pub fn check_routes<'a>(
         return Err(FileError::at(
             file,
             line.line,
-            format!("`route`: there is no `{}` to route to", clipped(route)),
+            format!("`route`: unknown agent `{}`", clipped(route)),
             format!(
-                "give null where nobody answers this, or add the agent; there are {}{more}",
+                "use null if no agent answers this question, or add the agent; known agents: \
+                 {}{more}",
                 some.join(", ")
             ),
         ));
@@ -253,9 +256,9 @@ pub(crate) struct Routed {
 }
 
 /// Places of the routes, by name.
-pub(crate) struct Places(HashMap<String, u32>);
+pub(crate) struct RouteIndex(HashMap<String, u32>);
 
-impl Places {
+impl RouteIndex {
     pub(crate) fn of(fleet: &Fleet) -> Self {
         let names = fleet.directory().agents().map(|agent| agent.name.clone());
         Self(names.zip(0_u32..).collect())
@@ -288,7 +291,7 @@ pub(crate) fn route(
     step: Step,
     told: &dyn Told,
 ) -> Result<Routed, Error> {
-    let places = Places::of(trial.fleet());
+    let places = RouteIndex::of(trial.fleet());
     let agents = trial.fleet().directory().agents();
     let mut routed = Routed {
         names: agents.map(|agent| agent.name.clone()).collect(),

@@ -1,86 +1,37 @@
-//! How well are questions routed? Labelled questions take the way that the mesh's
-//! own take (names, what was learnt, search, the router's decision), among agents
-//! that need not exist, and what became of them is told in figures.
+//! Offline evaluation of routing. Labelled questions go through the mesh's own pipeline (exact
+//! names, classifier, search, router) over agents that need not be running.
 //!
-//! In reading order: [`lines`] (files of questions and agents), [`fleet`] (agents
-//! made into a directory by the mesh's registry), `learn` (what they teach),
-//! [`trial`] (the mesh's routing over them, [`clock`] and [`everybody`] around it), then
-//! what is told of many questions: [`figures`], [`fit`], [`lint`] over `likeness`,
-//! `misplaced` and `names`; and of the past: [`replay`] (what would have become of its questions) and
-//! [`rehearsal`] (what a reflex would have done).
+//! In reading order:
+//! - [`lines`] and [`fleet`]: input files, and the directory built from them;
+//! - [`trial`], with [`clock`] and [`allow_all`]: routing one question;
+//! - [`figures`], [`fit`](mod@fit) and [`lint`](mod@lint): metrics, threshold fitting and card
+//!   checks;
+//! - [`replay`] and [`reflex_replay`]: history replayed under other settings, or through a
+//!   reflex.
 //!
-//! Invariant: nothing here decides or gathers evidence. A figure is of the routing,
-//! the registry and the model of the mesh, or it is not worth knowing.
+//! INVARIANT: this crate has no routing logic of its own. Every figure comes from the mesh's
+//! routing, registry and model.
 
+pub mod allow_all;
 pub mod clock;
 pub mod error;
-pub mod everybody;
 pub mod figures;
 pub mod fit;
 pub mod fleet;
-mod learn;
-mod likeness;
 pub mod lines;
 pub mod lint;
-mod misplaced;
-mod names;
-pub mod rehearsal;
+mod progress;
+pub mod reflex_replay;
 pub mod replay;
 pub mod trial;
+mod vector;
 
+pub use allow_all::Everybody;
 pub use error::Error;
-pub use everybody::Everybody;
 pub use figures::{Evaluation, evaluate};
 pub use fit::{Fit, fit};
 pub use fleet::Fleet;
 pub use kgents_learn::LINES_MAX;
 pub use lint::{Finding, Lint, lint};
+pub use progress::{Step, Told};
 pub use trial::{Plan, Said, Tier, Trial};
-
-/// Hears how far something is that takes more than a moment.
-pub trait Told: Sync {
-    /// `done` of `of` parts of a step are done.
-    fn at(&self, step: Step, done: usize, of: usize);
-}
-
-/// Nobody listens.
-impl Told for () {
-    fn at(&self, _step: Step, _done: usize, _of: usize) {}
-}
-
-/// What takes more than a moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Texts of agents become vectors.
-    Encoding,
-    /// A model is trained.
-    Training,
-    /// Thresholds are fitted on labelled questions.
-    Calibrating,
-    /// Questions are routed.
-    Routing,
-    /// Thresholds are tried.
-    Fitting,
-    /// What agents say is compared.
-    Comparing,
-    /// The past is decided again.
-    Replaying,
-    /// A reflex is tried on the past.
-    Rehearsing,
-}
-
-impl Step {
-    /// What is going on, for people.
-    pub const fn words(self) -> &'static str {
-        match self {
-            Self::Encoding => "encoding what the agents say",
-            Self::Training => "learning from the examples",
-            Self::Calibrating => "calibrating",
-            Self::Routing => "routing the questions",
-            Self::Fitting => "trying thresholds",
-            Self::Comparing => "comparing the agents",
-            Self::Replaying => "deciding the past again",
-            Self::Rehearsing => "trying the rule on the past",
-        }
-    }
-}

@@ -1,13 +1,13 @@
-//! The handle by which notes are taken, and the thread that writes them.
+//! The handle for submitting records, and the writer thread's loop.
 
-use crate::book::Book;
+use crate::counters::{Counters, Counts};
 use crate::files::Limits;
 use crate::queue::{Note, Queue};
 use crate::record::Record;
+use crate::writer::Book;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -23,58 +23,13 @@ const DROP_EVERY: Duration = Duration::from_secs(60 * 60);
 /// The history that is written. Cheap to clone; it ends with the last clone, or with
 /// [`History::close`].
 #[derive(Clone)]
-pub struct History(Arc<Writer>);
+pub struct History(Arc<Inner>);
 
-struct Writer {
+struct Inner {
     queue: Arc<Queue>,
     now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     counters: Arc<Counters>,
     thread: Mutex<Option<JoinHandle<()>>>,
-}
-
-/// What was written since the start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
-    /// Records.
-    pub records: u64,
-    /// Notes that were left out: too many waited, or the disk failed.
-    pub lost: u64,
-    /// Bytes that all files take now.
-    pub bytes: u64,
-}
-
-#[derive(Default)]
-pub(crate) struct Counters {
-    pub(crate) records: Number,
-    pub(crate) lost: Number,
-    pub(crate) bytes: Number,
-}
-
-impl Counters {
-    fn counts(&self) -> Counts {
-        Counts {
-            records: self.records.get(),
-            lost: self.lost.get(),
-            bytes: self.bytes.get(),
-        }
-    }
-}
-
-#[derive(Default)]
-pub(crate) struct Number(AtomicU64);
-
-impl Number {
-    pub(crate) fn add(&self, more: u64) {
-        self.0.fetch_add(more, Ordering::Relaxed);
-    }
-
-    pub(crate) fn set(&self, value: u64) {
-        self.0.store(value, Ordering::Relaxed);
-    }
-
-    fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
 }
 
 impl History {
@@ -95,7 +50,7 @@ impl History {
         let thread = std::thread::Builder::new()
             .name("history".to_owned())
             .spawn(move || write(&waiting, book, &*clock))?;
-        Ok(Self(Arc::new(Writer {
+        Ok(Self(Arc::new(Inner {
             queue,
             now_ms,
             counters,
@@ -137,7 +92,7 @@ impl History {
     }
 }
 
-impl Writer {
+impl Inner {
     fn close(&self) {
         self.queue.close();
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
@@ -151,7 +106,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for Inner {
     fn drop(&mut self) {
         self.close();
     }
@@ -161,7 +116,7 @@ fn write(queue: &Queue, mut book: Book, now_ms: &dyn Fn() -> u64) {
     // Elsewhere than on Linux it would be that of the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
-        tracing::debug!(%error, "writing history does not stand back behind what serves callers");
+        tracing::debug!(%error, "cannot lower the priority of the history writer");
     }
     loop {
         let patience = if book.has_counts() { PAUSE } else { DROP_EVERY };
@@ -174,7 +129,7 @@ fn write(queue: &Queue, mut book: Book, now_ms: &dyn Fn() -> u64) {
         for Note { at_ms, take } in taken.notes {
             let taking = AssertUnwindSafe(|| book.take(at_ms, take));
             if std::panic::catch_unwind(taking).is_err() {
-                tracing::error!("a note came to nothing");
+                tracing::error!("a history write panicked and was dropped");
                 book.fail();
             }
         }
@@ -197,6 +152,10 @@ mod tests {
     use crate::{Told, read};
     use serde::{Deserialize, Serialize};
     use std::sync::mpsc;
+    use std::time::Instant;
+
+    /// Far above any real wait: a test fails instead of hanging.
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Seen(String);
@@ -257,9 +216,11 @@ mod tests {
             begun.send(()).unwrap();
             told_to.recv().unwrap();
         });
-        is_begun.recv().unwrap();
+        is_begun.recv_timeout(TIMEOUT).unwrap();
         // The writer is busy: nobody who takes a note waits for it.
+        let deadline = Instant::now() + TIMEOUT;
         while history.counts().lost < 5 {
+            assert!(Instant::now() < deadline, "nothing was dropped");
             history.note(|_| {});
         }
         go_on.send(()).unwrap();
@@ -283,7 +244,9 @@ mod tests {
         let waiting = Arc::downgrade(&history.0);
         drop(history);
         kept.send(()).unwrap();
+        let deadline = Instant::now() + TIMEOUT;
         while waiting.strong_count() > 0 || told(&dir).len() < 2 {
+            assert!(Instant::now() < deadline, "the writer never finished");
             std::thread::yield_now();
         }
         assert_eq!(told(&dir), ["1 lost", "after"]);

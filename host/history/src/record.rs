@@ -1,10 +1,10 @@
-//! What lies in a file of history: one JSON object a line, so that `jq` reads it.
+//! The history file format: JSON Lines, readable with `jq`.
 
 use ring::digest::{Context, SHA256};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 /// Bytes of a line, at most; what is longer is not written and not read.
 pub const LINE_BYTES_MAX: usize = 1024 * 1024;
@@ -43,19 +43,13 @@ impl Id {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let is_hex = text.len() == 32 && text.bytes().all(|b| b.is_ascii_hexdigit());
-        let number = is_hex.then(|| u128::from_str_radix(text, 16).ok())??;
-        Some(Self(number.to_be_bytes()))
+        hex::FromHex::from_hex(text).ok().map(Self)
     }
 }
 
 impl fmt::Display for Id {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut text = String::with_capacity(32);
-        for byte in self.0 {
-            write!(text, "{byte:02x}")?;
-        }
-        formatter.write_str(&text)
+        formatter.write_str(&hex::encode(self.0))
     }
 }
 
@@ -68,13 +62,13 @@ impl Serialize for Id {
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        Self::parse(&text).ok_or_else(|| D::Error::custom("not 32 hexadecimal digits"))
+        Self::parse(&text).ok_or_else(|| D::Error::custom("expected 32 hexadecimal digits"))
     }
 }
 
 /// A line as it is written.
 #[derive(Serialize)]
-struct Written<'a, W> {
+struct OutputLine<'a, W> {
     kind: &'a str,
     at: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -159,7 +153,7 @@ pub(crate) fn write<W: Serialize>(
 ) -> bool {
     let begin = lines.len();
     let at = at_ms;
-    let line = Written { kind, at, id, what };
+    let line = OutputLine { kind, at, id, what };
     let is_written = serde_json::to_writer(&mut *lines, &line).is_ok();
     let fits = is_written && lines.len() - begin < LINE_BYTES_MAX;
     if fits {

@@ -1,12 +1,12 @@
-//! Why a change is refused.
+//! Errors from updating an index.
 
-use crate::document::{SKILLS_MAX, VECTORS_MAX};
+use crate::limits::{SKILLS_MAX, VECTORS_MAX};
 
 /// A change that an index cannot take. Nothing is changed then.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// An agent has more skills than one agent may have.
-    #[error("agent `{agent}` has {skills} skills, and may have {SKILLS_MAX}: split its card")]
+    #[error("agent `{agent}` has too many skills ({skills}, limit {SKILLS_MAX}); split its card")]
     Skills {
         /// The agent.
         agent: String,
@@ -15,7 +15,8 @@ pub enum Error {
     },
     /// An agent has more vectors than one agent may have.
     #[error(
-        "agent `{agent}` has {vectors} vectors, and may have {VECTORS_MAX}: give it fewer examples"
+        "agent `{agent}` has too many vectors ({vectors}, limit {VECTORS_MAX}); give it fewer \
+         examples"
     )]
     Vectors {
         /// The agent.

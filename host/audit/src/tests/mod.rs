@@ -1,5 +1,4 @@
-//! What takes the whole log to test: crashes, failing disks, tampering, many
-//! callers at once.
+//! Whole-log tests: crashes, disk faults, tampering and concurrency.
 
 mod callers;
 mod crash;
@@ -12,7 +11,7 @@ use std::sync::Arc;
 use crate::chain;
 use crate::event::Spec;
 use crate::frame;
-use crate::record::Glance;
+use crate::record::RecordSummary;
 use crate::recovery::recover;
 use crate::replay::replay;
 use crate::simulation::SimDisk;
@@ -108,7 +107,7 @@ fn group(from: usize, to: usize) -> Group {
         let record = record(index);
         let mut framed = Vec::new();
         frame::encode_record(json(&record).as_bytes(), &mut framed);
-        group.push(&framed, Glance::of(&record));
+        group.push(&framed, RecordSummary::of(&record));
     }
     group
 }

@@ -1,27 +1,26 @@
-//! What would have become of the past's questions under other settings? History has
-//! what the router was given, so the router itself decides again. Where a change needs
-//! the words, they are decided anew if they were kept; else it is said that nobody can
-//! tell. Nothing is estimated.
+//! Replays past questions under other settings. History holds the router's inputs, so the
+//! router itself decides again. A change that needs a question's text is evaluated if the text
+//! was stored, and is otherwise reported as undetermined. Nothing is estimated.
 //!
-//! In reading order: [`rights`] (who may be led to whom), [`tried`] (what is tried),
-//! `weighed` (one question again, from its evidence), [`anew`] (from its words),
-//! `tally` (many, with their repetitions), [`report`].
+//! In reading order: [`rights`], [`overrides`], `from_evidence`, [`reroute`], `tally`,
+//! [`report`].
 
-pub mod anew;
+mod from_evidence;
+pub mod overrides;
 pub mod report;
+pub mod reroute;
 pub mod rights;
 mod tally;
 #[cfg(test)]
 mod tests;
-pub mod tried;
-mod weighed;
 
-pub use anew::Anew;
+pub use overrides::Tried;
 pub use report::{Difference, Replay, Untold};
+pub use reroute::Anew;
 pub use rights::Rights;
-pub use tried::Tried;
 
-use crate::{Error, Step, Told};
+use crate::error::Error;
+use crate::progress::{Step, Told};
 use kgents_history::{Secrets, Told as Line};
 use kgents_routing::routing::history_record::RouteRecord;
 use std::path::Path;
@@ -64,7 +63,7 @@ pub fn replay(
         match line {
             Line::Record(entry) => match entry.get::<RouteRecord>() {
                 Some(Ok(question)) => {
-                    let outcome = weighed::decide(tried, &question)?;
+                    let outcome = from_evidence::decide(tried, &question)?;
                     tally.question(entry.at_ms, entry.id, &question, outcome);
                 }
                 Some(Err(_)) => tally.damaged(1),

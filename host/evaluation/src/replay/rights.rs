@@ -1,6 +1,6 @@
-//! Who may be led to whom, by policies that are at hand.
+//! Evaluates which agents a caller may be routed to under a given set of policies.
 
-use crate::Error;
+use crate::error::Error;
 use kgents_a2a::Card;
 use kgents_directory::Directory;
 use kgents_exchange::ports::{Policy, PolicyRequest, Resource};

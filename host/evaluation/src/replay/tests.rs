@@ -1,4 +1,4 @@
-//! The past by hand, decided again by the built router.
+//! Tests that replay scripted history through the built router.
 
 use super::*;
 use crate::lines::Labelled;
@@ -165,7 +165,7 @@ fn names(names: &[&str]) -> BTreeSet<String> {
 
 #[track_caller]
 fn check(tried: Tried, kept: &RouteRecord, expected: Result<Option<&str>, Untold>) {
-    let led = weighed::decide(&tried, kept).unwrap();
+    let led = from_evidence::decide(&tried, kept).unwrap();
     let agent = led.as_ref().map(|led| led.agent.as_deref());
     assert_eq!(agent.map_err(|untold| *untold), expected);
 }

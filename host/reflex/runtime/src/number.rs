@@ -1,8 +1,7 @@
-//! Arithmetic that never wraps, and conversions that never guess. What cannot fail
-//! (comparisons, and all that doubles do) is written with Rust's own operators.
+//! Checked arithmetic and numeric conversions. Infallible operations (comparisons and double
+//! arithmetic) use Rust's own operators instead.
 
 use crate::fault::{Fault, Outcome};
-use crate::time::{Moment, Span};
 
 /// What `+` takes.
 pub trait Plus<B = Self> {
@@ -178,26 +177,6 @@ impl Convert for &str {
     }
     fn uint(self) -> Outcome<u64> {
         self.parse().map_err(|_| Fault::Unreadable)
-    }
-}
-
-impl Convert for Moment {
-    /// Seconds since the Unix epoch.
-    fn int(self) -> Outcome<i64> {
-        Ok(self.seconds)
-    }
-    fn uint(self) -> Outcome<u64> {
-        self.seconds.uint()
-    }
-}
-
-impl Convert for Span {
-    /// Whole seconds.
-    fn int(self) -> Outcome<i64> {
-        Ok(self.seconds())
-    }
-    fn uint(self) -> Outcome<u64> {
-        self.seconds().uint()
     }
 }
 

@@ -1,13 +1,12 @@
-//! The records of `wit/reflex`, laid out as the component model lays them out in
-//! memory. So what the host writes is read where it lies, and what a rule answers is
-//! read where it lies: nothing is converted, and no code is there to convert it.
+//! The records of `wit/reflex` in their canonical ABI memory layout, so arguments and results
+//! are read in place with no conversion code.
 //!
 //! INVARIANT: order, types and tags are those of `reflex.wit`; a test passes every
 //! record through a component and back.
 
-use crate::fault::{Fault, Outcome};
+use crate::fault::{Failure, Fault, Outcome};
 use crate::map::Map;
-use crate::time::{Moment, Span};
+use crate::time::{Span, Timestamp};
 
 /// A reference to a slice, as the component model has it. Rust does not promise that
 /// its own are the same; this fails to compile where they are not.
@@ -64,7 +63,7 @@ pub enum Value<'a> {
     Uint(u64),
     Double(f64),
     String(&'a str),
-    Timestamp(Moment),
+    Timestamp(Timestamp),
     Duration(Span),
 }
 
@@ -91,7 +90,7 @@ pub struct Pheromone<'a> {
     /// 0.0 to 1.0.
     pub intensity: f64,
     /// When.
-    pub emitted_at: Moment,
+    pub emitted_at: Timestamp,
 }
 
 /// A request on its way through the mesh.
@@ -162,7 +161,7 @@ pub enum Cause<'a> {
 #[repr(C)]
 #[expect(missing_docs, reason = "documented in reflex.wit")]
 pub struct Stimulus<'a> {
-    pub now: Moment,
+    pub now: Timestamp,
     pub group: Maybe<&'a str>,
     pub cause: Cause<'a>,
 }
@@ -305,16 +304,6 @@ impl Reaction<'_> {
         actions: &[],
         memory: Maybe::None,
     };
-}
-
-/// An expression that has no value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(C)]
-pub struct Failure<'a> {
-    /// Where in the specification, for example `when`.
-    pub place: &'a str,
-    /// In a few words.
-    pub reason: &'a str,
 }
 
 /// What a rule answers.

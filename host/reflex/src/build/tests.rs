@@ -1,5 +1,5 @@
-//! From a specification to a component that reacts, with the real rustc and the real
-//! engine. What expressions mean is tested by `semantics`.
+//! Builds and runs specifications with the real rustc and engine. `semantics` tests what
+//! expressions evaluate to.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Which expressions have which type, and what is said of the others.
+//! Tests of inferred types and of type errors.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::Problem;
 use super::check::Checker;
 use super::parse::parse;
 use super::scope::Scope;
-use super::value::{Want, value};
+use super::value::{ExpectedType, value};
 use crate::program::{Expr, Type};
 
 /// Runs `read` where a rule senses, groups, and remembers one thing of each type.
@@ -135,145 +135,150 @@ fn what_is_wrong_is_told_where_it_stands_and_with_what_would_be_right() {
         (
             "sensd.size()",
             "sensd",
-            "`sensd` is not known; did you mean `sensed`?",
+            "unknown name `sensd`; did you mean `sensed`?",
             "",
         ),
         (
             "memory.lst",
             "lst",
-            "`lst` is not known; did you mean `last`?",
+            "unknown name `lst`; did you mean `last`?",
             "",
         ),
         (
             "memory == 1",
             "memory",
-            "`memory` alone is no value; write `memory.NAME`",
+            "`memory` is not a value by itself; write `memory.NAME`",
             "",
         ),
         (
             "request.text",
             "request",
-            "`request` is there only for rules that a `request` wakes",
+            "`request` is only available in rules with a `request` trigger",
             "",
         ),
         (
             "sensed[0].strength",
             "strength",
-            "`strength` is not known; known are `type`, `source`, `target`, `intensity`, `emitted_at`",
+            "unknown name `strength`; expected one of `type`, `source`, `target`, `intensity`, `emitted_at`",
             "",
         ),
         (
             "sensed.size",
             "size",
-            "a list(pheromone) has no `size`",
-            "as a function it has brackets: `size()`",
+            "a list(pheromone) has no field `size`",
+            "to call the method, add parentheses: `size()`",
         ),
         (
             "group.startWith('a')",
             "startWith",
-            "`startWith` is not known; did you mean `startsWith`?",
+            "unknown name `startWith`; did you mean `startsWith`?",
             "",
         ),
         (
             "now - memory.last > '60s'",
             "now - memory.last > '60s'",
-            "`>` takes two numbers, or two strings, bytes, bools, timestamps or durations, not a duration and a string",
+            "`>` takes two numbers, or two strings, bytes, bools, timestamps or durations; found a duration and a string",
             "write `duration(\"60s\")`",
         ),
         (
             "memory.share * 2",
             "memory.share * 2",
-            "`*` takes two numbers of one type, not a double and an int",
+            "`*` takes two numbers of the same type; found a double and an int",
             "write `2.0`",
         ),
         (
             "1 == 1.0",
             "1 == 1.0",
-            "`==` takes two values of one type, not an int and a double",
+            "`==` takes two values of the same type; found an int and a double",
             "write `1.0`",
         ),
-        ("1 && true", "1", "this is an int, and a bool is wanted", ""),
+        ("1 && true", "1", "expected a bool, found an int", ""),
         (
             "[1, 'a']",
             "'a'",
-            "a list must be of one type; this is a string after an int",
-            "`int(…)` makes one of it",
+            "the items of a list must have one type; found a string after an int",
+            "convert it with `int(…)`",
         ),
         (
             "true ? 1 : 'a'",
             "'a'",
-            "both ends of `?:` must be of one type; this is a string after an int",
-            "`int(…)` makes one of it",
+            "both branches of `?:` must have one type; found a string after an int",
+            "convert it with `int(…)`",
         ),
-        (
-            "{1.5: 1}",
-            "{1.5: 1}",
-            "a double cannot be the key of a map",
-            "",
-        ),
+        ("{1.5: 1}", "{1.5: 1}", "a double cannot be a map key", ""),
         (
             "null",
             "null",
-            "`null` is CEL, but not for reflexes",
-            "whether something is there, `has(…)` tells",
+            "`null` is valid CEL but is not supported in reflexes",
+            "use `has(…)` to test whether a value is present",
         ),
         (
             "dyn(1)",
             "dyn",
-            "`dyn` is CEL, but not for reflexes",
-            "every value of a reflex has one type, known beforehand",
+            "`dyn` is valid CEL but is not supported in reflexes",
+            "every value in a reflex has a static type",
         ),
         (
             "group.substring(1)",
             "substring",
-            "`substring` is CEL, but not for reflexes",
+            "`substring` is valid CEL but is not supported in reflexes",
             "use `split` or `replace`",
         ),
         (
             "group.matches(group)",
             "group",
-            "the pattern must stand here as a text, so that it can be compiled",
+            "the pattern must be a string literal, because it is compiled with the rule",
             "",
         ),
         ("group.matches('(')", "'('", "unclosed group", ""),
         (
             "duration('soon')",
             "'soon'",
-            "`soon` is no length of time; write one like `500ms`, `60s` or `1h30m`",
+            "invalid duration `soon`; expected a duration such as `500ms`, `60s` or `1h30m`",
             "",
         ),
         (
             "now.getHours('Europe/Atlantis')",
             "'Europe/Atlantis'",
-            "`Europe/Atlantis` is no time zone and no offset from UTC",
-            "write one like \"Europe/Berlin\" or \"+02:00\"",
+            "invalid time zone or UTC offset `Europe/Atlantis`",
+            "use a name such as \"Europe/Berlin\" or an offset such as \"+02:00\"",
         ),
         (
             "sensed.filter(p)",
             "filter",
-            "`filter` takes a name and what to do with it, for example `sensed.filter(p, p.intensity > 0.5)`",
+            "`filter` takes a variable name and an expression, for example `sensed.filter(p, p.intensity > 0.5)`",
             "",
         ),
         (
             "group.all(p, true)",
             "group",
-            "`all` goes over a list or a map, not a string",
+            "`all` requires a list or a map, found a string",
             "",
         ),
         (
             "has(group)",
             "has(group)",
-            "`has` takes one member, for example `has(memory.last)`",
+            "`has` takes one field, for example `has(memory.last)`",
             "",
         ),
         (
             "size(1)",
             "size(1)",
-            "`size` takes a string, bytes, a list or a map, not an int",
+            "`size` takes a string, bytes, a list or a map; found an int",
             "",
         ),
-        ("duration(1)", "1", "an int cannot become a duration", ""),
-        ("int(1, 2)", "int(1, 2)", "`int` takes one value, not 2", ""),
+        (
+            "duration(1)",
+            "1",
+            "cannot convert an int to a duration",
+            "",
+        ),
+        (
+            "int(1, 2)",
+            "int(1, 2)",
+            "`int` takes one argument, found 2",
+            "",
+        ),
     ] {
         let found = checked(text).unwrap_err();
         let problem = found.last().unwrap();
@@ -305,7 +310,7 @@ fn ten_thousand_terms_are_no_deeper_than_they_must_be() {
 
 #[test]
 fn values_are_text_in_which_cel_may_stand() {
-    use Want::{Exactly, Scalar, Text};
+    use ExpectedType::{Exactly, Scalar, Text};
     for (text, want, expected) in [
         ("${group}", Exactly(Type::String), "string"),
         ("${1 + 1}", Scalar, "int"),
@@ -323,37 +328,42 @@ fn values_are_text_in_which_cel_may_stand() {
         assert_eq!(made.unwrap().of.to_string(), expected, "{text}");
     }
     for (text, want, at, message) in [
-        ("${group", Text, 0..2, "`${` has no `}` that closes it"),
-        ("a ${}", Text, 3..4, "it ends where a value should stand"),
+        ("${group", Text, 0..2, "`${` has no closing `}`"),
+        (
+            "a ${}",
+            Text,
+            3..4,
+            "expected a value, found the end of the expression",
+        ),
         (
             "a ${sensed}",
             Text,
             4..10,
-            "a list(pheromone) has no text of its own",
+            "cannot convert a list(pheromone) to a string",
         ),
         (
             "${sensed}",
             Scalar,
             2..8,
-            "a list(pheromone) has no text of its own",
+            "cannot convert a list(pheromone) to a string",
         ),
         (
             "${now}",
             Exactly(Type::Double),
             2..5,
-            "this is a timestamp, and a double is wanted",
+            "expected a double, found a timestamp",
         ),
         (
             "much",
             Exactly(Type::Double),
             0..4,
-            "this is text, and a value of type double is wanted; for CEL write \"${…}\"",
+            "expected a value of type double, found a string; for CEL, write \"${…}\"",
         ),
         (
             "a ${1}",
             Exactly(Type::Double),
             0..6,
-            "this is text, and a value of type double is wanted",
+            "expected a value of type double, found a string",
         ),
     ] {
         let (_, found) = with(|checker| value(text, &want, checker));
@@ -380,6 +390,6 @@ proptest! {
                 }
             }
         }
-        let _ = with(|checker| value(&format!("${{{text}}} $"), &Want::Text, checker));
+        let _ = with(|checker| value(&format!("${{{text}}} $"), &ExpectedType::Text, checker));
     }
 }

@@ -1,17 +1,17 @@
-//! Values of actions: text in which `${…}` is CEL. `"${e}"` alone keeps the type of e,
-//! in longer text it is `string(e)`, and `$${` is a literal `${`.
+//! String interpolation in action values. `"${e}"` alone keeps the type of e, within a longer
+//! string it is `string(e)`, and `$${` is a literal `${`.
 
 use super::Problem;
+use super::ast::Tree;
 use super::check::Checker;
 use super::functions;
 use super::parse::parse;
-use super::tree::Tree;
 use super::types::{moment, of_literal, span};
 use crate::program::{Expr, Function, Kind, Literal, Type};
 
 /// What a value has to be.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Want {
+pub enum ExpectedType {
     /// Of this type; text as written is read as one.
     Exactly(Type),
     /// Text for people: whatever is no text is written as one.
@@ -29,7 +29,7 @@ enum Piece {
 
 /// The expression that a text stands for; without one something is in
 /// [`Checker::found`].
-pub fn value(text: &str, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
+pub fn value(text: &str, want: &ExpectedType, checker: &mut Checker<'_>) -> Option<Expr> {
     let mut pieces = match pieces(text) {
         Ok(pieces) => pieces,
         Err(problem) => {
@@ -72,8 +72,10 @@ fn pieces(text: &str) -> Result<Vec<Piece>, Problem> {
         }
         let (tree, end) = parse(text, begin + 2, true)?;
         if end >= text.len() {
-            let message = "`${` has no `}` that closes it";
-            return Err(Problem::new(begin..begin + 2, message).hint("`$${` writes a literal `${`"));
+            let message = "`${` has no closing `}`";
+            return Err(
+                Problem::new(begin..begin + 2, message).hint("write `$${` for a literal `${`")
+            );
         }
         pieces.push(Piece::Code(tree));
         place = end + 1;
@@ -86,8 +88,8 @@ fn pieces(text: &str) -> Result<Vec<Piece>, Problem> {
 }
 
 /// `"${e}"`
-fn whole(tree: &Tree, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
-    if let Want::Exactly(of) = want {
+fn whole(tree: &Tree, want: &ExpectedType, checker: &mut Checker<'_>) -> Option<Expr> {
+    if let ExpectedType::Exactly(of) = want {
         return checker.typed(tree, of);
     }
     let expr = checker.expr(tree)?;
@@ -95,7 +97,7 @@ fn whole(tree: &Tree, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
         checker.found.push(no_text(tree, &expr));
         return None;
     }
-    Some(if *want == Want::Text {
+    Some(if *want == ExpectedType::Text {
         text_of(expr)
     } else {
         expr
@@ -103,8 +105,8 @@ fn whole(tree: &Tree, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
 }
 
 fn no_text(tree: &Tree, expr: &Expr) -> Problem {
-    let message = format!("a {} has no text of its own", expr.of);
-    Problem::new(tree.at.clone(), message).hint("take one value of it, or its `size()`")
+    let message = format!("cannot convert a {} to a string", expr.of);
+    Problem::new(tree.at.clone(), message).hint("use one of its values, or its `size()`")
 }
 
 /// `string(e)`, unless it is one.
@@ -116,13 +118,20 @@ fn text_of(expr: Expr) -> Expr {
 }
 
 /// Text without CEL.
-fn as_written(text: &str, written: String, want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
+fn as_written(
+    text: &str,
+    written: String,
+    want: &ExpectedType,
+    checker: &mut Checker<'_>,
+) -> Option<Expr> {
     let literal = match want {
-        Want::Text | Want::Scalar | Want::Exactly(Type::String) => Ok(Literal::String(written)),
-        Want::Exactly(Type::Duration) => span(&written),
-        Want::Exactly(Type::Timestamp) => moment(&written),
-        Want::Exactly(of) => Err(format!(
-            "this is text, and a value of type {of} is wanted; for CEL write \"${{…}}\""
+        ExpectedType::Text | ExpectedType::Scalar | ExpectedType::Exactly(Type::String) => {
+            Ok(Literal::String(written))
+        }
+        ExpectedType::Exactly(Type::Duration) => span(&written),
+        ExpectedType::Exactly(Type::Timestamp) => moment(&written),
+        ExpectedType::Exactly(of) => Err(format!(
+            "expected a value of type {of}, found a string; for CEL, write \"${{…}}\""
         )),
     };
     match literal {
@@ -135,7 +144,12 @@ fn as_written(text: &str, written: String, want: &Want, checker: &mut Checker<'_
 }
 
 /// Text with CEL in it.
-fn joined(text: &str, pieces: &[Piece], want: &Want, checker: &mut Checker<'_>) -> Option<Expr> {
+fn joined(
+    text: &str,
+    pieces: &[Piece],
+    want: &ExpectedType,
+    checker: &mut Checker<'_>,
+) -> Option<Expr> {
     let parts = pieces.iter().map(|piece| match piece {
         Piece::Text(text) => Some(of_literal(Literal::String(text.clone()))),
         Piece::Code(tree) => {
@@ -151,16 +165,16 @@ fn joined(text: &str, pieces: &[Piece], want: &Want, checker: &mut Checker<'_>) 
     let parts = parts.into_iter().collect::<Option<_>>()?;
     let joined = Expr::new(Kind::Join(parts), Type::String);
     match want {
-        Want::Exactly(of @ (Type::Duration | Type::Timestamp)) => {
+        ExpectedType::Exactly(of @ (Type::Duration | Type::Timestamp)) => {
             let kind = Kind::Call(Function::Convert, vec![joined]);
             Some(Expr::new(kind, of.clone()))
         }
-        Want::Exactly(of) if *of != Type::String => {
-            let message = format!("this is text, and a value of type {of} is wanted");
+        ExpectedType::Exactly(of) if *of != Type::String => {
+            let message = format!("expected a value of type {of}, found a string");
             let problem = Problem::new(0..text.len(), message);
             checker
                 .found
-                .push(problem.hint("let `${…}` be all there is"));
+                .push(problem.hint("remove the text around `${…}`"));
             None
         }
         _ => Some(joined),

@@ -1,4 +1,4 @@
-//! Members of the mesh's records.
+//! Generates field accesses on the built-in records.
 
 use proc_macro2::Ident;
 use quote::{format_ident, quote};
@@ -41,8 +41,8 @@ impl Writer<'_> {
     /// A record whose member is wanted, without copying the record.
     fn record(&mut self, of: &Expr) -> Code {
         match of.kind {
-            Kind::Request => Code::tight(quote!(given.request)),
-            Kind::Health => Code::tight(quote!(given.health)),
+            Kind::Request => Code::tight(quote!(ctx.request)),
+            Kind::Health => Code::tight(quote!(ctx.health)),
             _ => self.code(of),
         }
     }

@@ -1,4 +1,4 @@
-//! What a rule does: the actions of `then`, each value with the type it must have.
+//! Reads and type-checks the actions under `then`.
 
 use kgents_document::{Node, Value};
 use kgents_engine::reflexes::Trigger;
@@ -6,10 +6,11 @@ use kgents_engine::reflexes::Trigger;
 use super::Reader;
 use super::part::Part;
 use crate::cel::scope::Scope;
-use crate::cel::types::{of_literal, unknown};
-use crate::cel::value::{Want, is_code};
+use crate::cel::types::of_literal;
+use crate::cel::value::{ExpectedType, is_code};
+use crate::diagnostic::Mistake;
+use crate::diagnostic::unknown;
 use crate::formats;
-use crate::mistake::Mistake;
 use crate::program::{Action, Allowance, Expr, Kind, Level, Literal, Step, Type};
 
 /// What an agent's health can be.
@@ -33,7 +34,8 @@ impl Reader<'_> {
             let named = part.entries();
             let [(key, of)] = named.as_slice() else {
                 if self.sound(&part) {
-                    let message = "this must be one action, with a `-` of its own";
+                    let message =
+                        "expected one action per list item; start each action with its own `-`";
                     self.say(Mistake::at(part.node, part.path, message));
                 }
                 continue;
@@ -43,17 +45,26 @@ impl Reader<'_> {
                 self.say(Mistake::at(part.node, &*part.path, message).hint(hint));
             };
             if alone && matches!(name, "emit" | "call") {
-                let message = format!("`{name}` reaches others, and this rule says it does not");
-                wrong(message, "say `io_pattern: mesh-only` under `spec`");
+                let message = format!(
+                    "`{name}` affects other agents, which this rule's `io_pattern` does not allow"
+                );
+                wrong(message, "set `io_pattern: mesh-only` under `spec`");
             }
             if matches!(name, "route" | "allow" | "deny") {
                 if !matches!(scope.trigger, Trigger::Request { .. }) {
-                    let message = format!("there is no request here to `{name}`");
-                    wrong(message, "let a `request` wake the rule, or use `limit`");
+                    let message = format!(
+                        "`{name}` requires a request, and this rule is not triggered by one"
+                    );
+                    wrong(message, "use a `request` trigger, or use `limit`");
                 }
                 if let Some(first) = verdict {
-                    let message = format!("after `{first}` nothing is left to `{name}`");
-                    wrong(message, "one rule gives one verdict on a request");
+                    let message = format!(
+                        "`{first}` already decides the request, so `{name}` cannot follow it"
+                    );
+                    wrong(
+                        message,
+                        "use only one of `route`, `allow` and `deny` in a rule",
+                    );
                 }
                 verdict = verdict.or(Some(name));
             }
@@ -95,7 +106,7 @@ impl Values<'_, '_> {
                 let kind = self.checked("type", formats::pheromone);
                 Action::Emit {
                     target: self.name("target"),
-                    intensity: self.may("intensity", &Want::Exactly(Type::Double)),
+                    intensity: self.may("intensity", &ExpectedType::Exactly(Type::Double)),
                     half_life: self.span("half_life", FADES_HOURS_MAX),
                     ttl: self.span("ttl", FADES_HOURS_MAX),
                     payload: self.payload(),
@@ -103,7 +114,7 @@ impl Values<'_, '_> {
                 }
             }
             "call" => {
-                let (agent, text) = (self.name("agent"), self.may("text", &Want::Text));
+                let (agent, text) = (self.name("agent"), self.may("text", &ExpectedType::Text));
                 Action::Call {
                     agent: agent?,
                     text: text?,
@@ -114,7 +125,7 @@ impl Values<'_, '_> {
             },
             "allow" => Action::Allow,
             "deny" => Action::Deny {
-                reason: self.may("reason", &Want::Text)?,
+                reason: self.may("reason", &ExpectedType::Text)?,
             },
             "limit" => {
                 let (agent, caller) = (self.name("agent"), self.name("caller"));
@@ -130,7 +141,7 @@ impl Values<'_, '_> {
                 let (agent, status) = (self.name("agent"), self.checked("status", status));
                 let (lasts, reason) = (
                     self.span("for", LASTS_HOURS_MAX),
-                    self.may("reason", &Want::Text),
+                    self.may("reason", &ExpectedType::Text),
                 );
                 Action::Mark {
                     agent: agent?,
@@ -142,10 +153,10 @@ impl Values<'_, '_> {
             "remember" => Action::Remember(self.remembered()),
             "log" => Action::Log {
                 level: self.level(),
-                text: self.may("text", &Want::Text)?,
+                text: self.may("text", &ExpectedType::Text)?,
             },
             "count" => {
-                let by = self.may("by", &Want::Exactly(Type::Uint));
+                let by = self.may("by", &ExpectedType::Exactly(Type::Uint));
                 let name = self.of.get("name")?.node.text()?.to_owned();
                 Action::Count {
                     name,
@@ -157,12 +168,12 @@ impl Values<'_, '_> {
     }
 
     /// The value called `name`, if it is there.
-    fn may(&mut self, name: &str, want: &Want) -> Option<Expr> {
+    fn may(&mut self, name: &str, want: &ExpectedType) -> Option<Expr> {
         let part = self.of.get(name)?;
         self.value(&part, want)
     }
 
-    fn value(&mut self, part: &Part<'_>, want: &Want) -> Option<Expr> {
+    fn value(&mut self, part: &Part<'_>, want: &ExpectedType) -> Option<Expr> {
         let value = if self.reader.sound(part) {
             self.reader.value(part, want, self.scope)
         } else {
@@ -179,11 +190,11 @@ impl Values<'_, '_> {
 
     /// A length of time that something can last, where it is written and not computed.
     fn lasting(&mut self, part: &Part<'_>, hours_max: i64) -> Option<Expr> {
-        let value = self.value(part, &Want::Exactly(Type::Duration))?;
+        let value = self.value(part, &ExpectedType::Exactly(Type::Duration))?;
         if let Kind::Literal(Literal::Duration(seconds, nanos)) = value.kind
             && !((0, 1)..=(hours_max * 3_600, 0)).contains(&(seconds, nanos))
         {
-            let message = format!("must be above 0 and at most {hours_max}h");
+            let message = format!("must be greater than 0 and at most {hours_max}h");
             self.reader
                 .say(Mistake::at(part.node, &*part.path, message));
             self.whole = false;
@@ -200,7 +211,7 @@ impl Values<'_, '_> {
     /// A text that has a form, where it is written and not computed.
     fn checked(&mut self, name: &str, form: fn(&str) -> Result<(), String>) -> Option<Expr> {
         let part = self.of.get(name)?;
-        let value = self.value(&part, &Want::Exactly(Type::String))?;
+        let value = self.value(&part, &ExpectedType::Exactly(Type::String))?;
         if let Kind::Literal(Literal::String(text)) = &value.kind
             && let Err(message) = form(text)
         {
@@ -217,7 +228,7 @@ impl Values<'_, '_> {
             .get("payload")
             .map_or_else(Vec::new, |part| part.entries());
         let value = |(key, part): (&kgents_document::Key, Part<'_>)| {
-            Some((key.name.clone(), self.value(&part, &Want::Scalar)?))
+            Some((key.name.clone(), self.value(&part, &ExpectedType::Scalar)?))
         };
         entries.into_iter().filter_map(value).collect()
     }
@@ -232,7 +243,7 @@ impl Values<'_, '_> {
             let Some((place, of)) = self.scope.remembered(&key.name) else {
                 let known = self.scope.memory.iter().map(|cell| cell.name.as_str());
                 let message = if self.scope.memory.is_empty() {
-                    format!("`{}` is not among what the rule remembers", key.name)
+                    format!("`{}` is not declared in this rule's memory", key.name)
                 } else {
                     unknown(&key.name, known)
                 };
@@ -242,7 +253,7 @@ impl Values<'_, '_> {
                 self.whole = false;
                 continue;
             };
-            let value = self.value(&part, &Want::Exactly(of));
+            let value = self.value(&part, &ExpectedType::Exactly(of));
             found.extend(value.map(|value| (place, value)));
         }
         found
@@ -252,14 +263,14 @@ impl Values<'_, '_> {
         let (factor, rate) = (self.of.get("factor"), self.of.get("rate"));
         match (factor, rate) {
             (Some(factor), None) => {
-                let factor = self.value(&factor, &Want::Exactly(Type::Double))?;
+                let factor = self.value(&factor, &ExpectedType::Exactly(Type::Double))?;
                 Some(Allowance::Factor(factor))
             }
             (None, Some(rate)) => self.rate(&rate),
             // The one that is wanted may be there, misspelt.
             (None, None) if !self.reader.sound(self.of) => None,
             _ => {
-                let message = "a limit has either `factor` or `rate`";
+                let message = "a limit needs exactly one of `factor` and `rate`";
                 let mistake = Mistake::at(self.of.node, &*self.of.path, message);
                 self.reader.say(mistake);
                 None
@@ -279,7 +290,7 @@ impl Values<'_, '_> {
         }
         let mut part = |name: &str, of: Type| {
             let part = rate.get(name)?;
-            self.value(&part, &Want::Exactly(of))
+            self.value(&part, &ExpectedType::Exactly(of))
         };
         let requests = part("requests", Type::Uint);
         let burst = part("burst", Type::Uint);
@@ -309,12 +320,14 @@ fn status(text: &str) -> Result<(), String> {
         return Ok(());
     }
     let known = STATUSES.join("`, `");
-    Err(format!("`{text}` is not known; known are `{known}`"))
+    Err(format!(
+        "unknown status `{text}`; expected one of `{known}`"
+    ))
 }
 
 impl Reader<'_> {
     /// A value of an action: as written, or text with `${…}` in it.
-    fn value(&mut self, part: &Part<'_>, want: &Want, scope: Scope<'_>) -> Option<Expr> {
+    fn value(&mut self, part: &Part<'_>, want: &ExpectedType, scope: Scope<'_>) -> Option<Expr> {
         if let Some(text) = part.node.text() {
             let mut value = self.text(
                 part,
@@ -329,10 +342,10 @@ impl Reader<'_> {
         let literal = literal(part.node, want);
         if literal.is_none() {
             let wanted = match want {
-                Want::Exactly(of) => format!("a value of type {of}"),
-                Want::Text | Want::Scalar => "text".to_owned(),
+                ExpectedType::Exactly(of) => format!("a value of type {of}"),
+                ExpectedType::Text | ExpectedType::Scalar => "text".to_owned(),
             };
-            let message = format!("this is {}, and {wanted} is wanted", part.node.kind());
+            let message = format!("expected {wanted}, found {}", part.node.kind());
             self.say(Mistake::at(part.node, &*part.path, message));
         }
         literal.map(of_literal)
@@ -340,10 +353,10 @@ impl Reader<'_> {
 }
 
 /// What YAML itself read, as one of the type that is wanted.
-fn literal(node: &Node, want: &Want) -> Option<Literal> {
+fn literal(node: &Node, want: &ExpectedType) -> Option<Literal> {
     let of = match want {
-        Want::Exactly(of) => Some(of),
-        Want::Text | Want::Scalar => None,
+        ExpectedType::Exactly(of) => Some(of),
+        ExpectedType::Text | ExpectedType::Scalar => None,
     };
     Some(match (&node.value, of) {
         (Value::Truth(truth), None | Some(Type::Bool)) => Literal::Bool(*truth),

@@ -1,12 +1,9 @@
-//! Compiled reflexes as a Spin application: an HTTP face that was made beforehand, the
-//! reflexes as they are, and a manifest that puts them behind the face's imports. What runs
-//! Spin applications runs it, SpinKube and `kgents up -f` alike.
-//!
-//! Reading order: this file, `face` (one of those that the build made), `texts` (the
-//! manifests).
+//! Packages compiled reflexes as a Spin application: a prebuilt HTTP adapter, the unchanged
+//! reflexes, and a manifest that binds them to the adapter's imports. It runs on any Spin host,
+//! including SpinKube and `kgents up -f`.
 
-mod face;
-mod texts;
+mod http_adapter;
+mod manifests;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,7 +13,7 @@ use kgents_engine::reflexes::{Manifest, manifest};
 use crate::formats;
 
 /// Memories that Spin lets one component have, unless `SPIN_WASMTIME_INSTANCE_MEMORIES` says
-/// another number; the face takes one, and so does each reflex.
+/// another number; the adapter takes one, and so does each reflex.
 const MEMORIES_PER_COMPONENT: usize = 32;
 
 /// Memories that a process of Spin has for all that it does at once, unless
@@ -60,7 +57,7 @@ pub struct Room {
     pub reflexes: usize,
     /// Most that there can be.
     pub reflexes_max: usize,
-    /// Requests that one process of Spin answers at once: each takes a memory for the face and
+    /// Requests that one process of Spin answers at once: each takes a memory for the adapter and
     /// for every reflex.
     pub requests_at_once: usize,
 }
@@ -74,9 +71,10 @@ impl fmt::Display for Room {
         } = self;
         write!(
             f,
-            "{reflexes} of at most {reflexes_max} reflexes: Spin gives a component \
-             {MEMORIES_PER_COMPONENT} memories, and the face and each reflex take one; a process \
-             has {MEMORIES_PER_PROCESS}, so it answers {requests_at_once} requests at once"
+            "{reflexes} of at most {reflexes_max} reflexes: Spin allows \
+             {MEMORIES_PER_COMPONENT} memories per component, and the HTTP adapter and each \
+             reflex use one; with {MEMORIES_PER_PROCESS} per process, it serves \
+             {requests_at_once} concurrent requests"
         )
     }
 }
@@ -97,9 +95,9 @@ pub enum Error {
     Empty,
     /// There are too many.
     #[error(
-        "{reflexes} reflexes do not fit into one application, {reflexes_max} do: Spin gives a \
-         component {MEMORIES_PER_COMPONENT} memories, and the face and each reflex take one; make \
-         several"
+        "too many reflexes for one application ({reflexes}, limit {reflexes_max}): Spin allows \
+         {MEMORIES_PER_COMPONENT} memories per component, and the HTTP adapter and each reflex \
+         use one; split them into several applications"
     )]
     TooMany {
         /// Those that were given.
@@ -108,13 +106,13 @@ pub enum Error {
         reflexes_max: usize,
     },
     /// Two have one name.
-    #[error("two reflexes are called `{name}`; rename one, callers tell them apart by it")]
+    #[error("duplicate reflex name `{name}`; rename one, because callers select reflexes by name")]
     Twice {
         /// The name.
         name: String,
     },
-    /// The faces are not those that this version was built with.
-    #[error("the HTTP faces that belong to this program are damaged; install it again")]
+    /// The adapters are not those that this version was built with.
+    #[error("the HTTP adapters embedded in this binary are corrupt; reinstall kgents")]
     Faces,
 }
 
@@ -167,14 +165,17 @@ pub fn application(
         }
         manifests.push(manifest);
     }
-    let face = face::of(faces, reflexes.len()).ok_or(Error::Faces)?;
+    let face = http_adapter::of(faces, reflexes.len()).ok_or(Error::Faces)?;
     let file = |name: &str, bytes: Vec<u8>| File {
         name: name.to_owned(),
         bytes,
     };
     let mut files = vec![
-        file("spin.toml", texts::manifest(name, &manifests).into_bytes()),
-        file("spinapp.yaml", texts::spinapp(name, image).into_bytes()),
+        file(
+            "spin.toml",
+            manifests::manifest(name, &manifests).into_bytes(),
+        ),
+        file("spinapp.yaml", manifests::spinapp(name, image).into_bytes()),
         file(FACE, face),
     ];
     for (manifest, (_, component)) in manifests.iter().zip(reflexes) {
@@ -190,10 +191,10 @@ pub fn application(
     })
 }
 
-/// The face's file.
+/// The adapter's file.
 const FACE: &str = "face.wasm";
 
-/// The file of a reflex; never the face's, whatever its name.
+/// The file of a reflex; never the adapter's, whatever its name.
 fn component_file(name: &str) -> String {
     format!("reflex-{name}.wasm")
 }

@@ -27,7 +27,7 @@ fn reflex(name: &str) -> (String, Vec<u8>) {
     (format!("{name}.yaml"), component)
 }
 
-/// Three faces, whose module is `M`.
+/// Three adapters, whose module is `M`.
 fn faces() -> Vec<u8> {
     let pieces: [&[u8]; 7] = [
         b"M",
@@ -82,7 +82,7 @@ fn an_application_holds_the_reflexes_as_they_are_and_says_who_is_behind_what() {
     );
     let room = made.room.to_string();
     assert!(room.starts_with("2 of at most 31 reflexes"), "{room}");
-    assert!(room.ends_with("answers 333 requests at once"), "{room}");
+    assert!(room.ends_with("serves 333 concurrent requests"), "{room}");
     assert!(text("spinapp.yaml").contains("image: registry.example/rules:0.1.0"));
 }
 
@@ -107,13 +107,13 @@ fn what_does_not_fit_together_is_refused_by_name() {
     let file = ("x.wasm".to_owned(), b"\0asm\x01\0\0\0".to_vec());
     let cases = [
         (vec![], "spin-no-reflexes", "at least one"),
-        (many, "spin-too-many-reflexes", "32 reflexes"),
+        (many, "spin-too-many-reflexes", "(32, limit 31)"),
         (vec![reflex("a"), reflex("a")], "spin-reflex-twice", "`a`"),
         (vec![file], "reflex-no-component", "`x.wasm`"),
         (
             ["a", "b", "c", "d"].map(reflex).to_vec(),
             "spin-faces",
-            "install it again",
+            "reinstall kgents",
         ),
     ];
     for (reflexes, code, told) in cases {

@@ -1,0 +1,39 @@
+//! A policy that allows every caller to reach every agent.
+
+use std::sync::Arc;
+
+use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest};
+use kgents_exchange::principal::Principal;
+use kgents_types::Failure;
+
+/// Everybody may do everything: what is tried is the routing, among agents that
+/// whoever tries it may see.
+pub struct Everybody(PolicyDecision);
+
+impl Default for Everybody {
+    fn default() -> Self {
+        Self(PolicyDecision {
+            allowed: true,
+            policy: "trial".into(),
+            checked: Arc::new([]),
+        })
+    }
+}
+
+impl Policy for Everybody {
+    fn judge(
+        &self,
+        _who: &Principal,
+        asks: &[PolicyRequest<'_>],
+    ) -> Result<Vec<PolicyDecision>, Failure> {
+        Ok(vec![self.0.clone(); asks.len()])
+    }
+
+    fn generation(&self) -> u64 {
+        1
+    }
+
+    fn digest(&self) -> [u8; 32] {
+        [0; 32]
+    }
+}

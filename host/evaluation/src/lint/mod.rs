@@ -1,0 +1,409 @@
+//! Lints agent cards: finds skills that routing will not reach, and suggests fixes.
+
+mod misplaced;
+mod names;
+mod similarity;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kgents_a2a::Skill;
+use kgents_directory::successor;
+use kgents_directory::{Agent, Directory};
+use kgents_learn::{Lesson, Route, RouteReport, Table};
+use kgents_learning::learning::training_set::EXAMPLES_TAUGHT;
+use serde::Serialize;
+
+use self::misplaced::misplaced;
+use self::names::no_names;
+use self::similarity::Profiles;
+use crate::progress::Told;
+use crate::trial::Trial;
+
+/// Share of a skill's held-out examples that one neighbour has to take.
+const TAKEN: f64 = 0.5;
+/// Held-out examples below which nothing follows from that.
+const HELD_OUT_FEW: usize = 2;
+/// Names that are told of many.
+const NAMES: usize = 3;
+
+/// What was looked at, and what was found.
+#[derive(Clone, Debug, Serialize)]
+pub struct Lint {
+    /// Agents.
+    pub agents: usize,
+    /// Their skills.
+    pub skills: usize,
+    /// Whose vectors were compared; none: the static encoder's.
+    pub encoder: Option<String>,
+    /// Share of the cards' texts that models which had not seen them led to their own
+    /// agent.
+    pub accuracy: Option<f64>,
+    /// Why examples could not be learnt from, where they could not.
+    pub unlearnt: Option<String>,
+    /// The gravest first.
+    pub findings: Vec<Finding>,
+}
+
+/// Something to mend.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Finding {
+    /// What it is about.
+    pub kind: Kind,
+    /// Whose card.
+    pub agent: String,
+    /// Id of the skill; none when it is about the agent.
+    pub skill: Option<String>,
+    /// The agent that is in the way.
+    pub other: Option<String>,
+    /// What is wrong.
+    pub what: String,
+    /// What to do about it.
+    pub fix: String,
+}
+
+/// What a finding is about, the gravest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// Nothing says what the agent does.
+    NoSkills,
+    /// A neighbour gets what the skill's own examples ask for.
+    OutOfReach,
+    /// Two agents say the same of themselves.
+    Alike,
+    /// An example that fits another card better.
+    Contradiction,
+    /// What the card gives as a name names nobody.
+    NoName,
+    /// Too few examples to be learnt from.
+    FewExamples,
+}
+
+impl Lint {
+    /// Leaves out what is wrong with these agents alone: for cards that nobody here can
+    /// mend. What another agent is in the way of, or in whose way one of them is, stays.
+    pub fn forgive(&mut self, agents: &[&str]) {
+        let is_forgiven = |name: &String| agents.contains(&name.as_str());
+        self.findings.retain(|finding| {
+            let other = finding.other.as_ref();
+            !is_forgiven(&finding.agent) || other.is_some_and(|other| !is_forgiven(other))
+        });
+    }
+}
+
+/// Looks at all cards.
+pub fn lint(trial: &Trial, told: &dyn Told) -> Lint {
+    let directory = trial.fleet().directory();
+    let agents: Vec<&Arc<Agent>> = directory.agents().collect();
+    let report = trial.model().map(kgents_learn::Model::report);
+    let figures = report.map(|report| report.sentences.as_ref().unwrap_or(&report.words));
+    let routes = report.map_or(&[] as &[RouteReport], |report| &report.by_route);
+    let learnt = trial.model().map(kgents_learn::Model::lesson);
+    let learnt = learnt.map(examples).unwrap_or_default();
+    let few = agents.iter().flat_map(|agent| few(agent, &learnt));
+    let mut findings: Vec<Finding> = few.collect();
+    let profiles = Profiles::of(trial, &agents, told);
+    let alike = profiles.alike();
+    // Copies take each other's examples, and share a probability until a stranger's is larger:
+    // that is one finding.
+    let is_of_copies = |finding: &Finding| alike.iter().any(|group| group.has(&finding.agent));
+    let out_of_reach = routes.iter().filter_map(out_of_reach);
+    findings.extend(out_of_reach.filter(|finding| !is_of_copies(finding)));
+    findings.extend(contradictions(&profiles, &agents));
+    findings.retain(|finding| {
+        let other = finding.other.as_ref();
+        other.is_none_or(|other| !are_one(directory, &finding.agent, other))
+    });
+    findings.extend(similarity::told(&alike, routes));
+    findings.extend(no_names(directory, &agents));
+    findings.sort();
+    Lint {
+        agents: agents.len(),
+        skills: agents.iter().map(|agent| agent.card.skills.len()).sum(),
+        encoder: trial.encoder(),
+        accuracy: figures
+            .and_then(|figures| figures.accuracy)
+            .map(|accuracy| (accuracy + by_heirs(directory, routes)).min(1.0)),
+        unlearnt: trial.unlearnt().map(ToString::to_string),
+        findings,
+    }
+}
+
+/// Whether routing counts two agents as one, since one takes over from the other, or a
+/// third from both.
+fn are_one(directory: &Directory, agent: &str, other: &str) -> bool {
+    let heir = heir(directory, agent);
+    heir.is_some() && heir == self::heir(directory, other)
+}
+
+/// Who answers what an agent is led to: itself, or who takes over from it.
+fn heir<'a>(directory: &'a Directory, agent: &str) -> Option<&'a str> {
+    let agent = directory.agent(agent)?;
+    Some(&successor(directory, agent).unwrap_or(agent).name)
+}
+
+/// Share of the held-out lines that went to another agent which counts as the same.
+fn by_heirs(directory: &Directory, routes: &[RouteReport]) -> f64 {
+    let held_out: usize = routes.iter().map(|route| route.held_out).sum();
+    let lines = routes.iter().filter_map(|route| {
+        let taker = route.taken_by.as_ref()?;
+        are_one(directory, &route.agent, &taker.agent).then_some(taker.lines)
+    });
+    lines.sum::<usize>() as f64 / held_out.max(1) as f64
+}
+
+/// Examples that fit another card better: all of a skill's, else some of them.
+fn contradictions(profiles: &Profiles<'_>, agents: &[&Arc<Agent>]) -> Vec<Finding> {
+    // With a damaged table there would be no trial.
+    let table = Table::shipped();
+    let all = table.map(|table| misplaced(agents, &table));
+    let mut found = all.unwrap_or_default();
+    let mut some = profiles.contradictions();
+    some.retain(|one| {
+        let is_same = |all: &Finding| all.agent == one.agent && all.skill == one.skill;
+        !found.iter().any(is_same)
+    });
+    found.extend(some);
+    found
+}
+
+/// How many examples were learnt of each agent's skill, those of files and of feedback
+/// among them. Of a skill that is taught it is enough to know that there are enough.
+fn examples<'a>(lesson: &'a Lesson) -> BTreeMap<(&'a str, &'a str), usize> {
+    let mut lines = vec![0_usize; lesson.routes.len()];
+    for line in &lesson.lines {
+        if let Some(count) = lines.get_mut(line.route as usize) {
+            *count += 1;
+        }
+    }
+    let count = |(route, lines): (&'a Route, usize)| {
+        let examples = match route.is_taught {
+            true => EXAMPLES_TAUGHT,
+            // One of them is the description.
+            false => lines.saturating_sub(1),
+        };
+        ((&*route.agent, &*route.skill), examples)
+    };
+    lesson.routes.iter().zip(lines).map(count).collect()
+}
+
+/// Skills that cannot be learnt, since too little is said of them. `learnt`: how many
+/// examples were learnt of each agent's skill, wherever they stand.
+fn few(agent: &Agent, learnt: &BTreeMap<(&str, &str), usize>) -> Vec<Finding> {
+    let finding = |kind, skill: Option<&Skill>, what: String, fix: String| Finding {
+        kind,
+        agent: agent.name.clone(),
+        skill: skill.map(|skill| skill.id.clone()),
+        other: None,
+        what,
+        fix,
+    };
+    let skills = &agent.card.skills;
+    if skills.is_empty() {
+        let what = "the card has no skills, so no question is routed to the agent";
+        let fix = "add a skill to the card, with three to five example questions";
+        return vec![finding(
+            Kind::NoSkills,
+            None,
+            what.to_owned(),
+            fix.to_owned(),
+        )];
+    }
+    let count = |skill: &Skill| {
+        let learnt = learnt.get(&(&*agent.name, &*skill.id));
+        skill.examples.len().max(learnt.copied().unwrap_or(0))
+    };
+    let has_few = |skill: &&Skill| count(skill) < EXAMPLES_TAUGHT;
+    let few: Vec<&Skill> = skills.iter().filter(has_few).collect();
+    let (without, with_one): (Vec<&Skill>, Vec<&Skill>) =
+        few.iter().partition(|skill| count(skill) == 0);
+    let mut what = Vec::new();
+    if !without.is_empty() {
+        let ids = without.iter().map(|skill| skill.id.as_str());
+        what.push(format!(
+            "no examples, so matched by description only: {}",
+            some_of(ids)
+        ));
+    }
+    if !with_one.is_empty() {
+        let ids = with_one.iter().map(|skill| skill.id.as_str());
+        what.push(format!("too few examples to train on: {}", some_of(ids)));
+    }
+    if what.is_empty() {
+        return Vec::new();
+    }
+    let skill = match few.as_slice() {
+        [only] => Some(*only),
+        _ => None,
+    };
+    let fix = "add three to five examples to each, worded as callers would ask".to_owned();
+    vec![finding(Kind::FewExamples, skill, what.join("; "), fix)]
+}
+
+/// The first of some names, and how many more there are.
+pub(crate) fn some_of<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
+    let more = names.len().saturating_sub(NAMES);
+    let some: Vec<String> = names.take(NAMES).map(|name| format!("`{name}`")).collect();
+    match more {
+        0 => some.join(", "),
+        more => format!("{} and {more} more", some.join(", ")),
+    }
+}
+
+/// A skill whose examples go to one neighbour when they are not learnt.
+fn out_of_reach(route: &RouteReport) -> Option<Finding> {
+    let taker = route.taken_by.as_ref()?;
+    let is_own = taker.agent == route.agent && taker.cluster == route.cluster;
+    let share = taker.lines as f64 / route.held_out.max(1) as f64;
+    if is_own || route.held_out < HELD_OUT_FEW || share < TAKEN {
+        return None;
+    }
+    let (lines, held_out, other) = (taker.lines, route.held_out, &taker.agent);
+    Some(Finding {
+        kind: Kind::OutOfReach,
+        agent: route.agent.clone(),
+        skill: Some(route.skill.clone()),
+        other: Some(other.clone()),
+        what: format!(
+            "{lines} of its {held_out} texts are routed to `{other}` (`{}`) when held out",
+            taker.skill
+        ),
+        fix: format!(
+            "add examples that only this skill answers, or remove the overlap from `{other}`"
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Fleet;
+    use crate::fleet::of_descriptions;
+    use crate::lines::Described;
+    use kgents_a2a::Card;
+    use kgents_learn::{Line, TakenBy};
+    use kgents_types::Payload;
+    use serde_json::{Value, json};
+
+    fn route(held_out: usize, taker: &str, lines: usize) -> RouteReport {
+        RouteReport {
+            agent: "a".to_owned(),
+            cluster: "local".to_owned(),
+            skill: "s".to_owned(),
+            held_out,
+            right: held_out - lines,
+            taken_by: Some(TakenBy {
+                agent: taker.to_owned(),
+                cluster: "local".to_owned(),
+                skill: "t".to_owned(),
+                lines,
+            }),
+        }
+    }
+
+    #[test]
+    fn an_agent_and_who_takes_over_from_it_are_one() {
+        let card = |name: &str, successor: Option<&str>| {
+            let uri = "https://kgents.dev/ext/deprecated/v1";
+            let extension = |successor| json!({ "uri": uri, "params": { "successor": successor } });
+            let extensions: Vec<Value> = successor.map(extension).into_iter().collect();
+            let card = json!({
+                "name": name, "description": "does things", "version": "1",
+                "capabilities": { "extensions": extensions },
+                "supportedInterfaces": [
+                    { "url": "http://127.0.0.1:9/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0" }
+                ],
+                "skills": [],
+            });
+            (name.to_owned(), Card::parse(Payload::of(&card)).unwrap())
+        };
+        let cards = vec![card("a", Some("new")), card("b", None), card("new", None)];
+        let fleet = Fleet::open(cards, None, &()).unwrap();
+        let directory = fleet.directory();
+        assert!(are_one(directory, "a", "new") && are_one(directory, "new", "a"));
+        assert!(!are_one(directory, "a", "b") && !are_one(directory, "gone", "gone"));
+        let routes = [route(4, "new", 2), route(4, "b", 4)];
+        assert_eq!(by_heirs(directory, &routes), 0.25);
+    }
+
+    #[test]
+    fn what_was_taught_beside_the_card_counts_as_its_examples() {
+        let cook = Described {
+            name: "cook".to_owned(),
+            description: "Cooks".to_owned(),
+            skills: Vec::new(),
+            line: 1,
+        };
+        let fleet = Fleet::open(of_descriptions(&[cook]).unwrap(), None, &()).unwrap();
+        let agent = fleet.directory().agent("cook").unwrap();
+        // The description is the first line.
+        let found = |lines: u16| {
+            let line = |number: u16| Line {
+                route: 0,
+                text: number.to_string(),
+                weight: 1.0,
+            };
+            let lesson = Lesson {
+                routes: vec![Route {
+                    agent: "cook".to_owned(),
+                    cluster: "local".to_owned(),
+                    skill: "cook".to_owned(),
+                    skill_name: "cook".to_owned(),
+                    is_taught: lines > 2,
+                }],
+                lines: (0..lines).map(line).collect(),
+            };
+            let findings = few(agent, &examples(&lesson));
+            findings.first().map(|finding| finding.what.clone())
+        };
+        assert!(found(1).unwrap().starts_with("no examples"));
+        assert!(
+            found(2)
+                .unwrap()
+                .starts_with("too few examples to train on")
+        );
+        assert_eq!(found(3), None);
+    }
+
+    #[test]
+    fn what_nobody_here_can_mend_is_left_out() {
+        let finding = |agent: &str, other: Option<&str>| Finding {
+            kind: Kind::Alike,
+            agent: agent.to_owned(),
+            skill: None,
+            other: other.map(str::to_owned),
+            what: String::new(),
+            fix: String::new(),
+        };
+        let mine = [
+            finding("mine", None),
+            finding("mine", Some("own")),
+            finding("own", Some("mine")),
+        ];
+        let mut lint = Lint {
+            agents: 3,
+            skills: 3,
+            encoder: None,
+            accuracy: None,
+            unlearnt: None,
+            findings: [finding("own", None), finding("own", Some("own-2"))].into(),
+        };
+        lint.findings.extend(mine.clone());
+        lint.forgive(&["own", "own-2"]);
+        assert_eq!(lint.findings, mine);
+    }
+
+    #[test]
+    fn a_skill_is_out_of_reach_when_a_neighbour_takes_most_of_its_examples() {
+        let found = out_of_reach(&route(5, "b", 4)).unwrap();
+        assert_eq!(
+            (found.kind, found.other.as_deref()),
+            (Kind::OutOfReach, Some("b"))
+        );
+        assert!(found.what.contains("4 of its 5"), "{}", found.what);
+        assert_eq!(out_of_reach(&route(5, "b", 2)), None);
+        assert_eq!(out_of_reach(&route(1, "b", 1)), None);
+        assert_eq!(out_of_reach(&route(5, "a", 5)), None);
+    }
+}
