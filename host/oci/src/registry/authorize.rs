@@ -2,13 +2,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
-use http::uri::Scheme;
-use http::{Method, StatusCode, Uri};
+use http::{Method, StatusCode};
+use reqwest::Url;
 use serde::Deserialize;
 
-use super::challenge::{Challenge, form};
+use super::challenge::Challenge;
+use super::request::is_http;
 use super::{Access, Call, Registry};
 use crate::OciError;
 use crate::credentials::Login;
@@ -70,14 +70,12 @@ impl Registry {
         realm: &str,
         service: Option<&str>,
     ) -> Result<String, OciError> {
-        let odd = || self.protocol(what, "the token service it names has no address");
-        let uri: Uri = realm.parse().map_err(|_| odd())?;
-        let secure = uri.scheme() == Some(&Scheme::HTTPS);
-        if uri.host().is_none() || !(secure || uri.scheme() == Some(&Scheme::HTTP)) {
-            return Err(odd());
-        }
+        let mut url = Url::parse(realm)
+            .ok()
+            .filter(is_http)
+            .ok_or_else(|| self.protocol(what, "the token service it names has no address"))?;
         // A password must not leave in the clear because a registry says so.
-        if !secure && self.origin.starts_with("https:") {
+        if url.scheme() != "https" && self.origin.starts_with("https:") {
             return Err(self.protocol(what, "the token service it names is called without TLS"));
         }
         let scope = format!(
@@ -91,28 +89,27 @@ impl Registry {
         let service = service.unwrap_or_default();
         let (call, authorization) = match &self.login {
             Login::Identity(token) => {
-                let mut call = Call::new(Method::POST, uri);
+                let mut call = Call::new(Method::POST, url);
                 call.content_type = Some("application/x-www-form-urlencoded");
-                call.body = Bytes::from(form([
+                let mut form = form_urlencoded::Serializer::new(String::new());
+                form.extend_pairs([
                     ("grant_type", "refresh_token"),
                     ("client_id", CLIENT_ID),
                     ("service", service),
                     ("scope", &scope),
                     ("refresh_token", token),
-                ]));
+                ]);
+                call.body = form.finish().into();
                 (call, None)
             }
             Login::Nobody | Login::Password { .. } => {
-                let question = form([("service", service), ("scope", &scope)]);
-                let joint = if realm.contains('?') { '&' } else { '?' };
-                let uri = format!("{realm}{joint}{question}")
-                    .parse()
-                    .map_err(|_| odd())?;
+                url.query_pairs_mut()
+                    .extend_pairs([("service", service), ("scope", &scope)]);
                 let authorization = match &self.login {
                     Login::Password { name, secret } => Some(self.basic(what, name, secret)?),
                     _ => None,
                 };
-                (Call::new(Method::GET, uri), authorization)
+                (Call::new(Method::GET, url), authorization)
             }
         };
         let response = self.exchange(what, &call, authorization.as_ref()).await?;

@@ -89,26 +89,6 @@ fn parameter_value(text: &str) -> (String, &str) {
     (value, chars.as_str())
 }
 
-/// `name=value&…`, for a query or a form.
-pub(crate) fn form<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let mut out = String::new();
-    for (name, value) in pairs {
-        if !out.is_empty() {
-            out.push('&');
-        }
-        out.push_str(name);
-        out.push('=');
-        for byte in value.bytes() {
-            if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-                out.push(char::from(byte));
-            } else {
-                out.push_str(&format!("%{byte:02X}"));
-            }
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -160,14 +140,6 @@ mod tests {
                 "{values:?}"
             );
         }
-    }
-
-    #[test]
-    fn a_query_is_escaped() {
-        assert_eq!(
-            form([("scope", "repository:a/b:pull,push"), ("service", "a b&c")]),
-            "scope=repository%3Aa%2Fb%3Apull%2Cpush&service=a%20b%26c"
-        );
     }
 
     proptest! {

@@ -4,12 +4,11 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use http::header;
-use http::{HeaderMap, Method, Response, StatusCode};
-use hyper::body::Incoming;
+use http::{HeaderMap, Method, StatusCode};
 use kgents_app::Digest;
+use reqwest::Response;
 use sha2::{Digest as _, Sha256};
 
-use super::challenge::form;
 use super::{Call, Registry};
 use crate::layout::{MANIFEST, MANIFESTS_TOLD};
 use crate::{OciError, Reference};
@@ -33,8 +32,8 @@ impl Registry {
     /// The manifest that `reference` names.
     pub(crate) async fn manifest(&self, reference: &Reference) -> Result<Fetched, OciError> {
         let what = format!("the manifest of `{reference}`");
-        let uri = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
-        let mut call = Call::new(Method::GET, uri);
+        let url = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
+        let mut call = Call::new(Method::GET, url);
         call.accept = Some(MANIFESTS_TOLD);
         let response = self.send(&what, call).await?;
         let response = self.accepted(&what, response, &[StatusCode::OK]).await?;
@@ -61,8 +60,8 @@ impl Registry {
         digest: Digest,
         size: u64,
     ) -> Result<Bytes, OciError> {
-        let uri = self.address(what, &format!("blobs/{digest}"))?;
-        let response = self.send(what, Call::new(Method::GET, uri)).await?;
+        let url = self.address(what, &format!("blobs/{digest}"))?;
+        let response = self.send(what, Call::new(Method::GET, url)).await?;
         let response = self.accepted(what, response, &[StatusCode::OK]).await?;
         let mut hash = Sha256::new();
         let read = self
@@ -90,8 +89,8 @@ impl Registry {
         digest: Digest,
         bytes: Bytes,
     ) -> Result<(), OciError> {
-        let uri = self.address(what, &format!("blobs/{digest}"))?;
-        let response = self.send(what, Call::new(Method::HEAD, uri)).await?;
+        let url = self.address(what, &format!("blobs/{digest}"))?;
+        let response = self.send(what, Call::new(Method::HEAD, url)).await?;
         if response.status() == StatusCode::OK {
             return Ok(());
         }
@@ -100,13 +99,10 @@ impl Registry {
             .send(what, Call::new(Method::POST, uploads.clone()))
             .await?;
         let begun = self.accepted(what, begun, &[StatusCode::ACCEPTED]).await?;
-        let location = self.location(what, &uploads, begun.headers())?;
-        let joint = if location.query().is_some() { '&' } else { '?' };
-        let question = form([("digest", digest.to_string().as_str())]);
-        let uri = format!("{location}{joint}{question}")
-            .parse()
-            .map_err(|_| self.protocol(what, "it leads to what is no address"))?;
-        let mut call = Call::new(Method::PUT, uri);
+        let mut url = self.location(what, &uploads, begun.headers())?;
+        url.query_pairs_mut()
+            .append_pair("digest", &digest.to_string());
+        let mut call = Call::new(Method::PUT, url);
         call.content_type = Some("application/octet-stream");
         call.body = bytes;
         let response = self.send(what, call).await?;
@@ -124,8 +120,8 @@ impl Registry {
         bytes: Bytes,
     ) -> Result<(), OciError> {
         let what = format!("storing the manifest of `{reference}`");
-        let uri = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
-        let mut call = Call::new(Method::PUT, uri);
+        let url = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
+        let mut call = Call::new(Method::PUT, url);
         call.content_type = Some(MANIFEST);
         call.body = bytes;
         let response = self.send(&what, call).await?;
@@ -161,7 +157,7 @@ fn told_digest(headers: &HeaderMap) -> Option<Digest> {
     Digest::from_str(told.trim()).ok()
 }
 
-fn media_type(response: &Response<Incoming>) -> String {
+fn media_type(response: &Response) -> String {
     let value = response.headers().get(header::CONTENT_TYPE);
     let value = value
         .and_then(|value| value.to_str().ok())

@@ -14,24 +14,20 @@ mod content;
 mod request;
 mod upload;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use http::Uri;
 use http::header::HeaderValue;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use kgents_tls::{Roots, client_config};
+use reqwest::{Client, Url, redirect};
 use tokio::sync::Mutex;
 
 use crate::credentials::Login;
 use crate::{OciError, Reference, Times};
 use request::Call;
-use upload::Upload;
 
 /// How long a connection without a request is kept.
 const IDLE_CONNECTION: Duration = Duration::from_secs(30);
+const USER_AGENT: &str = concat!("kgents/", env!("CARGO_PKG_VERSION"));
 
 /// What one may do with the repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +40,7 @@ pub(crate) enum Access {
 
 /// A repository that can be asked.
 pub(crate) struct Registry {
-    client: Client<HttpsConnector<HttpConnector>, Upload>,
+    client: Client,
     /// Scheme, host and port, as in `https://ghcr.io`.
     origin: String,
     /// Host and port as people write them.
@@ -83,7 +79,7 @@ impl Registry {
     }
 
     /// The address of `rest` in this repository.
-    fn address(&self, what: &str, rest: &str) -> Result<Uri, OciError> {
+    fn address(&self, what: &str, rest: &str) -> Result<Url, OciError> {
         format!("{}/v2/{}/{rest}", self.origin, self.repository)
             .parse()
             .map_err(|_| self.protocol(what, "its address cannot be written"))
@@ -115,33 +111,22 @@ impl Registry {
     }
 }
 
-fn client(
-    plain: bool,
-    connect: Duration,
-) -> std::io::Result<Client<HttpsConnector<HttpConnector>, Upload>> {
-    // The provider is named, since a process may hold more than one.
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = HttpsConnectorBuilder::new();
-    let builder = match builder.with_provider_and_native_roots(Arc::clone(&provider)) {
-        Ok(builder) => builder,
-        // A machine without roots can still use a registry without TLS.
-        Err(_) if plain => {
-            let config = rustls::ClientConfig::builder_with_provider(provider)
-                .with_safe_default_protocol_versions()
-                .map_err(std::io::Error::other)?
-                .with_root_certificates(rustls::RootCertStore::empty())
-                .with_no_client_auth();
-            HttpsConnectorBuilder::new().with_tls_config(config)
-        }
-        Err(error) => return Err(error),
+fn client(plain: bool, connect: Duration) -> std::io::Result<Client> {
+    // A registry without TLS may still redirect to storage with it.
+    let roots = if plain {
+        Roots::SystemOrEmpty
+    } else {
+        Roots::System
     };
-    let mut http = HttpConnector::new();
-    http.enforce_http(false);
-    http.set_nodelay(true);
-    http.set_connect_timeout(Some(connect));
-    let https = builder.https_or_http().enable_http1().wrap_connector(http);
-    Ok(Client::builder(TokioExecutor::new())
+    Client::builder()
+        .tls_backend_preconfigured(client_config(roots)?)
+        // `Registry::send` follows redirects, and decides for each whether credentials are sent.
+        .redirect(redirect::Policy::none())
+        .no_proxy()
+        .http1_only()
+        .user_agent(USER_AGENT)
+        .connect_timeout(connect)
         .pool_idle_timeout(IDLE_CONNECTION)
-        .pool_timer(TokioTimer::new())
-        .build(https))
+        .build()
+        .map_err(std::io::Error::other)
 }

@@ -6,10 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
-use http::uri::Scheme;
-use http::{Method, Request, Response, StatusCode, Uri};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use http::{Method, StatusCode};
+use reqwest::{Body, Request, Response, Url};
 use serde::Deserialize;
 
 use super::Registry;
@@ -28,22 +26,21 @@ const RETRY_AFTER_MAX_S: u64 = 60;
 const REFUSAL_BYTES_MAX: u64 = 16 * 1024;
 /// What is shown of it, characters.
 const MESSAGE_CHARS: usize = 300;
-const USER_AGENT: &str = concat!("kgents/", env!("CARGO_PKG_VERSION"));
 
 /// One request.
 pub(super) struct Call {
     pub(super) method: Method,
-    pub(super) uri: Uri,
+    pub(super) url: Url,
     pub(super) accept: Option<&'static str>,
     pub(super) content_type: Option<&'static str>,
     pub(super) body: Bytes,
 }
 
 impl Call {
-    pub(super) fn new(method: Method, uri: Uri) -> Self {
+    pub(super) fn new(method: Method, url: Url) -> Self {
         Self {
             method,
-            uri,
+            url,
             accept: None,
             content_type: None,
             body: Bytes::new(),
@@ -54,16 +51,12 @@ impl Call {
 impl Registry {
     /// Make the request, with credentials once they are asked for, where it leads;
     /// the answer may still be a refusal.
-    pub(super) async fn send(
-        &self,
-        what: &str,
-        mut call: Call,
-    ) -> Result<Response<Incoming>, OciError> {
+    pub(super) async fn send(&self, what: &str, mut call: Call) -> Result<Response, OciError> {
         let mut authorized = false;
         let mut redirects = 0;
         loop {
             // Credentials are for the registry alone, whatever it leads to.
-            let ours = self.is_ours(&call.uri);
+            let ours = self.is_ours(&call.url);
             let shown = if ours {
                 self.authorization.lock().await.clone()
             } else {
@@ -80,7 +73,7 @@ impl Registry {
                 if redirects > REDIRECTS_MAX {
                     return Err(self.protocol(what, "it leads from one address to the next"));
                 }
-                call.uri = self.location(what, &call.uri, response.headers())?;
+                call.url = self.location(what, &call.url, response.headers())?;
             } else {
                 return Ok(response);
             }
@@ -94,7 +87,7 @@ impl Registry {
         what: &str,
         call: &Call,
         authorization: Option<&HeaderValue>,
-    ) -> Result<Response<Incoming>, OciError> {
+    ) -> Result<Response, OciError> {
         for backoff_s in BACKOFF_S {
             let response = self.exchange_once(what, call, authorization).await?;
             let asked = response.headers().get(header::RETRY_AFTER);
@@ -114,30 +107,28 @@ impl Registry {
         what: &str,
         call: &Call,
         authorization: Option<&HeaderValue>,
-    ) -> Result<Response<Incoming>, OciError> {
+    ) -> Result<Response, OciError> {
         let sent = Arc::new(AtomicU64::new(0));
-        let mut builder = Request::builder()
-            .method(&call.method)
-            .uri(&call.uri)
-            .header(header::USER_AGENT, USER_AGENT);
+        // `Client::request` would turn a user name in the URL into an `Authorization` header.
+        let mut request = Request::new(call.method.clone(), call.url.clone());
+        let headers = request.headers_mut();
         if let Some(authorization) = authorization {
-            builder = builder.header(header::AUTHORIZATION, authorization);
+            headers.insert(header::AUTHORIZATION, authorization.clone());
         }
         if let Some(accept) = call.accept {
-            builder = builder.header(header::ACCEPT, accept);
+            headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
         }
         if let Some(content_type) = call.content_type {
-            builder = builder.header(header::CONTENT_TYPE, content_type);
+            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         }
         if matches!(call.method, Method::POST | Method::PUT) {
             // Some registries insist on it, even if there is nothing to come.
-            builder = builder.header(header::CONTENT_LENGTH, call.body.len());
+            headers.insert(header::CONTENT_LENGTH, call.body.len().into());
+            let upload = Upload::new(call.body.clone(), Arc::clone(&sent));
+            *request.body_mut() = Some(Body::wrap(upload));
         }
-        let request = builder
-            .body(Upload::new(call.body.clone(), Arc::clone(&sent)))
-            .map_err(|_| self.protocol(what, "the address it leads to cannot be called"))?;
-        let host = host_of(&call.uri);
-        let answering = self.client.request(request);
+        let host = call.url.authority().to_owned();
+        let answering = self.client.execute(request);
         match self.unless_silent(&sent, answering).await {
             Some(Ok(response)) => Ok(response),
             Some(Err(error)) if answers_without_tls(&error) => Err(self.protocol(
@@ -147,7 +138,8 @@ impl Registry {
             Some(Err(error)) => Err(OciError::Unreachable {
                 registry: host,
                 what: what.to_owned(),
-                source: error.into(),
+                // The URL may be a presigned one, which is a secret.
+                source: error.without_url().into(),
             }),
             None => Err(self.silent(host, what)),
         }
@@ -177,7 +169,7 @@ impl Registry {
     pub(super) async fn read(
         &self,
         what: &str,
-        response: Response<Incoming>,
+        mut response: Response,
         bytes_max: u64,
         mut seen: impl FnMut(&[u8]),
     ) -> Result<Bytes, OciError> {
@@ -185,24 +177,23 @@ impl Registry {
             what: what.to_owned(),
             bytes_max,
         };
-        if content_length(&response).is_some_and(|bytes| bytes > bytes_max) {
+        if response
+            .content_length()
+            .is_some_and(|bytes| bytes > bytes_max)
+        {
             return Err(too_large());
         }
-        let mut body = response.into_body();
         let mut bytes = Vec::new();
         loop {
-            let frame = tokio::time::timeout(self.times.idle, body.frame()).await;
-            let frame = frame.map_err(|_| self.silent(self.name.clone(), what))?;
-            let Some(frame) = frame else {
-                return Ok(bytes.into());
-            };
-            let frame = frame.map_err(|error| OciError::Unreachable {
+            let chunk = tokio::time::timeout(self.times.idle, response.chunk()).await;
+            let chunk = chunk.map_err(|_| self.silent(self.name.clone(), what))?;
+            let chunk = chunk.map_err(|error| OciError::Unreachable {
                 registry: self.name.clone(),
                 what: what.to_owned(),
-                source: error.into(),
+                source: error.without_url().into(),
             })?;
-            let Ok(data) = frame.into_data() else {
-                continue;
+            let Some(data) = chunk else {
+                return Ok(bytes.into());
             };
             if bytes.len() as u64 + data.len() as u64 > bytes_max {
                 return Err(too_large());
@@ -216,9 +207,9 @@ impl Registry {
     pub(super) async fn accepted(
         &self,
         what: &str,
-        response: Response<Incoming>,
+        response: Response,
         expected: &[StatusCode],
-    ) -> Result<Response<Incoming>, OciError> {
+    ) -> Result<Response, OciError> {
         let status = response.status();
         if expected.contains(&status) {
             return Ok(response);
@@ -244,37 +235,33 @@ impl Registry {
     pub(super) fn location(
         &self,
         what: &str,
-        from: &Uri,
+        from: &Url,
         headers: &HeaderMap,
-    ) -> Result<Uri, OciError> {
+    ) -> Result<Url, OciError> {
         let location = headers.get(header::LOCATION);
         let location = location.and_then(|location| location.to_str().ok());
         let location = location.ok_or_else(|| self.protocol(what, "it does not say where to"))?;
-        let absolute = match (location.starts_with('/'), location.starts_with("//")) {
-            (_, true) => format!("{}:{location}", from.scheme_str().unwrap_or("https")),
-            (true, false) => format!("{}{location}", origin_of(from)),
-            (false, false) => location.to_owned(),
+        let to = if location.starts_with('/') {
+            from.join(location)
+        } else {
+            Url::parse(location)
         };
-        let to: Uri = absolute
-            .parse()
-            .map_err(|_| self.protocol(what, "it leads to what is no address"))?;
-        if to.host().is_none() || !matches!(to.scheme_str(), Some("http" | "https")) {
-            return Err(self.protocol(what, "it leads to what is no address"));
-        }
-        if from.scheme() == Some(&Scheme::HTTPS) && to.scheme() != Some(&Scheme::HTTPS) {
+        let to = to.ok().filter(is_http);
+        let to = to.ok_or_else(|| self.protocol(what, "it leads to what is no address"))?;
+        if from.scheme() == "https" && to.scheme() != "https" {
             return Err(self.protocol(what, "it leads from https to http"));
         }
         Ok(to)
     }
 
-    fn is_ours(&self, uri: &Uri) -> bool {
-        let ours: Result<Uri, _> = self.origin.parse();
-        ours.is_ok_and(|ours| {
-            ours.scheme() == uri.scheme()
-                && ours.host() == uri.host()
-                && port_of(&ours) == port_of(uri)
-        })
+    fn is_ours(&self, url: &Url) -> bool {
+        Url::parse(&self.origin).is_ok_and(|ours| ours.origin() == url.origin())
     }
+}
+
+/// Whether the scheme is `http` or `https`. Such a URL always has a host.
+pub(super) fn is_http(url: &Url) -> bool {
+    matches!(url.scheme(), "http" | "https")
 }
 
 /// What a refusal says, after `: `; empty if it is in no form that is known.
@@ -319,30 +306,6 @@ fn answers_without_tls(error: &(dyn Error + 'static)) -> bool {
     };
     matches!(found, Some(rustls::Error::InvalidMessage(_)))
         || cause.is_some_and(answers_without_tls)
-}
-
-fn content_length(response: &Response<Incoming>) -> Option<u64> {
-    let length = response.headers().get(header::CONTENT_LENGTH)?;
-    length.to_str().ok()?.parse().ok()
-}
-
-fn port_of(uri: &Uri) -> u16 {
-    let standard = if uri.scheme() == Some(&Scheme::HTTP) {
-        80
-    } else {
-        443
-    };
-    uri.port_u16().unwrap_or(standard)
-}
-
-fn host_of(uri: &Uri) -> String {
-    uri.authority()
-        .map(|authority| authority.to_string())
-        .unwrap_or_default()
-}
-
-fn origin_of(uri: &Uri) -> String {
-    format!("{}://{}", uri.scheme_str().unwrap_or("https"), host_of(uri))
 }
 
 #[cfg(test)]
@@ -397,14 +360,14 @@ mod tests {
     #[test]
     fn credentials_are_for_the_registry_alone() {
         let registry = registry("registry.example/shop", false);
-        for (uri, ours) in [
+        for (url, ours) in [
             ("https://registry.example/v2/", true),
             ("https://registry.example:443/v2/", true),
             ("http://registry.example/v2/", false),
             ("https://registry.example:8443/v2/", false),
             ("https://store.example/v2/", false),
         ] {
-            assert_eq!(registry.is_ours(&uri.parse().unwrap()), ours, "{uri}");
+            assert_eq!(registry.is_ours(&url.parse().unwrap()), ours, "{url}");
         }
     }
 
