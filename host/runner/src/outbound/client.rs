@@ -6,7 +6,6 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use kgents_tls::{Roots, client_config};
 use tokio::time::Sleep;
 use tower_service::Service;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
@@ -63,21 +63,9 @@ impl Client {
         let mut http = HttpConnector::new_with_resolver(Resolver(GaiResolver::new()));
         http.enforce_http(false);
         http.set_nodelay(true);
-        // The provider is named, since a process may hold more than one.
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let https = if tls {
-            HttpsConnectorBuilder::new()
-                .with_provider_and_native_roots(provider)
-                .map_err(RunError::Roots)?
-        } else {
-            let trusting_nobody = rustls::ClientConfig::builder_with_provider(provider)
-                .with_safe_default_protocol_versions()
-                .map_err(|error| RunError::Roots(io::Error::other(error)))?
-                .with_root_certificates(rustls::RootCertStore::empty())
-                .with_no_client_auth();
-            HttpsConnectorBuilder::new().with_tls_config(trusting_nobody)
-        };
-        let https = https
+        let roots = if tls { Roots::System } else { Roots::Empty };
+        let https = HttpsConnectorBuilder::new()
+            .with_tls_config(client_config(roots).map_err(RunError::Roots)?)
             .https_or_http()
             .enable_http1()
             .enable_http2()
