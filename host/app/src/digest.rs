@@ -31,7 +31,7 @@ impl Digest {
 
     /// The 64 hexadecimal digits without `sha256:`, fit for a file name.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0)
     }
 }
 
@@ -58,18 +58,9 @@ impl FromStr for Digest {
                 text.escape_debug().take(100).collect::<String>()
             ))
         };
-        let hex = text.strip_prefix("sha256:").ok_or_else(problem)?;
-        if hex.len() != 64 {
-            return Err(problem());
-        }
+        let digits = text.strip_prefix("sha256:").ok_or_else(problem)?;
         let mut bytes = [0u8; 32];
-        for (byte, pair) in bytes.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
-            let digits = pair.iter().try_fold(0u8, |value, digit| {
-                let digit = char::from(*digit).to_digit(16)?;
-                Some((value << 4) | u8::try_from(digit).ok()?)
-            });
-            *byte = digits.ok_or_else(problem)?;
-        }
+        hex::decode_to_slice(digits, &mut bytes).map_err(|_| problem())?;
         Ok(Digest(bytes))
     }
 }

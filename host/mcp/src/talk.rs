@@ -195,7 +195,7 @@ fn said(result: &Object, to: &Message) -> Result<Payload, Failure> {
     }
     let mut random = [0; 16];
     let _ = getrandom::fill(&mut random);
-    let id: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    let id = hex::encode(random);
     let mut message = Object::of(&json!({ "messageId": id, "role": "ROLE_AGENT" }));
     message.set("parts", &parts);
     if let Some(context) = &to.context_id {

@@ -102,12 +102,7 @@ impl PrivateKey {
         };
         let pair = pair.map_err(unfit)?;
         let digest = digest::digest(&digest::SHA256, pair.public());
-        let id = digest
-            .as_ref()
-            .iter()
-            .take(8)
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let id = hex::encode(digest.as_ref().get(..8).unwrap_or_default());
         Ok(Self { id, pair })
     }
 

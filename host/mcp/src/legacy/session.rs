@@ -72,7 +72,7 @@ impl Session {
         let mut random = [0; 16];
         let _ = getrandom::fill(&mut random);
         Self {
-            id: random.iter().map(|byte| format!("{byte:02x}")).collect(),
+            id: hex::encode(random),
             owner: to.caller,
             version,
             client,

@@ -48,7 +48,7 @@ impl From<CallAgent> for Words {
 pub(crate) fn say(words: Words) -> Operation {
     let mut random = [0; 16];
     let _ = getrandom::fill(&mut random);
-    let message_id: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+    let message_id = hex::encode(random);
     let mut parts = Vec::new();
     if !words.text.is_empty() || words.data.is_none() {
         parts.push(json!({ "text": words.text }));

@@ -223,7 +223,7 @@ impl Sessions {
     pub fn park(&self, client: &Client, work: Work) -> Option<String> {
         let mut random = [0; 16];
         getrandom::fill(&mut random).ok()?;
-        let word: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        let word = hex::encode(random);
         let mut waiting = self.waiting.lock();
         let owner = owner(client).to_owned();
         let own = waiting.values().filter(|other| other.owner == owner);
