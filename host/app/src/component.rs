@@ -2,8 +2,9 @@
 
 use wasmparser::{Encoding, Parser, Payload};
 
+use crate::error::AppError;
 use crate::names::quoted;
-use crate::{AppError, Problem};
+use crate::problem::Problem;
 
 /// A component larger than this is refused; interpreters of scripting languages take 40 MiB.
 pub(crate) const BYTES_MAX: u64 = 128 << 20;

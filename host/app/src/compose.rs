@@ -19,8 +19,8 @@ use bytes::Bytes;
 use wac_graph::types::Package;
 use wac_graph::{CompositionGraph, EncodeOptions, NodeId};
 
-use crate::AppError;
 use crate::component::{Interfaces, interfaces};
+use crate::error::AppError;
 use crate::lock::Inherit;
 use crate::names::{DependencyName, ImportName, quoted};
 

@@ -2,20 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::Digest;
-
-/// What is wrong with one value, without its place: parsers of single values return it, and
-/// whoever knows the place makes an [`AppError`] of it.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Problem(String);
+use crate::digest::Digest;
+use crate::problem::Problem;
 
 impl Problem {
-    /// A problem in words, with the fix where there is one; starts small, ends without a stop.
-    pub fn new(words: impl Into<String>) -> Problem {
-        Problem(words.into())
-    }
-
     /// The same problem at its place, such as `component.web.variables.token`.
     pub fn at(self, place: impl AsRef<str>) -> AppError {
         AppError::invalid(place, self.0)
@@ -172,4 +162,17 @@ fn printable(words: &str) -> String {
         }
     }
     line
+}
+
+/// The complaint and its line, without the text of the line: it may hold a secret.
+pub(crate) fn document_error(document: &str, text: &str, error: &toml::de::Error) -> AppError {
+    let line = error
+        .span()
+        .and_then(|span| text.get(..span.start))
+        .map(|before| {
+            let number = before.matches('\n').count() + 1;
+            format!("line {number}: ")
+        });
+    let line = line.unwrap_or_default();
+    AppError::document(document, &format!("{line}{}", error.message()))
 }

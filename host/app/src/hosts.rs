@@ -7,10 +7,11 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
+use crate::error::AppError;
 use crate::names::quoted;
+use crate::problem::Problem;
 use crate::template::Template;
 use crate::variables::{Variables, environment_name};
-use crate::{AppError, Problem};
 
 /// Below this name are the components of the application itself.
 const CHAINING_SUFFIX: &str = ".spin.internal";

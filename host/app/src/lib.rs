@@ -38,25 +38,31 @@ mod limits;
 pub mod lock;
 pub mod manifest;
 mod names;
+mod open;
 mod pack;
+mod problem;
 mod routes;
 mod runtime;
 mod template;
+mod trigger;
 mod variables;
 
 #[cfg(test)]
 mod fixtures;
 
-pub use app::{App, Component, GuestFile, HttpTrigger, Route, StaticResponse, Target, Variable};
+pub use app::{
+    App, Component, GuestFile, HttpTrigger, Packed, Route, StaticResponse, Target, Variable,
+};
 pub use component::{Interfaces, interfaces};
 pub use compose::{Dependency, compose};
 pub use digest::Digest;
-pub use error::{AppError, Problem};
+pub use error::AppError;
 pub use hosts::{AllowedHosts, HostPattern};
 pub use limits::Limits;
 pub use lock::LockedApp;
 pub use names::DependencyName;
-pub use pack::{PackOptions, Packed};
+pub use pack::PackOptions;
+pub use problem::Problem;
 pub use routes::{RouteMatch, Router};
 pub use runtime::{KeyValueStore, RuntimeConfig, VariablesProvider};
 pub use template::Template;

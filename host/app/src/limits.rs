@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AppError, Problem};
+use crate::error::AppError;
+use crate::problem::Problem;
 
 /// Without a limit in the manifest. A guest of a Spin SDK needs 2 to 20 MiB; this is room for
 /// garbage-collected languages, and still keeps a hundred greedy guests within a server.

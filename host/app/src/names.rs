@@ -6,7 +6,7 @@ use std::str::FromStr;
 use semver::Version;
 use serde::{Deserialize, Serialize};
 
-use crate::Problem;
+use crate::problem::Problem;
 
 /// Quotes what a stranger wrote: escaped, and never longer than a line.
 pub(crate) fn quoted(text: &str) -> String {

@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::app::{App, no_such_component};
+use crate::app::{App, Packed};
+use crate::component;
 use crate::compose::{Dependency, compose};
+use crate::digest::Digest;
+use crate::error::AppError;
 use crate::files::{collect, read, read_document};
 use crate::hosts::AllowedHosts;
 use crate::lock::{
@@ -16,8 +19,8 @@ use crate::lock::{
 };
 use crate::manifest::{self, Manifest, ManifestComponent, Source};
 use crate::names::quoted;
+use crate::open::no_such_component;
 use crate::template::Template;
-use crate::{AppError, Digest, component};
 
 /// The name of a manifest in a folder.
 const MANIFEST: &str = "spin.toml";
@@ -31,15 +34,6 @@ pub struct PackOptions {
     pub component_ids: Vec<String>,
     /// The profile whose overrides apply.
     pub profile: Option<String>,
-}
-
-/// An application with everything it needs: what is pushed to a registry and pulled from it.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Packed {
-    /// The application; every source in it is a digest, and components are composed.
-    pub lock: LockedApp,
-    /// The content by its digest.
-    pub blobs: BTreeMap<Digest, Bytes>,
 }
 
 impl Packed {

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::app::{HttpTrigger, Route};
+use crate::error::AppError;
 use crate::names::quoted;
-use crate::{AppError, Problem};
+use crate::problem::Problem;
 
 /// Requests below this path are answered by the runner itself.
 const WELL_KNOWN_PREFIX: &str = "/.well-known/spin/";

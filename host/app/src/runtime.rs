@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
-use crate::AppError;
+use crate::error::AppError;
 use crate::files::read_document;
 use crate::names::{quoted, store_label, variable_name};
 
@@ -113,7 +113,7 @@ impl RuntimeConfig {
     /// text is in the error: passwords and tokens stand there.
     pub fn parse(text: &str) -> Result<RuntimeConfig, AppError> {
         let table: Table = toml::from_str(text)
-            .map_err(|error| crate::manifest::document_error(DOCUMENT, text, &error))?;
+            .map_err(|error| crate::error::document_error(DOCUMENT, text, &error))?;
         let mut config = RuntimeConfig::default();
         let mut has_providers = false;
         for (key, value) in table {

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Problem;
 use crate::names::variable_name;
+use crate::problem::Problem;
 
 /// A text with `{{ name }}` where the value of a variable of the application goes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::app::Variable;
+use crate::error::AppError;
+use crate::problem::Problem;
 use crate::runtime::VariablesProvider;
 use crate::template::Template;
-use crate::{AppError, Problem};
 
 /// Environment variables begin with this where no provider says otherwise.
 const ENVIRONMENT_PREFIX: &str = "SPIN_VARIABLE";

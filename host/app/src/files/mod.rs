@@ -12,8 +12,9 @@ use glob::Pattern;
 
 use self::walk::{Destination, Walk};
 use crate::app::GuestFile;
+use crate::error::AppError;
 use crate::names::quoted;
-use crate::{AppError, Problem};
+use crate::problem::Problem;
 
 /// One file of a component. Larger content belongs in a store.
 pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;

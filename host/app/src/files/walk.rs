@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Component as PathPart, Path, PathBuf};
 
 use super::{Mount, pattern};
-use crate::AppError;
+use crate::error::AppError;
 use crate::names::quoted;
 
 /// How many folder entries the patterns of a component may look at: `**` from the wrong folder

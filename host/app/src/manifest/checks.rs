@@ -9,13 +9,13 @@ use super::schema::{
     Application, ComponentTable, Document, HttpTable, SourceTable, TextOr, VariableTable,
 };
 use super::{Manifest, ManifestComponent, ManifestTrigger, Source};
-use crate::AppError;
-use crate::app::{trigger_of, trigger_place};
+use crate::error::AppError;
 use crate::files::Mount;
 use crate::hosts::AllowedHosts;
 use crate::lock::LockedVariable;
 use crate::names::{component_id, quoted, store_label, variable_name};
 use crate::template::Template;
+use crate::trigger::{trigger_of, trigger_place};
 
 /// An application of more than this is a mistake, or an attack.
 const TRIGGERS_MAX: usize = 1000;

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use super::checks::{elsewhere, source};
 use super::schema::{ComponentTable, DependencyTable, InheritValue, TextOr};
 use super::{ManifestDependency, Source};
+use crate::error::AppError;
 use crate::lock::Inherit;
 use crate::names::{DependencyName, quoted};
-use crate::{AppError, Problem};
+use crate::problem::Problem;
 
 /// What a dependency can inherit, by Spin's names.
 const INHERITABLE: [&str; 7] = [

@@ -10,7 +10,7 @@ mod schema;
 
 use std::collections::BTreeMap;
 
-use crate::AppError;
+use crate::error::{AppError, document_error};
 use crate::files::Mount;
 use crate::limits::LimitsTable;
 use crate::lock::{Inherit, LockedVariable};
@@ -138,19 +138,6 @@ fn check_version(table: &toml::Table) -> Result<(), AppError> {
             "is not there; a manifest begins with `spin_manifest_version = 2`",
         )),
     }
-}
-
-/// The complaint and its line, without the text of the line: it may hold a secret.
-pub(crate) fn document_error(document: &str, text: &str, error: &toml::de::Error) -> AppError {
-    let line = error
-        .span()
-        .and_then(|span| text.get(..span.start))
-        .map(|before| {
-            let number = before.matches('\n').count() + 1;
-            format!("line {number}: ")
-        });
-    let line = line.unwrap_or_default();
-    AppError::document(document, &format!("{line}{}", error.message()))
 }
 
 #[cfg(test)]

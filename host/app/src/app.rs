@@ -1,18 +1,22 @@
 //! A packed application, checked: nothing in it surprises whoever runs it.
 
-mod open;
-mod trigger;
-
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::Digest;
+use crate::digest::Digest;
 use crate::limits::Limits;
+use crate::lock::LockedApp;
 use crate::template::Template;
 
-pub(crate) use open::no_such_component;
-pub(crate) use trigger::{trigger_of, trigger_place};
+/// An application with everything it needs: what is pushed to a registry and pulled from it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Packed {
+    /// The application; every source in it is a digest, and components are composed.
+    pub lock: LockedApp,
+    /// The content by its digest.
+    pub blobs: BTreeMap<Digest, Bytes>,
+}
 
 /// An application of which everything is there and everything is supported.
 #[derive(Debug, Clone)]

@@ -6,19 +6,20 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{App, Component, HttpTrigger, Target, Variable};
+use crate::app::{App, Component, GuestFile, HttpTrigger, Packed, Target, Variable};
 use crate::component::{self, check_http_handler, interfaces};
 use crate::compose::{Dependency, compose};
+use crate::digest::Digest;
+use crate::error::AppError;
 use crate::files::{FILE_BYTES_MAX, FileTree, guest_path};
 use crate::hosts::{AllowedHosts, ChainedTo};
 use crate::limits::{Limits, LimitsTable};
 use crate::lock::{ContentRef, LockedApp, LockedComponent, LockedSource};
 use crate::names::{component_id, quoted, store_label, variable_name};
+use crate::problem::Problem;
 use crate::routes::Router;
 use crate::template::Template;
-use crate::{AppError, Digest, Packed, Problem};
-
-use super::trigger::{trigger_of, trigger_place};
+use crate::trigger::{trigger_of, trigger_place};
 
 impl App {
     /// Checks a packed application, with only the components of `component_ids` and the triggers
@@ -293,11 +294,7 @@ impl Opening<'_> {
             .map_err(|problem| problem.at(at))
     }
 
-    fn files(
-        &self,
-        locked: &LockedComponent,
-        place: &str,
-    ) -> Result<Vec<super::GuestFile>, AppError> {
+    fn files(&self, locked: &LockedComponent, place: &str) -> Result<Vec<GuestFile>, AppError> {
         let at = format!("{place}.files");
         let mut tree = FileTree::default();
         for file in &locked.files {
@@ -396,5 +393,4 @@ fn metadata<T: DeserializeOwned>(
 }
 
 #[cfg(test)]
-#[path = "open_tests.rs"]
 mod tests;

@@ -6,8 +6,8 @@ use http::{HeaderName, HeaderValue};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{HttpTrigger, Route, StaticResponse, Target};
-use crate::AppError;
+use crate::app::{HttpTrigger, Route, StaticResponse, Target};
+use crate::error::AppError;
 use crate::names::quoted;
 use crate::routes;
 
