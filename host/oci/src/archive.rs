@@ -13,8 +13,7 @@ use flate2::write::GzEncoder;
 use kgents_app::Digest;
 use tar::{Archive, Builder, EntryType, Header};
 
-use crate::OciError;
-use crate::error::quoted;
+use crate::error::{OciError, quoted};
 
 /// Entries of one archive that are read.
 const ENTRIES_MAX: usize = 20_000;

@@ -8,8 +8,10 @@ use kgents_app::lock::{ContentRef, LockedApp};
 use kgents_app::{AppError, Digest, Packed};
 use serde_json::Value;
 
+use crate::archive;
+use crate::error::OciError;
 use crate::layout::{self, Descriptor};
-use crate::{OciError, Reference, archive};
+use crate::reference::Reference;
 
 /// Files up to this size are put into the application itself, as Spin does: some
 /// registries do not take very small blobs.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use kgents_app::Digest;
 
-use crate::OciError;
+use crate::error::OciError;
 
 /// A folder of blobs: `sha256/<64 hexadecimal digits>`.
 #[derive(Clone, Debug)]

@@ -11,8 +11,8 @@ use std::time::Duration;
 use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
 use tokio::sync::oneshot;
 
-use crate::error::quoted;
-use crate::{OciError, Reference};
+use crate::error::{OciError, quoted};
+use crate::reference::Reference;
 
 /// What Docker calls its own registry in its configuration, newest first.
 const DOCKER_NAMES: [&str; 2] = ["https://index.docker.io/v1/", "index.docker.io"];

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use kgents_app::{Digest, lock};
 use serde::{Deserialize, Serialize};
 
-use crate::error::quoted;
-use crate::{OciError, Reference};
+use crate::error::{OciError, quoted};
+use crate::reference::Reference;
 
 /// The manifest.
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";

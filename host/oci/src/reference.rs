@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use kgents_app::Digest;
 
-use crate::OciError;
+use crate::error::OciError;
 
 /// Docker's own registry, as people write it.
 const DOCKER: &str = "docker.io";

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use kgents_app::lock::{ContentRef, LockedApp, LockedComponent};
 use kgents_app::{AppError, Dependency, Digest, Packed, Problem, compose};
 
+use crate::error::OciError;
 use crate::layout::{self, Manifest, Part};
-use crate::{OciError, Reference};
+use crate::reference::Reference;
 
 /// All contents of one application, bytes: they are in memory while it runs.
 pub(crate) const CONTENTS_BYTES_MAX: u64 = 1024 * 1024 * 1024;

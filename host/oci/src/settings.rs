@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{Credentials, Reference};
+use crate::credentials::Credentials;
+use crate::reference::Reference;
 
 /// How one talks to registries. The default asks for nothing but what everybody
 /// may have, over TLS, and keeps nothing.

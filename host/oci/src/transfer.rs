@@ -6,12 +6,15 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use kgents_app::{Digest, LockedApp, Packed};
 
+use crate::archive;
 use crate::assemble::{Artefact, Blob, assemble};
 use crate::cache::Cache;
+use crate::error::OciError;
 use crate::layout::{self, Manifest, Part};
+use crate::reference::Reference;
 use crate::registry::{Access, Registry};
 use crate::restore::{self, CONTENTS_BYTES_MAX};
-use crate::{OciError, Reference, Settings, archive};
+use crate::settings::Settings;
 
 /// Blobs that are moved at once: enough to fill a line, few enough for a registry
 /// not to mind.

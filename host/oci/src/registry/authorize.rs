@@ -10,8 +10,8 @@ use serde::Deserialize;
 use super::challenge::Challenge;
 use super::request::is_http;
 use super::{Access, Call, Registry};
-use crate::OciError;
 use crate::credentials::Login;
+use crate::error::OciError;
 
 /// Largest answer of a token service that is read; tokens are a few KiB.
 const TOKEN_BYTES_MAX: u64 = 256 * 1024;
@@ -157,7 +157,7 @@ mod tests {
             name: "ada".to_owned(),
             secret: "secret".to_owned(),
         };
-        let times = crate::Times::default();
+        let times = crate::settings::Times::default();
         let registry = Registry::new(&reference, Access::Pull, false, login, times).unwrap();
         for (realm, why) in [
             ("http://auth.example/token", "without TLS"),

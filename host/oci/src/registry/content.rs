@@ -10,8 +10,9 @@ use reqwest::Response;
 use sha2::{Digest as _, Sha256};
 
 use super::{Call, Registry};
+use crate::error::OciError;
 use crate::layout::{MANIFEST, MANIFESTS_TOLD};
-use crate::{OciError, Reference};
+use crate::reference::Reference;
 
 /// Largest manifest; what registries must take, by the specification.
 const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;

@@ -22,7 +22,9 @@ use reqwest::{Client, Url, redirect};
 use tokio::sync::Mutex;
 
 use crate::credentials::Login;
-use crate::{OciError, Reference, Times};
+use crate::error::OciError;
+use crate::reference::Reference;
+use crate::settings::Times;
 use request::Call;
 
 /// How long a connection without a request is kept.

@@ -12,8 +12,7 @@ use serde::Deserialize;
 
 use super::Registry;
 use super::upload::Upload;
-use crate::OciError;
-use crate::error::quoted;
+use crate::error::{OciError, quoted};
 
 /// Redirects that are followed for one request: a registry sends to its storage,
 /// which may send to a mirror.
@@ -311,9 +310,9 @@ fn answers_without_tls(error: &(dyn Error + 'static)) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Times;
     use crate::credentials::Login;
     use crate::registry::Access;
+    use crate::settings::Times;
 
     fn registry(reference: &str, plain: bool) -> Registry {
         let reference = reference.parse().unwrap();
