@@ -1,56 +1,15 @@
 //! The protected header of a signature: which key, which algorithm. Source: RFC 7515 §4,
 //! A2A 1.0.1 §8.4.2.
 
-use std::fmt;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use crate::algorithm::Algorithm;
+use crate::fault::Fault;
 use crate::json::Json;
-use crate::verify::Fault;
 
 /// Bytes of a header as it is written, at most.
 const BYTES_MAX: usize = 8 * 1024;
-
-/// How a card is signed. Nothing else is accepted, `none` and shared secrets least of all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Algorithm {
-    /// ECDSA on P-256 with SHA-256.
-    Es256,
-    /// Ed25519.
-    EdDsa,
-    /// RSA (PKCS #1 v1.5) with SHA-256; keys of 2,048 bits and more.
-    Rs256,
-}
-
-impl Algorithm {
-    /// Its name in headers and keys.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Es256 => "ES256",
-            Self::EdDsa => "EdDSA",
-            Self::Rs256 => "RS256",
-        }
-    }
-
-    /// The algorithm of this name. `Ed25519` is EdDSA by its newer one (RFC 9864).
-    #[must_use]
-    pub fn of_name(name: &str) -> Option<Self> {
-        match name {
-            "ES256" => Some(Self::Es256),
-            "EdDSA" | "Ed25519" => Some(Self::EdDsa),
-            "RS256" => Some(Self::Rs256),
-            _ => None,
-        }
-    }
-}
-
-impl fmt::Display for Algorithm {
-    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        to.write_str(self.name())
-    }
-}
 
 /// What a signature says of itself, under its own protection.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use ring::signature::{
     UnparsedPublicKey,
 };
 
-use crate::header::Algorithm;
+use crate::algorithm::Algorithm;
 use crate::json::{Json, Unreadable};
 
 /// Keys of one set, at most.

@@ -9,6 +9,8 @@
 //! Invariants: nothing panics on any input; a card with a name given twice is refused
 //! before anything is computed; the algorithm is the key's, never the card's word alone.
 
+mod algorithm;
+mod fault;
 mod form;
 mod header;
 mod json;
@@ -17,9 +19,11 @@ mod schema;
 mod sign;
 mod verify;
 
+pub use algorithm::Algorithm;
+pub use fault::Fault;
 pub use form::{Form, NAMED_MAX, Signed, signed};
-pub use header::{Algorithm, Protected};
+pub use header::Protected;
 pub use json::{Json, Unreadable};
 pub use key::{KeyError, KeySet, PublicKey};
 pub use sign::{PrivateKey, SignError, jwks, sign, with_signatures};
-pub use verify::{Fault, Signature, Trusted, Unverified, Verified, protected, verify};
+pub use verify::{Signature, Trusted, Unverified, Verified, protected, verify};

@@ -13,8 +13,9 @@ use ring::signature::{
 };
 use serde_json::value::RawValue;
 
+use crate::algorithm::Algorithm;
 use crate::form::{Form, signed};
-use crate::header::{Algorithm, Protected};
+use crate::header::Protected;
 use crate::json::{Json, Unreadable};
 use crate::key::{EC_PUBLIC_KEY, ED25519_KEY, RSA_ENCRYPTION};
 

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use crate::algorithm::Algorithm;
+use crate::fault::Fault;
 use crate::form::{Form, Signed, signed};
-use crate::header::{Algorithm, Protected};
+use crate::header::Protected;
 use crate::json::{Json, Unreadable};
 use crate::key::{KeySet, PublicKey};
 
@@ -39,58 +41,6 @@ pub struct Verified {
     pub key_id: String,
     /// Members that say something and are not covered; see [`Signed::left_out`].
     pub not_covered: Vec<String>,
-}
-
-/// Why one signature does not count.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Fault {
-    /// It is no JWS in flattened JSON.
-    #[error("it is malformed: {0}")]
-    Malformed(&'static str),
-    /// It is made in a way that is not accepted.
-    #[error("its algorithm is `{0}`; only ES256, EdDSA and RS256 count")]
-    Algorithm(String),
-    /// It has a `crit` header, and nothing that could stand there is understood.
-    #[error("it asks for an extension of JWS (`crit`) that is not understood here")]
-    Critical,
-    /// It does not say which key made it.
-    #[error("it does not name its key (`kid`)")]
-    NoKeyId,
-    /// It holds, but anybody can have changed where the card leads. Reasons of other
-    /// signatures, which may cover that, come first.
-    #[error("it does not cover the card's address (`url` of A2A 0.3)")]
-    NoAddress,
-    /// No trusted signer has such a key.
-    #[error("its key `{0}` is nobody's who is trusted here")]
-    UnknownKey(String),
-    /// The key of that name is for another algorithm.
-    #[error("it says {said}, but its key is for {key}")]
-    Confusion {
-        /// The signature's.
-        said: Algorithm,
-        /// The key's.
-        key: Algorithm,
-    },
-    /// None of the keys that it can be from signed this card.
-    #[error("it does not hold: the card was changed, or another key signed it")]
-    Broken,
-}
-
-impl Fault {
-    /// Stable name of the failure.
-    #[must_use]
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Malformed(_) => "malformed",
-            Self::Algorithm(_) => "algorithm",
-            Self::Critical => "critical",
-            Self::NoKeyId => "no-key-id",
-            Self::NoAddress => "no-address",
-            Self::UnknownKey(_) => "unknown-key",
-            Self::Confusion { .. } => "key-confusion",
-            Self::Broken => "broken",
-        }
-    }
 }
 
 /// Why nobody vouches for a card.
