@@ -67,24 +67,6 @@ pub struct Mistake {
 }
 
 impl Node {
-    /// Reads one YAML (or JSON, which YAML contains) document.
-    ///
-    /// # Errors
-    /// The one mistake at which the parser had to stop, or a second document that is not empty.
-    pub fn parse(text: &str) -> Result<Self, Mistake> {
-        match crate::stream::documents(text)?.as_slice() {
-            [] => Self::parse_document(""),
-            [only] => only.parse(),
-            [_, second, ..] => Err(Mistake {
-                line: second.lines_before as u64 + 1,
-                ..Mistake::whole(
-                    "",
-                    "a second document begins here, and this file may have one",
-                )
-            }),
-        }
-    }
-
     pub(crate) fn parse_document(text: &str) -> Result<Self, Mistake> {
         // Snippets are for terminals that show the file; ours names the line. A tag means
         // nothing here, and where it was left out `!a && b` would be `b`.

@@ -15,6 +15,26 @@ pub struct Document<'a> {
     pub lines_before: usize,
 }
 
+impl Node {
+    /// Reads one YAML (or JSON, which YAML contains) document.
+    ///
+    /// # Errors
+    /// The one mistake at which the parser had to stop, or a second document that is not empty.
+    pub fn parse(text: &str) -> Result<Self, Mistake> {
+        match documents(text)?.as_slice() {
+            [] => Self::parse_document(""),
+            [only] => only.parse(),
+            [_, second, ..] => Err(Mistake {
+                line: second.lines_before as u64 + 1,
+                ..Mistake::whole(
+                    "",
+                    "a second document begins here, and this file may have one",
+                )
+            }),
+        }
+    }
+}
+
 impl Document<'_> {
     /// Parses it. Line numbers count from the start of the file.
     ///
