@@ -36,6 +36,7 @@
 //! right under HTTP/2; `http://self` is answered in-process, from `0.0.0.0:0`;
 //! keys on Redis have a prefix of the application and the label.
 
+mod bindings;
 mod body;
 mod bound;
 mod check;
@@ -44,11 +45,11 @@ pub mod engine;
 pub mod error;
 mod files;
 mod headers;
+mod key_value;
 mod lane;
 mod link;
-mod load;
 mod outbound;
-mod resting;
+mod permissions;
 pub mod runner;
 pub mod settings;
 mod speech;

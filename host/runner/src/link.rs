@@ -9,23 +9,9 @@ use wasmtime_wasi_http::p2::bindings::http::types::{self, Scheme};
 use wasmtime_wasi_http::p2::types::{HostFutureIncomingResponse, HostOutgoingRequest};
 use wasmtime_wasi_http::{RequestOptions, WasiHttp, WasiHttpView as _};
 
+use crate::bindings::fermyon::spin::{key_value, variables};
 use crate::outbound::SELF_HOST;
 use crate::state::Guest;
-
-/// Spin's interfaces, generated from `wit/`.
-pub(crate) mod spin {
-    #![allow(missing_docs, reason = "documented where they are defined, in wit/")]
-
-    wasmtime::component::bindgen!({
-        path: "wit",
-        world: "runner",
-        imports: { default: async | trappable },
-        with: {
-            "fermyon:spin/key-value.store": crate::store::Open,
-        },
-        require_store_data_send: true,
-    });
-}
 
 /// The interface that requests are sent by. The version stands for all of 0.2.
 const SENDING: &str = "wasi:http/outgoing-handler@0.2.12";
@@ -52,8 +38,8 @@ pub(crate) fn linker(engine: &wasmtime::Engine) -> wasmtime::Result<Linker<Guest
             Err(error) => Ok((Err(error.downcast()?),)),
         },
     )?;
-    spin::fermyon::spin::key_value::add_to_linker::<_, HasSelf<Guest>>(l, |guest| guest)?;
-    spin::fermyon::spin::variables::add_to_linker::<_, HasSelf<Guest>>(l, |guest| guest)?;
+    key_value::add_to_linker::<_, HasSelf<Guest>>(l, |guest| guest)?;
+    variables::add_to_linker::<_, HasSelf<Guest>>(l, |guest| guest)?;
     Ok(linker)
 }
 

@@ -1,18 +1,15 @@
 //! What belongs to one guest while it runs, and what its component may do.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use kgents_app::{AllowedHosts, Limits};
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxBuilder, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
 use crate::bound::Bound;
 use crate::outbound::Outbound;
-use crate::speech::{Channel, Speaker, Speech};
-use crate::store::Store;
+use crate::permissions::Permits;
+use crate::speech::{Channel, Speech};
 
 /// Resources (bodies, streams, headers, stores) that a guest may hold at once.
 /// Each costs the host memory that is not the guest's. One request takes some ten
@@ -21,24 +18,6 @@ const RESOURCES_MAX: usize = 2000;
 
 /// What the headers in one place may hold, in bytes.
 const FIELDS_BYTES_MAX: usize = 64 * 1024;
-
-/// What one component may do; the same for all its requests.
-pub(crate) struct Permits {
-    /// Who it is, for the log, and what it may write there.
-    pub(crate) speaker: Speaker,
-    /// Its environment.
-    pub(crate) environment: Vec<(String, String)>,
-    /// Folder with its static files, if it has any.
-    pub(crate) files: Option<PathBuf>,
-    /// Where it may call.
-    pub(crate) hosts: AllowedHosts,
-    /// Its variables, resolved.
-    pub(crate) variables: BTreeMap<String, String>,
-    /// The stores it may open, by label.
-    pub(crate) stores: BTreeMap<String, Store>,
-    /// What it may use.
-    pub(crate) limits: Limits,
-}
 
 /// What wasmtime keeps for one guest.
 pub(crate) struct Guest {

@@ -1,6 +1,6 @@
 //! Spin's `variables`, for guests.
 
-use crate::link::spin::fermyon::spin::variables::{Error, Host};
+use crate::bindings::fermyon::spin::variables::{Error, Host};
 use crate::state::Guest;
 
 /// Longest name that is repeated in an error, in bytes.

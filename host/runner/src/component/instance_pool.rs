@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::component::Live;
+use super::Live;
 
 /// How long an instance is kept for a next request.
 pub(crate) const REST_MAX: Duration = Duration::from_secs(30);

@@ -1,6 +1,8 @@
 //! One component of an application, loaded: an instance for each request, and
 //! the way from a request to an answer.
 
+mod instance_pool;
+
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -16,11 +18,12 @@ use wasmtime_wasi_http::{WasiBody, WasiHttpView as _};
 use crate::body::{Flow, RunnerBody};
 use crate::engine::Engine;
 use crate::lane::{Pace, Paced};
-use crate::outbound::Outbound;
-use crate::resting::Resting;
-use crate::runner::Inner;
+use crate::outbound::{Dispatch, Outbound};
+use crate::permissions::Permits;
 use crate::speech::Verdict;
-use crate::state::{Guest, Permits};
+use crate::state::Guest;
+
+pub(crate) use instance_pool::{REST_MAX, Resting};
 
 /// Why a component gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -104,7 +107,7 @@ impl Loaded {
     /// the body off.
     pub(crate) async fn answer(
         self: &Arc<Self>,
-        runner: &Weak<Inner>,
+        runner: &Weak<dyn Dispatch>,
         mut call: Call,
         mut stop: watch::Receiver<bool>,
     ) -> Result<Response<RunnerBody>, Failure> {

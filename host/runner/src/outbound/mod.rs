@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use futures_util::future::BoxFuture;
 use http::{HeaderName, Request, Response, Uri, header};
 use http_body_util::BodyExt as _;
 use wasmtime_wasi_http::p2::DEFAULT_OUTGOING_BODY_CHUNK_SIZE;
@@ -19,9 +20,9 @@ use wasmtime_wasi_http::{
 
 pub(crate) use client::Client;
 
-use crate::runner::Inner;
+use crate::body::RunnerBody;
+use crate::permissions::Permits;
 use crate::speech::Verdict;
-use crate::state::Permits;
 
 /// Host that means the application itself; `self` is taken as well.
 pub(crate) const SELF_HOST: &str = "self.alt";
@@ -50,10 +51,27 @@ static FORBIDDEN: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
 /// What becomes of the end of a response; nothing to say about it here.
 type Ended = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
-/// The way out of one guest.
+/// Delivers the requests that guests send. `depth` counts the nested calls so far.
+pub(crate) trait Dispatch: Send + Sync {
+    /// The client for requests that leave the application.
+    fn client(&self) -> &Client;
+
+    /// Handles a request to the application itself, by its routes.
+    fn itself(&self, request: Request<WasiBody>, depth: u8) -> BoxFuture<'_, Response<RunnerBody>>;
+
+    /// Handles a request to the component `id`. Fails if there is no such component.
+    fn chained<'a>(
+        &'a self,
+        id: &str,
+        request: Request<WasiBody>,
+        depth: u8,
+    ) -> BoxFuture<'a, Result<Response<RunnerBody>, Error>>;
+}
+
+/// The outbound HTTP state of one guest.
 pub(crate) struct Outbound {
     /// Not held: instances that wait to be used again belong to the runner.
-    pub(crate) runner: Weak<Inner>,
+    pub(crate) runner: Weak<dyn Dispatch>,
     /// What its component may do.
     pub(crate) permits: Arc<Permits>,
     /// How many components called each other until this one was called.
@@ -127,7 +145,7 @@ impl WasiHttpHooks for Outbound {
 }
 
 async fn send(
-    runner: Arc<Inner>,
+    runner: Arc<dyn Dispatch>,
     permits: &Permits,
     depth: u8,
     mut request: Request<WasiBody>,

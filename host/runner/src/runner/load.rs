@@ -1,7 +1,7 @@
 //! From an application to one that runs.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use kgents_app::{AllowedHosts, App, Component, HttpTrigger, Router, Target, Variables};
@@ -10,19 +10,19 @@ use tokio::sync::{Semaphore, watch};
 use wasmtime::component::Linker;
 use wasmtime_wasi_http::p2::bindings::ProxyPre;
 
+use super::{Answers, Inner};
 use crate::check;
-use crate::component::Loaded;
+use crate::component::{Loaded, Resting};
 use crate::engine::Engine;
 use crate::error::RunError;
 use crate::files;
 use crate::lane::Pace;
 use crate::link;
 use crate::outbound::Client;
-use crate::resting::Resting;
-use crate::runner::{Answers, Inner};
+use crate::permissions::Permits;
 use crate::settings::RunnerSettings;
 use crate::speech::{Allowance, Speaker};
-use crate::state::{Guest, Permits};
+use crate::state::Guest;
 use crate::store::Stores;
 
 /// Load everything, or say what would not work.
@@ -75,7 +75,7 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
         .values()
         .any(|component| component.permits.hosts.allows_scheme("https"));
     let client = Client::new(tls)?;
-    Ok(Arc::new_cyclic(|this| Inner {
+    Ok(Arc::new_cyclic(|this: &Weak<Inner>| Inner {
         name: app.name,
         version: app.version,
         router,

@@ -1,15 +1,16 @@
 //! An application that runs: from a request to the trigger that is for it, and
 //! its answer.
 
+mod load;
+
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::uri::Scheme;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header};
 use http_body::Body;
@@ -20,11 +21,10 @@ use tokio::sync::{Semaphore, watch};
 use wasmtime_wasi_http::{Error as WasiError, WasiBody};
 
 use crate::body::RunnerBody;
-use crate::component::{Call, Failure, Loaded};
+use crate::component::{Call, Failure, Loaded, REST_MAX};
 use crate::error::RunError;
 use crate::headers::{self, Routed};
-use crate::outbound::{self, CHAINED_CLIENT, Client};
-use crate::resting::REST_MAX;
+use crate::outbound::{self, CHAINED_CLIENT, Client, Dispatch};
 use crate::settings::RunnerSettings;
 
 /// Requests below this path are answered by the runner itself.
@@ -70,7 +70,7 @@ pub(crate) struct Inner {
     /// Held for as long as components may read them.
     pub(crate) _files: Vec<TempDir>,
     /// This very value, for those who outlive it.
-    pub(crate) this: Weak<Inner>,
+    pub(crate) this: Weak<dyn Dispatch>,
 }
 
 impl Runner {
@@ -81,7 +81,7 @@ impl Runner {
     /// [`RunError`] for the first thing that would not work; nothing is left for
     /// the first request to find out.
     pub async fn new(app: App, settings: RunnerSettings) -> Result<Self, RunError> {
-        let inner = crate::load::load(app, settings).await?;
+        let inner = load::load(app, settings).await?;
         tokio::spawn(prune(Arc::downgrade(&inner)));
         Ok(Self { inner })
     }
@@ -154,10 +154,6 @@ impl Inner {
         Arc::new(Semaphore::new(RUNNING_MAX as usize))
     }
 
-    pub(crate) fn client(&self) -> &Client {
-        &self.client
-    }
-
     fn prune(&self, age: Duration) {
         for component in self.components.values() {
             component.resting.prune(age);
@@ -190,42 +186,6 @@ impl Inner {
             }
             None => plain(StatusCode::NOT_FOUND, ""),
         }
-    }
-
-    /// Answer a request of the application to itself, by its routes.
-    pub(crate) fn itself(
-        &self,
-        mut request: Request<WasiBody>,
-        depth: u8,
-    ) -> Pin<Box<dyn Future<Output = Response<RunnerBody>> + Send + '_>> {
-        let host = self.origin.as_deref().unwrap_or(OWN_HOST);
-        let path = request.uri().path_and_query().cloned();
-        let path = path.unwrap_or_else(|| http::uri::PathAndQuery::from_static("/"));
-        if let Ok(host) = HeaderValue::from_str(host) {
-            request.headers_mut().insert(header::HOST, host);
-        }
-        *request.uri_mut() = Uri::from(path);
-        Box::pin(self.answer(request, CHAINED_CLIENT, depth))
-    }
-
-    /// Answer a request of one component to another one.
-    ///
-    /// # Errors
-    /// When there is no such component.
-    pub(crate) fn chained<'a>(
-        &'a self,
-        id: &str,
-        request: Request<WasiBody>,
-        depth: u8,
-    ) -> Pin<Box<dyn Future<Output = Result<Response<RunnerBody>, WasiError>> + Send + 'a>> {
-        let named = |(name, _): &(&String, &Arc<Loaded>)| name.eq_ignore_ascii_case(id);
-        let component = self.components.iter().find(named);
-        Box::pin(async move {
-            let (_, component) = component.ok_or(WasiError::DestinationNotFound)?;
-            let routed = Routed::chained(request.uri().path());
-            let answer = self.run(component, request, &routed, CHAINED_CLIENT, depth);
-            Ok(answer.await)
-        })
     }
 
     async fn run(
@@ -282,6 +242,43 @@ impl Inner {
             }
             _ => plain(StatusCode::NOT_FOUND, ""),
         }
+    }
+}
+
+impl Dispatch for Inner {
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn itself(
+        &self,
+        mut request: Request<WasiBody>,
+        depth: u8,
+    ) -> BoxFuture<'_, Response<RunnerBody>> {
+        let host = self.origin.as_deref().unwrap_or(OWN_HOST);
+        let path = request.uri().path_and_query().cloned();
+        let path = path.unwrap_or_else(|| http::uri::PathAndQuery::from_static("/"));
+        if let Ok(host) = HeaderValue::from_str(host) {
+            request.headers_mut().insert(header::HOST, host);
+        }
+        *request.uri_mut() = Uri::from(path);
+        Box::pin(self.answer(request, CHAINED_CLIENT, depth))
+    }
+
+    fn chained<'a>(
+        &'a self,
+        id: &str,
+        request: Request<WasiBody>,
+        depth: u8,
+    ) -> BoxFuture<'a, Result<Response<RunnerBody>, WasiError>> {
+        let named = |(name, _): &(&String, &Arc<Loaded>)| name.eq_ignore_ascii_case(id);
+        let component = self.components.iter().find(named);
+        Box::pin(async move {
+            let (_, component) = component.ok_or(WasiError::DestinationNotFound)?;
+            let routed = Routed::chained(request.uri().path());
+            let answer = self.run(component, request, &routed, CHAINED_CLIENT, depth);
+            Ok(answer.await)
+        })
     }
 }
 

@@ -17,8 +17,8 @@ use redb::{
 use tokio::sync::oneshot;
 
 use super::Keys;
+use crate::bindings::fermyon::spin::key_value::Error;
 use crate::error::RunError;
-use crate::link::spin::fermyon::spin::key_value::Error;
 
 /// Memory for pages of the file, in bytes.
 const CACHE_BYTES: usize = 32 << 20;

@@ -13,11 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kgents_app::{KeyValueStore, RuntimeConfig};
-use wasmtime::component::Resource;
 
+use crate::bindings::fermyon::spin::key_value::Error;
 use crate::error::RunError;
-use crate::link::spin::fermyon::spin::key_value::{Error, Host, HostStore};
-use crate::state::Guest;
 
 use local::Local;
 use remote::Remote;
@@ -37,18 +35,12 @@ const VALUE_BYTES_MAX: usize = 8 << 20;
 /// What `get-keys` gives at most, in bytes of keys.
 const KEYS_BYTES_MAX: usize = 8 << 20;
 
-/// Stores that an instance may have open at once; Spin's number.
-const OPEN_MAX: usize = 256;
-
 /// One application's space for one label.
 #[derive(Clone)]
 pub(crate) enum Store {
     Local(Local),
     Remote(Box<Remote>),
 }
-
-/// A store that a guest opened.
-pub struct Open(Store);
 
 /// The stores of one application, made as its components ask for them.
 pub(crate) struct Stores<'a> {
@@ -117,35 +109,35 @@ impl<'a> Stores<'a> {
 }
 
 impl Store {
-    async fn get(&self, key: String) -> Result<Option<Vec<u8>>, Error> {
+    pub(crate) async fn get(&self, key: String) -> Result<Option<Vec<u8>>, Error> {
         match self {
             Self::Local(store) => store.get(key).await,
             Self::Remote(store) => store.get(key).await,
         }
     }
 
-    async fn set(&self, key: String, value: Vec<u8>) -> Result<(), Error> {
+    pub(crate) async fn set(&self, key: String, value: Vec<u8>) -> Result<(), Error> {
         match self {
             Self::Local(store) => store.set(key, Some(value)).await,
             Self::Remote(store) => store.set(key, value).await,
         }
     }
 
-    async fn delete(&self, key: String) -> Result<(), Error> {
+    pub(crate) async fn delete(&self, key: String) -> Result<(), Error> {
         match self {
             Self::Local(store) => store.set(key, None).await,
             Self::Remote(store) => store.delete(key).await,
         }
     }
 
-    async fn exists(&self, key: String) -> Result<bool, Error> {
+    pub(crate) async fn exists(&self, key: String) -> Result<bool, Error> {
         match self {
             Self::Local(store) => store.exists(key).await,
             Self::Remote(store) => store.exists(key).await,
         }
     }
 
-    async fn keys(&self) -> Result<Vec<String>, Error> {
+    pub(crate) async fn keys(&self) -> Result<Vec<String>, Error> {
         match self {
             Self::Local(store) => store.keys().await,
             Self::Remote(store) => store.keys().await,
@@ -175,7 +167,7 @@ impl Keys {
 }
 
 /// Whether a key may be used; the error is for the guest.
-fn check_key(key: &str) -> Result<(), Error> {
+pub(crate) fn check_key(key: &str) -> Result<(), Error> {
     if key.is_empty() {
         return Err(Error::Other("the key is empty".to_owned()));
     }
@@ -188,7 +180,7 @@ fn check_key(key: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn check_value(value: &[u8]) -> Result<(), Error> {
+pub(crate) fn check_value(value: &[u8]) -> Result<(), Error> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(Error::Other(format!(
             "the value has {} bytes, {VALUE_BYTES_MAX} are allowed",
@@ -196,93 +188,6 @@ fn check_value(value: &[u8]) -> Result<(), Error> {
         )));
     }
     Ok(())
-}
-
-impl Guest {
-    fn opened(&self, store: &Resource<Open>) -> wasmtime::Result<Store> {
-        let Open(store) = self.table.get(store)?;
-        Ok(store.clone())
-    }
-}
-
-impl Host for Guest {}
-
-impl HostStore for Guest {
-    async fn open(&mut self, label: String) -> wasmtime::Result<Result<Resource<Open>, Error>> {
-        let Some(store) = self.permits.stores.get(&label) else {
-            return Ok(Err(Error::AccessDenied));
-        };
-        if self.stores_open >= OPEN_MAX {
-            return Ok(Err(Error::StoreTableFull));
-        }
-        let store = Open(store.clone());
-        let handle = self.table.push(store)?;
-        self.stores_open += 1;
-        Ok(Ok(handle))
-    }
-
-    async fn get(
-        &mut self,
-        store: Resource<Open>,
-        key: String,
-    ) -> wasmtime::Result<Result<Option<Vec<u8>>, Error>> {
-        let store = self.opened(&store)?;
-        Ok(match check_key(&key) {
-            Ok(()) => store.get(key).await,
-            Err(error) => Err(error),
-        })
-    }
-
-    async fn set(
-        &mut self,
-        store: Resource<Open>,
-        key: String,
-        value: Vec<u8>,
-    ) -> wasmtime::Result<Result<(), Error>> {
-        let store = self.opened(&store)?;
-        Ok(match check_key(&key).and_then(|()| check_value(&value)) {
-            Ok(()) => store.set(key, value).await,
-            Err(error) => Err(error),
-        })
-    }
-
-    async fn delete(
-        &mut self,
-        store: Resource<Open>,
-        key: String,
-    ) -> wasmtime::Result<Result<(), Error>> {
-        let store = self.opened(&store)?;
-        Ok(match check_key(&key) {
-            Ok(()) => store.delete(key).await,
-            Err(error) => Err(error),
-        })
-    }
-
-    async fn exists(
-        &mut self,
-        store: Resource<Open>,
-        key: String,
-    ) -> wasmtime::Result<Result<bool, Error>> {
-        let store = self.opened(&store)?;
-        Ok(match check_key(&key) {
-            Ok(()) => store.exists(key).await,
-            Err(error) => Err(error),
-        })
-    }
-
-    async fn get_keys(
-        &mut self,
-        store: Resource<Open>,
-    ) -> wasmtime::Result<Result<Vec<String>, Error>> {
-        let store = self.opened(&store)?;
-        Ok(store.keys().await)
-    }
-
-    async fn drop(&mut self, store: Resource<Open>) -> wasmtime::Result<()> {
-        self.table.delete(store)?;
-        self.stores_open = self.stores_open.saturating_sub(1);
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 use redis::{Client, Cmd, FromRedisValue, cmd};
 
 use super::Keys;
+use crate::bindings::fermyon::spin::key_value::Error;
 use crate::error::RunError;
-use crate::link::spin::fermyon::spin::key_value::Error;
 
 /// How long to wait for a connection.
 const CONNECT: Duration = Duration::from_secs(5);
