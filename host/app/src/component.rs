@@ -26,11 +26,12 @@ pub fn interfaces(wasm: &[u8]) -> Result<Interfaces, Problem> {
     let mut depth = 0usize;
     if !wasm.starts_with(b"\0asm") {
         return Err(Problem::new(
-            "is not WebAssembly; build the component, and name its `.wasm`",
+            "is not WebAssembly; build the component and point to its `.wasm` file",
         ));
     }
-    let damaged =
-        |error: wasmparser::BinaryReaderError| Problem::new(format!("is damaged ({error})"));
+    let damaged = |error: wasmparser::BinaryReaderError| {
+        Problem::new(format!("is not valid WebAssembly ({error})"))
+    };
     for payload in Parser::new(0).parse_all(wasm) {
         match payload.map_err(damaged)? {
             Payload::Version {
@@ -68,8 +69,8 @@ pub fn interfaces(wasm: &[u8]) -> Result<Interfaces, Problem> {
 /// Checks that a component answers HTTP requests in the one way that is run here.
 pub(crate) fn check_http_handler(interfaces: &Interfaces, at: &str) -> Result<(), AppError> {
     const HANDLER: &str = "wasi:http/incoming-handler@0.2.";
-    let rebuild = "build it with spin-sdk 5.2, or anything that exports \
-                   `wasi:http/incoming-handler@0.2`";
+    let rebuild = "build it with spin-sdk 5.2 or another toolchain that exports \
+         `wasi:http/incoming-handler@0.2`";
     let exports = |prefix: &str| {
         interfaces
             .exports
@@ -106,7 +107,7 @@ pub(crate) fn check_http_handler(interfaces: &Interfaces, at: &str) -> Result<()
     };
     Err(AppError::invalid(
         at,
-        format!("does not answer HTTP requests: it exports {found}; {rebuild}"),
+        format!("has no HTTP handler: it exports {found}; {rebuild}"),
     ))
 }
 

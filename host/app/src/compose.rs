@@ -56,7 +56,7 @@ pub fn compose(id: &str, wasm: &Bytes, dependencies: &[Dependency]) -> Result<By
     // The crate asserts what it expects of a component, and these come from strangers.
     let plugged = catch_unwind(AssertUnwindSafe(|| plug(id, wasm, dependencies, &wanted)));
     plugged
-        .unwrap_or_else(|_| Err("a component has a form that cannot be composed".to_owned()))
+        .unwrap_or_else(|_| Err("a component has a structure that cannot be composed".to_owned()))
         .map(Bytes::from)
         .map_err(|problem| AppError::invalid(place, problem))
 }
@@ -81,7 +81,7 @@ fn imports_by_dependency(
             return Err(AppError::invalid(
                 place,
                 format!(
-                    "the component imports nothing that {} names; it imports {}",
+                    "no import of the component matches {}; it imports {}",
                     quoted(&name.to_string()),
                     shown(&outside.imports)
                 ),
@@ -92,7 +92,7 @@ fn imports_by_dependency(
                 return Err(AppError::invalid(
                     place,
                     format!(
-                        "{} and {} both name the import {}; an import has one source",
+                        "{} and {} both match the import {}; an import can have only one source",
                         quoted(&other.to_string()),
                         quoted(&name.to_string()),
                         quoted(import)
@@ -104,8 +104,8 @@ fn imports_by_dependency(
             return Err(AppError::invalid(
                 place,
                 format!(
-                    "{} and {} are of one package, and Spin takes one dependency of a package; \
-                     compose the two beforehand",
+                    "{} and {} belong to the same package, and Spin allows one dependency per \
+                     package; compose them first",
                     quoted(&other.to_string()),
                     quoted(&name.to_string())
                 ),
@@ -147,8 +147,8 @@ fn check_dependency(dependency: &Dependency, place: &str) -> Result<(), AppError
             (Need::Dependency, _) => {
                 return Err(AppError::unsupported(
                     place,
-                    format!("a dependency that needs another one, {}", quoted(import)),
-                    "composition is one level deep: compose the two beforehand, with `wac plug`",
+                    format!("a dependency that itself depends on {}", quoted(import)),
+                    "composition is one level deep, so compose the two first with `wac plug`",
                 ));
             }
             (_, Inherit::All) => true,
@@ -159,16 +159,16 @@ fn check_dependency(dependency: &Dependency, place: &str) -> Result<(), AppError
             return Err(AppError::unsupported(
                 place,
                 format!(
-                    "a dependency that imports {} and does not inherit it",
+                    "a dependency that imports {} without inheriting it",
                     quoted(import)
                 ),
                 match need {
                     Need::Permission(name) => format!(
-                        "add `inherit_configuration = [\"{name}\"]` to share the component's own, \
-                         or build the dependency without it"
+                        "add `inherit_configuration = [\"{name}\"]` to share the component's \
+                         permission, or build the dependency without that import"
                     ),
-                    _ => "add `inherit_configuration = true` to share what the component may do, \
-                          or build the dependency without it"
+                    _ => "add `inherit_configuration = true` to share the component's \
+                         permissions, or build the dependency without that import"
                         .to_owned(),
                 },
             ));
@@ -258,15 +258,17 @@ fn plug(
             let argument = graph
                 .alias_instance_export(instance, export)
                 .map_err(|error| chain(&error))?;
-            graph.set_instantiation_argument(root, import, argument).map_err(|error| {
-                format!(
-                    "{} exports {} in another form than the component imports it ({}); build both \
-                     from the same WIT",
-                    quoted(&dependency.name.to_string()),
-                    quoted(export),
-                    chain(&error)
-                )
-            })?;
+            graph
+                .set_instantiation_argument(root, import, argument)
+                .map_err(|error| {
+                    format!(
+                        "{} exports {} with a type that differs from the component's import ({}); \
+                     build both from the same WIT",
+                        quoted(&dependency.name.to_string()),
+                        quoted(export),
+                        chain(&error)
+                    )
+                })?;
         }
     }
     for export in exports {
@@ -394,7 +396,7 @@ mod tests {
                 ),
             ],
         );
-        assert!(error.contains("one dependency of a package"), "{error}");
+        assert!(error.contains("one dependency per package"), "{error}");
     }
 
     #[test]
@@ -408,7 +410,10 @@ mod tests {
                 dependency("kgents:router/route", router),
             ],
         );
-        assert!(error.contains("an import has one source"), "{error}");
+        assert!(
+            error.contains("an import can have only one source"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl FromStr for Digest {
     fn from_str(text: &str) -> Result<Digest, Problem> {
         let problem = || {
             Problem::new(format!(
-                "`{}` is not a digest; write `sha256:` and 64 hexadecimal digits",
+                "invalid digest `{}`; expected `sha256:` and 64 hexadecimal digits",
                 text.escape_debug().take(100).collect::<String>()
             ))
         };

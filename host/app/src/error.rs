@@ -53,7 +53,7 @@ pub enum AppError {
         hint: String,
     },
     /// Content, or a sum of contents, is over its bound.
-    #[error("{at}: {bytes} bytes, {bytes_max} are allowed")]
+    #[error("{at}: too large ({bytes} bytes, limit {bytes_max})")]
     TooLarge {
         /// The field, as a path from the document's root.
         at: String,
@@ -64,7 +64,8 @@ pub enum AppError {
     },
     /// Content is not what its digest says.
     #[error(
-        "{at}: the content has digest {found}, {expected} was expected; it was changed or damaged on the way: get it again"
+        "{at}: digest mismatch (found {found}, expected {expected}); the content was modified \
+         or corrupted, so fetch it again"
     )]
     Digest {
         /// The field, as a path from the document's root.
@@ -75,7 +76,7 @@ pub enum AppError {
         found: Digest,
     },
     /// Content that is referred to is not there.
-    #[error("{at}: no content with digest {digest} comes with the application")]
+    #[error("{at}: the application has no content with digest {digest}")]
     Missing {
         /// The field, as a path from the document's root.
         at: String,

@@ -89,12 +89,12 @@ impl FromStr for HostPattern {
 
     fn from_str(text: &str) -> Result<HostPattern, Problem> {
         let in_pattern = |problem: Problem| {
-            Problem::new(format!("{} does not name hosts: {problem}", quoted(text)))
+            Problem::new(format!("invalid host pattern {}: {problem}", quoted(text)))
         };
         let (scheme, rest) = text.trim().split_once("://").ok_or_else(|| {
             in_pattern(Problem::new(
-                "write `scheme://host` or `scheme://host:port`, each possibly `*`, such as \
-                 `https://example.com`",
+                "expected `scheme://host` or `scheme://host:port`, where each part may be `*`, \
+                 such as `https://example.com`",
             ))
         })?;
         let (host, port) = host_and_port(rest).map_err(in_pattern)?;
@@ -116,7 +116,7 @@ fn host_and_port(rest: &str) -> Result<(&str, &str), Problem> {
             None => Ok((host, port)),
             Some((port, "")) => Ok((host, port)),
             Some(_) => Err(Problem::new(
-                "leave out the path: all paths of a host are allowed",
+                "remove the path; all paths of a host are allowed",
             )),
         },
     }
@@ -128,7 +128,7 @@ fn scheme_rule(scheme: &str) -> Result<Scheme, Problem> {
     }
     if scheme.is_empty() || !scheme.chars().all(|c| c.is_ascii_alphabetic()) {
         return Err(Problem::new(format!(
-            "{} is not a scheme; write letters such as `https`, or `*`",
+            "invalid scheme {}; use letters such as `https`, or `*`",
             quoted(scheme)
         )));
     }
@@ -148,22 +148,22 @@ fn host_rule(host: &str) -> Result<HostRule, Problem> {
     }
     if host.contains('/') {
         return Err(Problem::new(
-            "leave out the path: all paths of a host are allowed",
+            "remove the path; all paths of a host are allowed",
         ));
     }
     if let Some(domain) = host.strip_prefix("*.") {
         return match Host::of(domain) {
             Some(Host::Name(name)) => Ok(HostRule::Below(format!(".{name}"))),
             _ => Err(Problem::new(format!(
-                "{} is not a name that others can be below; write `*.example.com`",
+                "invalid wildcard domain {}; use the form `*.example.com`",
                 quoted(domain)
             ))),
         };
     }
     Host::of(host).map(HostRule::Only).ok_or_else(|| {
         Problem::new(format!(
-            "{} is not a host; write a name in ASCII, an address (`[::1]` in brackets), \
-             `*.example.com`, or `*`",
+            "invalid host {}; use an ASCII name, an IP address (IPv6 in brackets, `[::1]`), \
+             `*.example.com` or `*`",
             quoted(host)
         ))
     })
@@ -173,7 +173,7 @@ fn ports(port: &str, scheme: &str) -> Result<Ports, Problem> {
     let number = |text: &str| {
         text.parse::<u16>().map(u32::from).map_err(|_| {
             Problem::new(format!(
-                "{} is not a port; write a number to 65535, a range such as `8000..9000`, or `*`",
+                "invalid port {}; use a number up to 65535, a range such as `8000..9000`, or `*`",
                 quoted(text)
             ))
         })
@@ -186,7 +186,7 @@ fn ports(port: &str, scheme: &str) -> Result<Ports, Problem> {
             .map(u32::from)
             .ok_or_else(|| {
                 Problem::new(format!(
-                    "{} has no usual port; write one, or `:*`",
+                    "{} has no default port; add a port or `:*`",
                     quoted(&format!("{scheme}://"))
                 ))
             })?;
@@ -199,7 +199,7 @@ fn ports(port: &str, scheme: &str) -> Result<Ports, Problem> {
     let (first, end) = (number(first)?, number(end)?);
     if first >= end {
         return Err(Problem::new(format!(
-            "no port is in {}; the end is not part of a range",
+            "the port range {} is empty; the end of a range is exclusive",
             quoted(port)
         )));
     }
@@ -294,8 +294,8 @@ impl AllowedHosts {
                     AppError::invalid(
                         place,
                         format!(
-                            "with the value of {} put in, {} does not name hosts; it must give \
-                             `scheme://host` or `scheme://host:port`",
+                            "after substituting {}, {} is not a valid host pattern; it must \
+                             expand to `scheme://host` or `scheme://host:port`",
                             names.join(", "),
                             quoted(&template.to_string())
                         ),

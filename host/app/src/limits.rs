@@ -74,8 +74,8 @@ impl LimitsTable {
                 return Err(AppError::invalid(
                     format!("{place}.reuse"),
                     format!(
-                        "{reuse} requests an instance; write 1 to {REUSE_MAX}, or leave it out for \
-                         a fresh instance each time"
+                        "{reuse} requests per instance is out of range; use 1 to {REUSE_MAX}, \
+                         or omit it for a fresh instance per request"
                     ),
                 ));
             }
@@ -101,7 +101,7 @@ fn bytes(text: &str) -> Result<u64, Problem> {
         .filter(|bytes| (MEMORY_BYTES_MIN..=MEMORY_BYTES_MAX).contains(bytes))
         .ok_or_else(|| {
             Problem::new(format!(
-                "{} is not an amount of memory; write `64KiB` to `4GiB`, such as `64MiB`",
+                "invalid memory size {}; use `64KiB` to `4GiB`, such as `64MiB`",
                 crate::names::quoted(text)
             ))
         })
@@ -113,7 +113,7 @@ fn time(text: &str) -> Result<Duration, Problem> {
         .filter(|time| *time >= Duration::from_millis(1) && *time <= TIMEOUT_MAX)
         .ok_or_else(|| {
             Problem::new(format!(
-                "{} is not a time limit; write `1ms` to `24h`, such as `30s`",
+                "invalid timeout {}; use `1ms` to `24h`, such as `30s`",
                 crate::names::quoted(text)
             ))
         })

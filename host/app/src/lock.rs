@@ -237,7 +237,10 @@ impl LockedApp {
             return Err(AppError::unsupported(
                 "spin_lock_version",
                 format!("version {}", self.spin_lock_version),
-                format!("versions up to {VERSION_MAX} are read: pack the application again"),
+                format!(
+                    "the highest supported version is {VERSION_MAX}, so pack the application \
+                     again"
+                ),
             ));
         }
         for part in &self.must_understand {
@@ -245,7 +248,7 @@ impl LockedApp {
                 return Err(AppError::unsupported(
                     "must_understand",
                     quoted(part),
-                    "the application needs a host that knows it",
+                    "run the application on a host that understands it",
                 ));
             }
         }
@@ -311,7 +314,7 @@ fn meets(requirements: &Map<String, Value>, place: &str) -> Result<(), AppError>
         Some((name, _)) => Err(AppError::unsupported(
             place,
             quoted(name),
-            "the application needs a host that has it",
+            "run the application on a host that provides it",
         )),
     }
 }
@@ -322,7 +325,7 @@ fn once<'a>(what: &str, ids: impl Iterator<Item = &'a str>) -> Result<(), AppErr
         if !seen.insert(id) {
             return Err(AppError::invalid(
                 what,
-                format!("two have the name {}; a name stands for one", quoted(id)),
+                format!("duplicate name {}; names must be unique", quoted(id)),
             ));
         }
     }

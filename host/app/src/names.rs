@@ -31,7 +31,7 @@ pub(crate) fn store_label(text: &str) -> Result<(), Problem> {
 
 /// Checks the name of a variable: small letters, digits and single `_` inside.
 pub(crate) fn variable_name(text: &str) -> Result<(), Problem> {
-    let rule = "write small letters, digits and single `_` inside, beginning with a letter";
+    let rule = "start with a letter, and use lowercase letters and digits, separated by single `_`";
     let starts = text.starts_with(|c: char| c.is_ascii_lowercase());
     let inside = text
         .chars()
@@ -40,7 +40,7 @@ pub(crate) fn variable_name(text: &str) -> Result<(), Problem> {
         return Ok(());
     }
     Err(Problem::new(format!(
-        "{} is not the name of a variable; {rule}",
+        "invalid variable name {}; {rule}",
         quoted(text)
     )))
 }
@@ -60,8 +60,8 @@ fn words(text: &str, between: char) -> Result<(), Problem> {
         return Ok(());
     }
     Err(Problem::new(format!(
-        "{} is not a name; write words of small letters and digits, each beginning with a letter, \
-         with `{between}` between them",
+        "invalid name {}; use words of lowercase letters and digits, each starting with a \
+         letter, separated by `{between}`",
         quoted(text)
     )))
 }
@@ -187,10 +187,7 @@ impl FromStr for DependencyName {
 
     fn from_str(text: &str) -> Result<DependencyName, Problem> {
         let in_name = |problem: Problem| {
-            Problem::new(format!(
-                "{} does not name an import: {problem}",
-                quoted(text)
-            ))
+            Problem::new(format!("invalid import name {}: {problem}", quoted(text)))
         };
         if !text.contains([':', '/']) {
             words(text, '-').map_err(in_name)?;
@@ -200,7 +197,7 @@ impl FromStr for DependencyName {
             Some((name, version)) => {
                 let version = Version::parse(version).map_err(|error| {
                     in_name(Problem::new(format!(
-                        "{} is not a version such as `0.1.0` ({error})",
+                        "invalid version {}, expected one like `0.1.0` ({error})",
                         quoted(version)
                     )))
                 })?;
@@ -212,9 +209,11 @@ impl FromStr for DependencyName {
             Some((package, interface)) => (package, Some(interface)),
             None => (name, None),
         };
-        let (namespace, package_name) = package
-            .split_once(':')
-            .ok_or_else(|| in_name(Problem::new("a package is written `namespace:name`")))?;
+        let (namespace, package_name) = package.split_once(':').ok_or_else(|| {
+            in_name(Problem::new(
+                "expected a package of the form `namespace:name`",
+            ))
+        })?;
         for word in [Some(namespace), Some(package_name), interface]
             .into_iter()
             .flatten()

@@ -64,7 +64,7 @@ impl Router {
                 return Err(AppError::invalid(
                     place,
                     format!(
-                        "{} is for the same paths as the route of the {}",
+                        "{} matches the same paths as the route of the {}",
                         quoted(route),
                         other.place()
                     ),
@@ -132,29 +132,29 @@ fn shape(route: &str) -> String {
 pub(crate) fn check(route: &str) -> Result<(), Problem> {
     let problem = |words: &str| Err(Problem::new(format!("{} {words}", quoted(route))));
     if !route.starts_with('/') {
-        return problem("is not a route; it begins with `/`");
+        return problem("is not a valid route; it must start with `/`");
     }
     if route.len() > ROUTE_BYTES_MAX {
-        return problem("is not a route; it is over 1,024 bytes");
+        return problem("is not a valid route; it is longer than 1,024 bytes");
     }
     // What is not ASCII is percent-encoded in a path and would never be equal to it.
     if !route.chars().all(|c| c.is_ascii_graphic()) || route.contains(['?', '#']) {
-        return problem("is not a route; write a path in ASCII, percent-encoded, without a query");
+        return problem("is not a valid route; use a percent-encoded ASCII path without a query");
     }
     if pattern(route).starts_with(WELL_KNOWN_PREFIX) {
-        return problem("is not a route; the runner answers below `/.well-known/spin/`");
+        return problem("is not a valid route; paths under `/.well-known/spin/` are reserved");
     }
     let fixed = route
         .strip_suffix("/...")
         .or_else(|| route.strip_suffix("/*"))
         .unwrap_or(route);
     if fixed.contains('*') || fixed.split('/').any(|part| part == "...") {
-        return problem("is not a route; what stands for any rest is written `/...` at the end");
+        return problem("is not a valid route; a wildcard must be a trailing `/...`");
     }
     for part in fixed.split('/') {
         let Some(name) = part.strip_prefix(':') else {
             if part.contains(':') && part.contains('.') {
-                return problem("is not a route; `:name` is a part of its own, between slashes");
+                return problem("is not a valid route; `:name` must be a whole path segment");
             }
             continue;
         };
@@ -163,7 +163,9 @@ pub(crate) fn check(route: &str) -> Result<(), Problem> {
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
         if !is_name {
-            return problem("is not a route; `:name` is letters, digits, `_` and `-`");
+            return problem(
+                "is not a valid route; `:name` may contain only letters, digits, `_` and `-`",
+            );
         }
     }
     Ok(())

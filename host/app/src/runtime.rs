@@ -58,39 +58,39 @@ pub enum VariablesProvider {
 const NOT_SUPPORTED: [(&str, &str); 9] = [
     (
         "sqlite_database",
-        "components with SQLite databases are not run here: remove it",
+        "remove it, since components cannot use SQLite databases here",
     ),
     (
         "llm_compute",
-        "components with models are not run here: remove it",
+        "remove it, since components cannot use language models here",
     ),
     (
         "outbound_http",
-        "connections are pooled without it: remove it",
+        "remove it, since connections are always pooled",
     ),
     (
         "outbound_networking",
-        "`allowed_outbound_hosts` says where requests may go: remove it",
+        "remove it, and restrict requests with `allowed_outbound_hosts`",
     ),
     (
         "client_tls",
-        "the system's certificates are used: remove it",
+        "remove it, since the system's certificates are used",
     ),
     (
         "state_dir",
-        "the data folder is given on the command line: remove it",
+        "remove it, and set the data directory on the command line",
     ),
     (
         "log_dir",
-        "what components print is part of the runner's log: remove it",
+        "remove it, since component output goes to the runner's log",
     ),
     (
         "max_instance_memory",
-        "give each component its own limit: `memory` in `[component.NAME.tool.kgents]`",
+        "set a limit per component with `memory` in `[component.NAME.tool.kgents]`",
     ),
     (
         "tls",
-        "put a proxy with the certificate in front: remove it",
+        "remove it, and use a proxy that presents the certificate",
     ),
 ];
 
@@ -123,8 +123,8 @@ impl RuntimeConfig {
                     if has_providers {
                         return Err(AppError::invalid(
                             key,
-                            "`config_provider` is the old name of `variables_provider`; write \
-                             one of them",
+                            "`config_provider` is the old name of `variables_provider`; use \
+                             only one of them",
                         ));
                     }
                     has_providers = true;
@@ -167,7 +167,7 @@ fn stores(value: Value) -> Result<BTreeMap<String, KeyValueStore>, AppError> {
                 let url = url.ok_or_else(|| {
                     AppError::invalid(
                         format!("{place}.url"),
-                        "write the address of the server: `redis://host:port`",
+                        "expected a server URL such as `redis://host:port`",
                     )
                 })?;
                 KeyValueStore::Redis { url }
@@ -184,7 +184,7 @@ fn providers(value: Value, key: &str) -> Result<Vec<VariablesProvider>, AppError
     let Value::Array(entries) = value else {
         return Err(AppError::invalid(
             key,
-            format!("is not a list; write `[[{key}]]`"),
+            format!("must be a list; write `[[{key}]]`"),
         ));
     };
     let mut providers = Vec::new();
@@ -197,7 +197,7 @@ fn providers(value: Value, key: &str) -> Result<Vec<VariablesProvider>, AppError
                     return Err(AppError::unsupported(
                         place,
                         "`dotenv_path`",
-                        "load the file into the environment before the start",
+                        "load the file into the environment before starting",
                     ));
                 }
                 VariablesProvider::Env {
@@ -218,10 +218,7 @@ fn providers(value: Value, key: &str) -> Result<Vec<VariablesProvider>, AppError
 fn values(fields: &mut Fields) -> Result<BTreeMap<String, String>, AppError> {
     let place = format!("{}.values", fields.place);
     let value = fields.rest.remove("values").ok_or_else(|| {
-        AppError::invalid(
-            &place,
-            "is not there; write `values = { name = \"value\" }`",
-        )
+        AppError::invalid(&place, "is missing; write `values = { name = \"value\" }`")
     })?;
     let mut values = BTreeMap::new();
     for (name, value) in table(value, &place)? {
@@ -229,7 +226,7 @@ fn values(fields: &mut Fields) -> Result<BTreeMap<String, String>, AppError> {
         let Value::String(value) = value else {
             return Err(AppError::invalid(
                 format!("{place}.{name}"),
-                "is not a text; put the value in quotation marks",
+                "must be a string; put the value in quotes",
             ));
         };
         values.insert(name, value);
@@ -257,7 +254,7 @@ impl Fields {
             Some(Value::String(text)) => Ok(Some(text)),
             Some(_) => Err(AppError::invalid(
                 format!("{}.{key}", self.place),
-                "is not a text; put the value in quotation marks",
+                "must be a string; put the value in quotes",
             )),
         }
     }
@@ -273,14 +270,14 @@ impl Fields {
 fn table(value: Value, place: &str) -> Result<Table, AppError> {
     match value {
         Value::Table(table) => Ok(table),
-        _ => Err(AppError::invalid(place, "is not a table")),
+        _ => Err(AppError::invalid(place, "must be a table")),
     }
 }
 
 fn unknown(place: &str, key: &str, known: &str) -> AppError {
     AppError::invalid(
         place,
-        format!("unknown key {}; known here: {known}", quoted(key)),
+        format!("unknown key {}; expected {known}", quoted(key)),
     )
 }
 
@@ -288,7 +285,7 @@ fn kind(found: Option<&str>, place: &str, known: &str) -> AppError {
     match found {
         None => AppError::invalid(
             format!("{place}.type"),
-            format!("is not there; write {known}"),
+            format!("is missing; write {known}"),
         ),
         Some(found) => AppError::unsupported(
             format!("{place}.type"),

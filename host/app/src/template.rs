@@ -45,7 +45,7 @@ impl Template {
         match unknown {
             None => Ok(template),
             Some(name) => Err(Problem::new(format!(
-                "there is no variable `{name}`; add it to `[variables]`"
+                "undefined variable `{name}`; add it to `[variables]`"
             ))),
         }
     }
@@ -84,7 +84,7 @@ impl FromStr for Template {
                 parts.push(Part::Text(words.to_owned()));
             }
             let Some((name, after)) = after.split_once("}}") else {
-                return Err(Problem::new("`{{` has no `}}` after it"));
+                return Err(Problem::new("`{{` has no closing `}}`"));
             };
             let name = name.trim();
             variable_name(name)?;

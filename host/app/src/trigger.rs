@@ -93,7 +93,7 @@ pub(crate) fn trigger_of(id: &str, config: &Value) -> Result<HttpTrigger, AppErr
         (None, None) | (Some(_), Some(_)) => {
             return Err(AppError::invalid(
                 place,
-                "write either `component` or `static_response`",
+                "set either `component` or `static_response`",
             ));
         }
     };
@@ -110,7 +110,7 @@ pub(crate) fn trigger_of(id: &str, config: &Value) -> Result<HttpTrigger, AppErr
         _ => {
             return Err(AppError::invalid(
                 format!("{place}: route"),
-                "is no route; write a path such as `\"/v1/...\"`, or `{ private = true }`",
+                "is not a valid route; use a path such as `\"/v1/...\"`, or `{ private = true }`",
             ));
         }
     };
@@ -137,12 +137,9 @@ fn check_executor(executor: Option<&Map<String, Value>>, place: &str) -> Result<
         Some(kind) => Err(AppError::unsupported(
             place,
             format!("the executor {}", quoted(kind)),
-            "components that export `wasi:http/incoming-handler@0.2` are run: leave `executor` out",
+            "remove `executor` and use a component that exports `wasi:http/incoming-handler@0.2`",
         )),
-        None => Err(AppError::invalid(
-            place,
-            "has no `type`; leave `executor` out",
-        )),
+        None => Err(AppError::invalid(place, "has no `type`; remove `executor`")),
     }
 }
 
@@ -152,7 +149,7 @@ fn static_response(config: StaticConfig, place: &str) -> Result<StaticResponse, 
     if !(200..=599).contains(&status) {
         return Err(AppError::invalid(
             format!("{place}.status_code"),
-            format!("{status} cannot be answered; write 200 to 599"),
+            format!("invalid response status {status}; use 200 to 599"),
         ));
     }
     for (name, value) in &config.headers {
@@ -164,7 +161,7 @@ fn static_response(config: StaticConfig, place: &str) -> Result<StaticResponse, 
         if !is_valid || is_framing {
             return Err(AppError::invalid(
                 format!("{place}.headers"),
-                format!("{} cannot be a header of an answer here", quoted(name)),
+                format!("{} is not allowed as a response header", quoted(name)),
             ));
         }
     }
@@ -239,7 +236,10 @@ mod tests {
                 json!({"route": {"private": false}, "component": "a"}),
                 "private = true",
             ),
-            (json!({"route": 1, "component": "a"}), "is no route"),
+            (
+                json!({"route": 1, "component": "a"}),
+                "is not a valid route",
+            ),
             (
                 json!({"route": "/", "component": "a", "base": "/"}),
                 "`base`",

@@ -73,7 +73,7 @@ impl Variables {
         Err(AppError::invalid(
             "variables",
             format!(
-                "no value for {}; set {} in the environment, or give it in the runtime \
+                "no value for {}; set {} in the environment, or set the value in the runtime \
                  configuration",
                 missing.join(", "),
                 names.join(", ")

@@ -42,7 +42,7 @@ fn invalid_after(valid: &str, encoding: &str) -> Mistake {
         line: valid.matches('\n').count() as u64 + 1,
         column: line.chars().count() as u64 + 1,
         path: String::new(),
-        message: format!("a character here is not {encoding}; save the file as UTF-8"),
+        message: format!("invalid {encoding} character; save the file as UTF-8"),
     }
 }
 

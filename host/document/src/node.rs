@@ -134,72 +134,66 @@ const SAID: &[(&str, &str)] = &[
     ("budget breached", TOO_LARGE),
     ("exceeded", TOO_LARGE),
     ("exceeds", TOO_LARGE),
-    (
-        "invalid indentation",
-        "this is not indented like what it belongs to",
-    ),
-    ("a tab", "a tab stands where YAML takes spaces only"),
-    (
-        "tabs disallowed",
-        "a tab stands where YAML takes spaces only",
-    ),
-    ("tab cannot", "a tab stands where YAML takes spaces only"),
+    ("invalid indentation", "invalid indentation"),
+    ("a tab", "tabs are not allowed here; use spaces"),
+    ("tabs disallowed", "tabs are not allowed here; use spaces"),
+    ("tab cannot", "tabs are not allowed here; use spaces"),
     (
         "mapping values are not allowed",
-        "a `: ` stands where no key can be; put a text that has one in quotes",
+        "unexpected `: `; put a string that contains it in quotes",
     ),
-    ("mapping keys are not allowed", "no key can stand here"),
+    ("mapping keys are not allowed", "a key is not allowed here"),
     (
         "did not find expected key",
-        "this is not indented like the keys before it",
+        "the indentation differs from that of the previous keys",
     ),
     (
         "did not find expected '-'",
-        "this is not indented like the items before it, or its `-` is missing",
+        "the indentation differs from that of the previous items, or a `-` is missing",
     ),
     ("expected ',' or ']'", "a `,` or `]` is missing"),
     ("expected ',' or '}'", "a `,` or `}` is missing"),
     ("expected node content", "a value is missing"),
     ("expected ':'", "a `:` is missing after this"),
-    ("EOF", "the file ends before what was begun does"),
-    ("unexpected eof", "the file ends before what was begun does"),
-    (
-        "unexpected end of input",
-        "the file ends before what was begun does",
-    ),
+    ("EOF", "unexpected end of file"),
+    ("unexpected eof", "unexpected end of file"),
+    ("unexpected end of input", "unexpected end of file"),
     (
         "trailing content",
-        "something stands behind the closing quote",
+        "unexpected text after the closing quote",
     ),
     ("document indicator", "a quote is not closed"),
     (
         "parsing a quoted scalar",
-        "a `\\` in double quotes begins no escape here; single quotes take it as it is",
+        "invalid `\\` escape in double quotes; use single quotes for a literal backslash",
     ),
     (
         "block scalar",
-        "the text of a `|` or `>` begins on the next line, indented by spaces",
+        "the content of a `|` or `>` block must start on the next line, indented with spaces",
     ),
-    ("plain scalar", "a text that begins like this takes quotes"),
+    (
+        "plain scalar",
+        "a string that starts with this character needs quotes",
+    ),
     (
         "anchor",
-        "`&` and `*` name values in YAML; put a text that begins with one in quotes",
+        "`&` and `*` start YAML anchors and aliases; put a string that starts with one in quotes",
     ),
     (" tag", A_TAG),
     (
         "directive",
-        "`%` begins a directive in YAML; put a text that begins with one in quotes",
+        "`%` starts a YAML directive; put a string that starts with it in quotes",
     ),
     (
         "multiple",
-        "a second document begins here, and a file has one",
+        "unexpected second document; a file may contain only one",
     ),
-    ("non-finite", "this number has no end, or is none"),
+    ("non-finite", "the number must be finite"),
     ("null into string", "a key is missing"),
 ];
-const TOO_LARGE: &str = "the file is too large or nested too deep";
-const A_TAG: &str =
-    "`!` begins a tag in YAML, which means nothing here; put a text that begins with one in quotes";
+const TOO_LARGE: &str = "the file is too large or nested too deeply";
+const A_TAG: &str = "`!` starts a YAML tag, and tags are not supported; put a string that starts with it in \
+     quotes";
 
 /// What a parser's message says, for whoever wrote the file; its position the mistake
 /// carries.
@@ -207,7 +201,7 @@ fn plain(message: &str) -> String {
     let line = message.lines().next().unwrap_or_default();
     if let Some((_, key)) = line.split_once("duplicate mapping key: ") {
         let key = key.split(", set DuplicateKeyPolicy").next();
-        return format!("`{}` is there twice", key.unwrap_or_default());
+        return format!("duplicate key `{}`", key.unwrap_or_default());
     }
     let end = line.find(" at line ").unwrap_or(line.len());
     let said = line.get(..end).unwrap_or(line);
@@ -393,7 +387,10 @@ mod tests {
     #[test]
     fn a_document_without_measure_is_a_mistake_in_plain_words() {
         let mistake = Node::parse(&"- a\n".repeat(300_000)).unwrap_err();
-        assert_eq!(mistake.message, "the file is too large or nested too deep");
+        assert_eq!(
+            mistake.message,
+            "the file is too large or nested too deeply"
+        );
     }
 
     #[test]
@@ -402,7 +399,10 @@ mod tests {
         let repeated = |times| format!("a: &a {text}\nb: [{}]\n", vec!["*a"; times].join(", "));
         assert!(Node::parse(&repeated(9)).is_ok());
         let mistake = Node::parse(&repeated(12)).unwrap_err();
-        assert_eq!(mistake.message, "the file is too large or nested too deep");
+        assert_eq!(
+            mistake.message,
+            "the file is too large or nested too deeply"
+        );
         // What is written out is the caller's to bound.
         assert!(Node::parse(&format!("a: {}\n", text.repeat(20))).is_ok());
     }
@@ -416,7 +416,7 @@ mod tests {
     #[test]
     fn what_is_no_yaml_is_told_in_plain_words() {
         for (text, expected) in [
-            ("a: 1\na: 2\n", "`a` is there twice"),
+            ("a: 1\na: 2\n", "duplicate key `a`"),
             ("a: [1, 2\n", ""),
             ("a: {b: 1\n", ""),
             ("a: b: c\n", ""),
@@ -431,8 +431,8 @@ mod tests {
             ("a: 1\n---\nb: 2\n", ""),
             ("a: .nan\n", ""),
             // Left out, these would turn a condition into half of it.
-            ("a: !b && c\n", "`!` begins a tag in YAML"),
-            ("a: !b(c)\n", "`!` begins a tag in YAML"),
+            ("a: !b && c\n", "`!` starts a YAML tag"),
+            ("a: !b(c)\n", "`!` starts a YAML tag"),
         ] {
             let message = Node::parse(text).unwrap_err().message;
             assert!(message.starts_with(expected), "{text}: {message}");

@@ -39,7 +39,9 @@ fn visit(node: &Node, schema: &Json, path: &str, formats: Formats, found: &mut V
         let text = node.text();
         let better = text.and_then(|text| text_mistake(text, schema, formats));
         let given = text.unwrap_or(node.kind());
-        return say(better.unwrap_or_else(|| format!("`{given}` is none of {}", listed(&allowed))));
+        return say(
+            better.unwrap_or_else(|| format!("`{given}` is not one of {}", listed(&allowed)))
+        );
     }
     match &node.value {
         Value::Text(text) => {
@@ -132,7 +134,7 @@ fn branch(node: &Node, branches: &[Json], path: &str, formats: Formats, found: &
         Some(mistakes) if node.text().is_none() || words.is_empty() => found.extend(mistakes),
         _ if !words.is_empty() && (only_words || node.text().is_some()) => {
             let given = node.text().unwrap_or(node.kind());
-            let message = format!("`{given}` is none of {}", listed(&words));
+            let message = format!("`{given}` is not one of {}", listed(&words));
             found.push(Mistake::at(node, path, message));
         }
         _ => {
@@ -212,7 +214,7 @@ fn text_mistake(text: &str, schema: &Json, formats: Formats) -> Option<String> {
     if let Some(most) = schema.get("maxLength").and_then(Json::as_u64)
         && length > most
     {
-        return Some(format!("has {length} characters, at most {most} may be"));
+        return Some(format!("is too long ({length} characters, limit {most})"));
     }
     let format = schema.get("format").and_then(Json::as_str)?;
     formats(format, text).err()
@@ -247,9 +249,9 @@ fn unknown<'a>(name: &str, known: impl Iterator<Item = &'a String>) -> String {
         .min_by_key(|candidate| distance(name, candidate));
     match near {
         Some(near) if distance(name, near) <= 2 => {
-            format!("`{name}` is not known; did you mean `{near}`?")
+            format!("unknown key `{name}`; did you mean `{near}`?")
         }
-        _ => format!("`{name}` is not known; known are {}", listed(&known)),
+        _ => format!("unknown key `{name}`; expected one of {}", listed(&known)),
     }
 }
 
@@ -340,10 +342,10 @@ mod tests {
                 schema
             ),
             [
-                "line 1: `shore` is not known; did you mean `share`?",
+                "line 1: unknown key `shore`; did you mean `share`?",
                 "line 1: `name` is missing",
                 "line 2: share: is 2, must be at most 1",
-                "line 3: mode: `maybe` is none of `deny`, `allow`",
+                "line 3: mode: `maybe` is not one of `deny`, `allow`",
                 "line 6: hosts[1]: must be text, not a number; put it in quotes",
                 "line 7: region: must be text, not a whole number; put it in quotes",
                 "line 8: steps[1]: must be a whole number, not text",

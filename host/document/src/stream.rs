@@ -28,7 +28,7 @@ impl Node {
                 line: second.lines_before as u64 + 1,
                 ..Mistake::whole(
                     "",
-                    "a second document begins here, and this file may have one",
+                    "unexpected second document; this file may contain only one",
                 )
             }),
         }

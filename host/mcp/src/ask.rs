@@ -51,7 +51,7 @@ pub fn level(wanted: &serde_json::value::RawValue) -> Result<Raw, Fault> {
     } else {
         let levels = LEVELS.join(", ");
         Err(Fault::params(format!(
-            "the level of the log must be one of {levels}"
+            "the log level must be one of {levels}"
         )))
     }
 }

@@ -74,7 +74,7 @@ impl Endpoint {
                 "`Accept` must list text/event-stream",
             ),
             Method::POST | Method::GET | Method::DELETE => Ok(()),
-            _ => refuse(StatusCode::METHOD_NOT_ALLOWED, "send messages by POST")
+            _ => refuse(StatusCode::METHOD_NOT_ALLOWED, "send messages with POST")
                 .map_err(|reply| Box::new(reply.header("allow", "POST, GET, DELETE"))),
         }
     }

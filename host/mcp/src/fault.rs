@@ -97,7 +97,7 @@ impl Fault {
     #[must_use]
     pub fn method(name: &str) -> Self {
         let name: String = name.chars().take(64).collect();
-        Self::new(METHOD_NOT_FOUND, format!("there is no method `{name}`"))
+        Self::new(METHOD_NOT_FOUND, format!("unknown method `{name}`"))
     }
 
     /// The status of an answer with this fault, in the revision since which one belongs to

@@ -34,7 +34,8 @@ impl Guard {
         if !host_name.is_some_and(|name| self.is_ours(&name)) {
             let host: String = host.chars().take(128).collect();
             return Err(format!(
-                "`{host}` is not a name of this mesh; if it is, set `public_url` in mesh.yaml"
+                "`{host}` is not a known host name of this mesh; to allow it, set `public_url` \
+                 in mesh.yaml"
             ));
         }
         let Some(origin) = text(header::ORIGIN) else {
@@ -49,7 +50,7 @@ impl Guard {
         if is_known || name.is_some_and(|name| self.is_home(&name)) {
             Ok(())
         } else {
-            Err("pages of another origin may not call this mesh".to_owned())
+            Err("cross-origin requests to this mesh are not allowed".to_owned())
         }
     }
 

@@ -59,7 +59,7 @@ pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<
     if let Some(flaw) = marks::flaw(item) {
         return Err(flaw);
     }
-    let item = mended(serde_json::from_str(item.get()).map_err(|_| "it is no object")?);
+    let item = mended(serde_json::from_str(item.get()).map_err(|_| "it is not an object")?);
     let key = match list {
         "resources" => "uri",
         "resourceTemplates" => "uriTemplate",
@@ -75,7 +75,7 @@ pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<
     // Half a surrogate pair, or nesting beyond what readers take.
     let value = serde_json::to_value(&item).map_err(|error| format!("`{own:.64}`: {error}"))?;
     if let Some((at, _)) = RULES.iter().find(|(at, rule)| !holds(&value, at, *rule)) {
-        Err(format!("`{own:.64}`: `{at}` is not as the protocol has it"))
+        Err(format!("`{own:.64}`: `{at}` does not match the MCP schema"))
     } else if let Some(flaw) = SCHEMAS.iter().find_map(|name| {
         let flaw = schema::flaw(value.get(name)?, *name == "inputSchema")?;
         Some(format!("`{name}` {flaw}"))
@@ -84,7 +84,7 @@ pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<
     } else if list == "tools" && !item.has("inputSchema") {
         Err(format!("`{own:.64}`: it has no `inputSchema`"))
     } else if known.replace(own).is_some() {
-        Err(format!("one before it has the same `{key}`"))
+        Err(format!("an earlier item has the same `{key}`"))
     } else {
         Ok(item)
     }

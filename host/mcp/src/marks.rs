@@ -75,17 +75,19 @@ fn look(schema: &Value, is_argument: bool, known: &mut BTreeSet<String>) -> Resu
     if let Some(mark) = members.get(MARK) {
         let mark = mark.as_str().unwrap_or_default();
         if !is_argument {
-            return Err(format!("`{MARK}: {mark:.64}` is on no argument"));
+            return Err(format!("`{MARK}: {mark:.64}` is not on an argument"));
         }
         if mark.is_empty() || HeaderName::try_from(mark).is_err() {
-            return Err(format!("`{MARK}: {mark:.64}` is no name of a header"));
+            return Err(format!("`{MARK}: {mark:.64}` is not a valid header name"));
         }
         let kind = members.get("type").and_then(Value::as_str);
         if !kind.is_some_and(|kind| TYPES.contains(&kind)) {
-            return Err(format!("`{MARK}: {mark:.64}` is on what no header can say"));
+            return Err(format!(
+                "`{MARK}: {mark:.64}` is on a type that cannot be sent in a header"
+            ));
         }
         if !known.insert(mark.to_ascii_lowercase()) {
-            return Err(format!("`{MARK}: {mark:.64}` is given twice"));
+            return Err(format!("`{MARK}: {mark:.64}` is used twice"));
         }
     }
     for (name, member) in members {

@@ -113,7 +113,7 @@ impl Message {
     pub fn read(body: &[u8]) -> Result<Self, Unread> {
         let text = text(body)?;
         if is_batch(body) {
-            let message = "batches are not taken: send one message at a time";
+            let message = "batches are not supported; send one message at a time";
             return Err(Unread::nameless(fault::INVALID_REQUEST, message.to_owned()));
         }
         let envelope: Envelope<'_> = serde_json::from_str(text).map_err(|error| {
@@ -122,7 +122,7 @@ impl Message {
             } else {
                 fault::PARSE
             };
-            Unread::nameless(code, format!("this is no message: {error}"))
+            Unread::nameless(code, format!("invalid JSON-RPC message: {error}"))
         })?;
         envelope.message()
     }
@@ -133,10 +133,10 @@ impl Message {
     /// [`Unread`]: as [`Message::read`] for any of them; none or too many.
     pub fn read_all(body: &[u8]) -> Result<Vec<Self>, Unread> {
         let messages: Vec<&RawValue> = serde_json::from_str(text(body)?).map_err(|error| {
-            Unread::nameless(fault::PARSE, format!("this is no batch: {error}"))
+            Unread::nameless(fault::PARSE, format!("invalid JSON-RPC batch: {error}"))
         })?;
         if messages.is_empty() || messages.len() > BATCH_MAX {
-            let message = format!("a batch has 1 to {BATCH_MAX} messages");
+            let message = format!("a batch must have 1 to {BATCH_MAX} messages");
             return Err(Unread::nameless(fault::INVALID_REQUEST, message));
         }
         let messages = messages.into_iter();
@@ -154,7 +154,7 @@ pub fn is_batch(body: &[u8]) -> bool {
 
 fn text(body: &[u8]) -> Result<&str, Unread> {
     kgents_gateway::json_text(body)
-        .map_err(|detail| Unread::nameless(fault::PARSE, format!("this is no JSON: {detail}")))
+        .map_err(|detail| Unread::nameless(fault::PARSE, format!("invalid JSON: {detail}")))
 }
 
 impl Envelope<'_> {
@@ -196,7 +196,7 @@ impl Envelope<'_> {
         match (self.id, id) {
             (None, _) => Ok(Message::Notification { method, params }),
             (Some(_), Some(id)) => Ok(Message::Request { id, method, params }),
-            (Some(_), None) => Err(fail(&None, "`id` must be a string or a whole number")),
+            (Some(_), None) => Err(fail(&None, "`id` must be a string or an integer")),
         }
     }
 }

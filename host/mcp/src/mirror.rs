@@ -38,14 +38,11 @@ pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>,
         return Ok(None);
     };
     if values.next().is_some() {
-        return Err(mismatch(format!("the header `{name}` is given twice")));
+        return Err(mismatch(format!("duplicate header `{name}`")));
     }
     let text = value.to_str().map(str::trim_ascii);
-    text.map(Some).map_err(|_| {
-        mismatch(format!(
-            "the header `{name}` holds characters no header may"
-        ))
-    })
+    text.map(Some)
+        .map_err(|_| mismatch(format!("the header `{name}` contains invalid characters")))
 }
 
 /// Checks the headers that every request has.
@@ -68,7 +65,7 @@ pub fn check(headers: &HeaderMap, method: &str, params: &Object) -> Result<(), F
     match decoded(said) {
         Some(decoded) if decoded == name => Ok(()),
         Some(decoded) => Err(differs(NAME, &decoded, &name)),
-        None => Err(mismatch(format!("the header `{NAME}` is no base64"))),
+        None => Err(mismatch(format!("the header `{NAME}` is not valid base64"))),
     }
 }
 
@@ -123,7 +120,7 @@ pub fn check_arguments(
             (None, None) => continue,
             (None, Some(_)) => return Err(mismatch(format!("the header `{header}` is missing"))),
             (Some((_, said)), _) => decoded(said)
-                .ok_or_else(|| mismatch(format!("the header `{header}` is no base64")))?,
+                .ok_or_else(|| mismatch(format!("the header `{header}` is not valid base64")))?,
         };
         if !value.as_deref().is_some_and(|value| says(&said, value)) {
             let value = value.as_deref().map(text).unwrap_or_default();
@@ -211,7 +208,7 @@ fn differs(name: &str, said: &str, body: &str) -> Fault {
     let clip = |text: &str| text.chars().take(64).collect::<String>();
     let (said, body) = (clip(said), clip(body));
     mismatch(format!(
-        "the header `{name}` says `{said}`, and the body `{body}`"
+        "the header `{name}` is `{said}`, but the body has `{body}`"
     ))
 }
 

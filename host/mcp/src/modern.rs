@@ -68,7 +68,7 @@ pub async fn answer(
             Some(said) if said == version => {}
             _ => {
                 let message =
-                    "the header `mcp-protocol-version` does not say the version of `_meta`";
+                    "the header `mcp-protocol-version` does not match the version in `_meta`";
                 return Err(mirror::mismatch(message));
             }
         }
@@ -87,7 +87,7 @@ pub async fn answer(
 /// The version a request tells, and the request without what the protocol has put in.
 fn read(method: String, mut params: Object) -> Result<(String, Ask), Fault> {
     let refuse = |message: String| Fault::params(message).status(StatusCode::BAD_REQUEST);
-    let malformed = |name: &str| refuse(format!("`_meta` lacks `{name}`, which every request has"));
+    let malformed = |name: &str| refuse(format!("`_meta` is missing the required field `{name}`"));
     let meta = params
         .get(META)
         .map(|meta| serde_json::from_str(meta.get()));
@@ -128,11 +128,7 @@ fn supported(version: &str) -> Result<(), Fault> {
         return Ok(());
     }
     let data = serde_json::json!({ "supported": version::supported(), "requested": version });
-    Err(Fault::new(
-        fault::UNSUPPORTED_VERSION,
-        "this version of the protocol is not spoken here",
-    )
-    .data(&data))
+    Err(Fault::new(fault::UNSUPPORTED_VERSION, "unsupported protocol version").data(&data))
 }
 
 fn known(method: &str) -> Result<(), Fault> {
@@ -217,7 +213,7 @@ mod tests {
             (version.clone(), format!("lacks `{CLIENT_CAPABILITIES}`")),
             (
                 format!("{version},{version}"),
-                format!("`{PROTOCOL_VERSION}` is given twice"),
+                format!("duplicate key `{PROTOCOL_VERSION}`"),
             ),
         ] {
             let params = format!(r#"{{"_meta":{{{meta}}}}}"#);

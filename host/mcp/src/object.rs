@@ -118,7 +118,7 @@ impl<'de> Deserialize<'de> for Object {
                 while let Some((name, value)) = map.next_entry::<String, Raw>()? {
                     if members.insert(name.clone(), value).is_some() {
                         let name = name.chars().take(64).collect::<String>();
-                        return Err(A::Error::custom(format!("`{name}` is given twice")));
+                        return Err(A::Error::custom(format!("duplicate key `{name}`")));
                     }
                 }
                 Ok(Object(members))
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_name_given_twice_is_refused() {
         let error = serde_json::from_str::<Object>(r#"{"name":"a","name":"b"}"#).unwrap_err();
-        assert!(error.to_string().contains("`name` is given twice"));
+        assert!(error.to_string().contains("duplicate key `name`"));
         assert!(serde_json::from_str::<Object>("[1]").is_err());
     }
 }

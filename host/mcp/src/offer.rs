@@ -192,7 +192,10 @@ async fn ask(service: &dyn Service, method: &str, params: Object) -> Result<Obje
             return outcome;
         }
     }
-    Err(Fault::new(fault::INTERNAL, "the answer broke off"))
+    Err(Fault::new(
+        fault::INTERNAL,
+        "the response ended unexpectedly",
+    ))
 }
 
 /// All items of a list. What [`item::read`] refuses goes to `left_out`.
@@ -288,9 +291,9 @@ mod tests {
         assert_eq!(offer.tools.len(), 1);
         let left_out = [
             "tools[0]: it is no object",
-            "tools[2]: `buy`: `x-mcp-header: Price` is on what no header can say",
-            "tools[3]: one before it has the same `name`",
-            "tools[4]: `odd`: `/description` is not as the protocol has it",
+            "tools[2]: `buy`: `x-mcp-header: Price` is on a type that cannot be sent in a header",
+            "tools[3]: an earlier item has the same `name`",
+            "tools[4]: `odd`: `/description` does not match the MCP schema",
             "tools[5]: `bare`: it has no `inputSchema`",
             "tools[6]: it has no `name`",
         ];

@@ -71,7 +71,7 @@ pub async fn answer(
     }
     Err(carried::failure(Fault::new(
         fault::INTERNAL,
-        "the answer broke off",
+        "the response ended unexpectedly",
     )))
 }
 
@@ -102,20 +102,20 @@ fn tool<'a>(
     let Some(named) = named else {
         return match tools {
             [only] => Ok(only),
-            _ => Err(invalid("which tool? the message names none".to_owned()).hint(choice(tools))),
+            _ => Err(invalid("the message does not name a tool".to_owned()).hint(choice(tools))),
         };
     };
     let found = tools
         .iter()
         .find(|tool| tool.text("name").as_ref() == Some(&named));
-    found.ok_or_else(|| invalid(format!("there is no tool `{named}`")).hint(choice(tools)))
+    found.ok_or_else(|| invalid(format!("unknown tool `{named}`")).hint(choice(tools)))
 }
 
 fn choice(tools: &[Object]) -> String {
     let names = tools.iter().filter_map(|tool| tool.text("name"));
     let names: Vec<String> = names.take(NAMED_MAX).collect();
     format!(
-        "send data {{\"tool\": NAME, \"arguments\": {{…}}}}; there are {}",
+        "send data {{\"tool\": NAME, \"arguments\": {{…}}}}; available tools: {}",
         names.join(", ")
     )
 }
@@ -152,7 +152,7 @@ fn arguments(
         ([one], _, _) if is_text(one) => Some(one.as_str()),
         _ => None,
     };
-    let name = wanted.ok_or("wants arguments that are not one text")?;
+    let name = wanted.ok_or("needs arguments other than a single string")?;
     let is_sentence = message.text.trim().contains(char::is_whitespace);
     let fits = match Takes::of(name, &properties.object(name)) {
         Takes::FreeText => true,
@@ -160,7 +160,7 @@ fn arguments(
         Takes::Identifier => !is_routed && !is_sentence,
     };
     if !fits {
-        return Err(format!("wants a value for `{name}`, not a sentence"));
+        return Err(format!("needs a value for `{name}`, not a sentence"));
     }
     let mut arguments = Object::default();
     arguments.set(name, &message.text);
@@ -170,7 +170,7 @@ fn arguments(
 /// The result of a tool as a message.
 fn said(result: &Object, to: &Message) -> Result<Payload, Failure> {
     if result.text(RESULT_TYPE).as_deref() == Some(INPUT_REQUIRED) {
-        let what = "it wants to know more, which no message can tell it";
+        let what = "the tool requires more input, which a message cannot provide";
         return Err(carried::failure(Fault::new(fault::INTERNAL, what)));
     }
     let blocks: Vec<Object> = result.read("content").unwrap_or_default();
@@ -299,7 +299,7 @@ mod tests {
             Ok(r#"{"arguments":{"text":"hi"},"name":"echo"}"#),
         )
         .await;
-        check(two.clone(), hi.clone(), Err("wants arguments")).await;
+        check(two.clone(), hi.clone(), Err("needs arguments")).await;
         let sum = message("", Some(json!({ "a": 1, "b": 2 })));
         check(
             two.clone(),
@@ -308,7 +308,7 @@ mod tests {
         )
         .await;
         let both = json!([one[0], two[0]]);
-        check(both.clone(), hi, Err("which tool")).await;
+        check(both.clone(), hi, Err("does not name a tool")).await;
         let named = message("", Some(json!({ "tool": "add", "arguments": { "a": 1 } })));
         check(
             both.clone(),

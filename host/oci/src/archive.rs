@@ -51,7 +51,7 @@ pub(crate) fn read(
             };
         }
         let problem = quoted(&error.to_string(), 200);
-        OciError::artefact(what, format!("no archive of tar in gzip: {problem}"))
+        OciError::artefact(what, format!("invalid tar.gz archive: {problem}"))
     };
     let unpacked = Bounded {
         inner: GzDecoder::new(bytes),
@@ -72,7 +72,7 @@ pub(crate) fn read(
         let mut content = Vec::new();
         entry.read_to_end(&mut content).map_err(broken)?;
         if content.len() as u64 != entry.size() {
-            return Err(OciError::artefact(what, "it ends within a file"));
+            return Err(OciError::artefact(what, "it is truncated inside a file"));
         }
         files.insert(Digest::of(&content), Bytes::from(content));
     }
@@ -89,20 +89,20 @@ fn check_entry<R: Read>(what: &str, entry: &tar::Entry<'_, R>) -> Result<bool, O
         Err(OciError::artefact(what, problem))
     };
     if raw.len() > PATH_BYTES_MAX {
-        return refuse("is too long a path");
+        return refuse("exceeds the path length limit");
     }
     let Ok(inside) = entry.path() else {
-        return refuse("is no path");
+        return refuse("is not a valid path");
     };
     let steps = |step| matches!(step, Component::Normal(_) | Component::CurDir);
     if !inside.components().all(steps) {
-        return refuse("leads out of the archive");
+        return refuse("points outside the archive");
     }
     match entry.header().entry_type() {
         EntryType::Regular | EntryType::Continuous => Ok(true),
         EntryType::Directory | EntryType::XGlobalHeader => Ok(false),
-        EntryType::Symlink | EntryType::Link => refuse("is a link; files are packed as files"),
-        _ => refuse("is no file"),
+        EntryType::Symlink | EntryType::Link => refuse("is a link; only regular files are allowed"),
+        _ => refuse("is not a regular file"),
     }
 }
 
@@ -188,17 +188,25 @@ mod tests {
     #[test]
     fn what_could_do_harm_elsewhere_is_refused() {
         for (path, kind, why) in [
-            (&b"../a"[..], EntryType::Regular, "leads out of the archive"),
-            (b"a/../../b", EntryType::Regular, "leads out of the archive"),
+            (
+                &b"../a"[..],
+                EntryType::Regular,
+                "points outside the archive",
+            ),
+            (
+                b"a/../../b",
+                EntryType::Regular,
+                "points outside the archive",
+            ),
             (
                 b"/etc/passwd",
                 EntryType::Regular,
-                "leads out of the archive",
+                "points outside the archive",
             ),
             (b"a", EntryType::Symlink, "is a link"),
             (b"a", EntryType::Link, "is a link"),
-            (b"a", EntryType::Char, "is no file"),
-            (b"a", EntryType::Fifo, "is no file"),
+            (b"a", EntryType::Char, "is not a regular file"),
+            (b"a", EntryType::Fifo, "is not a regular file"),
         ] {
             let error = read("layer 3", &hostile(path, kind, b""), 1 << 20).unwrap_err();
             let text = error.to_string();

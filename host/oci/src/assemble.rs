@@ -180,7 +180,7 @@ impl<'a> Contents<'a> {
                     .map(|(digest, bytes)| Blob::new("a file", layout::DATA, digest, bytes)),
             );
         } else if !self.files.is_empty() {
-            let what = "the archive of files";
+            let what = "the file archive";
             let bytes = archive::write(&self.files)
                 .map_err(|error| OciError::artefact(what, error.to_string()))?;
             let digest = Digest::of(&bytes);
@@ -190,7 +190,9 @@ impl<'a> Contents<'a> {
             let count = layers.len();
             return Err(OciError::artefact(
                 "the artefact",
-                format!("{count} components; registries take {layers_max} layers"),
+                format!(
+                    "too many components ({count}); registries accept at most {layers_max} layers"
+                ),
             ));
         }
         let large = |layer: &&Blob| layer.bytes.len() as u64 > layout::LAYER_BYTES_MAX;
@@ -212,7 +214,7 @@ fn relative(at: &str, path: &str) -> Result<String, AppError> {
     if path.split('/').all(sound) {
         return Ok(path.to_owned());
     }
-    Err(kgents_app::Problem::new("the path has an empty step, `.` or `..`").at(at))
+    Err(kgents_app::Problem::new("the path has an empty, `.` or `..` segment").at(at))
 }
 
 /// What registries show of the application, in the words of the image

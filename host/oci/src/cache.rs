@@ -42,15 +42,15 @@ impl Cache {
                 Some(Bytes::from(bytes))
             }
             Ok(_) => {
-                tracing::warn!(path = %path.display(), "a cached blob is damaged; it is fetched again");
+                tracing::warn!(path = %path.display(), "cached blob is corrupt; fetching it again");
                 if let Err(error) = fs::remove_file(&path) {
-                    tracing::warn!(path = %path.display(), %error, "it cannot be removed");
+                    tracing::warn!(path = %path.display(), %error, "cannot remove the corrupt blob");
                 }
                 None
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "a cached blob cannot be read");
+                tracing::warn!(path = %path.display(), %error, "cannot read a cached blob");
                 None
             }
         }
@@ -61,7 +61,7 @@ impl Cache {
     pub(crate) fn put(&self, digest: Digest, bytes: &[u8]) {
         let path = self.folder.join(digest.hex());
         if let Err(error) = self.write(&path, bytes) {
-            tracing::warn!(path = %path.display(), %error, "a blob is not kept in the cache");
+            tracing::warn!(path = %path.display(), %error, "cannot write a blob to the cache");
         }
     }
 

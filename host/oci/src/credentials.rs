@@ -71,9 +71,9 @@ impl Credentials {
         });
         match tokio::time::timeout(HELPER, found).await {
             Ok(Ok(result)) => result.map_err(fail),
-            Ok(Err(_)) => Err(fail("the lookup broke off".to_owned())),
+            Ok(Err(_)) => Err(fail("the lookup was aborted".to_owned())),
             Err(_) => Err(fail(format!(
-                "a credential helper has not answered within {} s",
+                "the credential helper timed out after {} s",
                 HELPER.as_secs()
             ))),
         }
@@ -102,7 +102,7 @@ impl Login {
         match self {
             Self::Nobody => "without credentials",
             Self::Password { .. } | Self::Identity(_) => {
-                "with the credentials of Docker's configuration"
+                "with the credentials from the Docker configuration"
             }
         }
     }
@@ -173,18 +173,18 @@ fn problem(path: &Path, error: &CredentialRetrievalError) -> String {
             format!("`{helper}` failed: {}", quoted(stdout, 200))
         }
         CredentialRetrievalError::HelperCommunicationError => {
-            format!("the credential helper that `{path}` names cannot be run; is it on the PATH?")
+            format!("cannot run the credential helper named in `{path}`; is it on the PATH?")
         }
         CredentialRetrievalError::MalformedHelperResponse => {
-            format!("the credential helper that `{path}` names did not answer as one")
+            format!("the credential helper named in `{path}` returned an invalid response")
         }
         CredentialRetrievalError::CredentialDecodingError => {
             format!("`auth` in `{path}` is not NAME:PASSWORD in base64; log in again")
         }
         CredentialRetrievalError::CredentialMismatchError => {
-            format!("`auth` in `{path}` is not what `username` and `password` say; log in again")
+            format!("`auth` in `{path}` does not match `username` and `password`; log in again")
         }
-        _ => format!("`{path}` is not a configuration of Docker"),
+        _ => format!("`{path}` is not a valid Docker configuration"),
     }
 }
 
@@ -253,14 +253,14 @@ mod tests {
     #[tokio::test]
     async fn a_broken_configuration_is_told() {
         for (config, why) in [
-            ("{", "is not a configuration of Docker"),
+            ("{", "is not a valid Docker configuration"),
             (
                 r#"{"auths": {"ghcr.io": {"auth": "%%"}}}"#,
                 "not NAME:PASSWORD in base64",
             ),
             (
                 r#"{"auths": {"ghcr.io": {"auth": "YTpi", "username": "x", "password": "y"}}}"#,
-                "not what `username` and `password` say",
+                "does not match `username` and `password`",
             ),
             (
                 r#"{"credHelpers": {"ghcr.io": "no-such-helper"}}"#,

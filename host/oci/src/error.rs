@@ -10,7 +10,8 @@ use kgents_app::{AppError, Digest};
 pub enum OciError {
     /// The text names nothing in a registry.
     #[error(
-        "`{text}` is no reference: {problem}; write REGISTRY/NAME:TAG, for example `ghcr.io/acme/shop:1.2`"
+        "invalid reference `{text}`: {problem}; use REGISTRY/NAME:TAG, for example \
+         `ghcr.io/acme/shop:1.2`"
     )]
     Reference {
         /// What was given.
@@ -27,7 +28,7 @@ pub enum OciError {
         problem: String,
     },
     /// No connection, or a broken one.
-    #[error("`{registry}` cannot be reached for {what}")]
+    #[error("cannot reach `{registry}` for {what}")]
     Unreachable {
         /// Host and port of who was called.
         registry: String,
@@ -38,7 +39,7 @@ pub enum OciError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// Not one byte for too long.
-    #[error("`{registry}` was silent for {seconds} s over {what}; it hangs, or the network does")]
+    #[error("timed out after {seconds} s waiting for {what} from `{registry}`")]
     Silent {
         /// Host and port of who was called.
         registry: String,
@@ -49,7 +50,8 @@ pub enum OciError {
     },
     /// The whole took too long.
     #[error(
-        "`{reference}` took longer than {seconds} s; the network or the registry is too slow for it"
+        "the transfer of `{reference}` timed out after {seconds} s; the network or the registry \
+         is too slow"
     )]
     Late {
         /// What was pushed or pulled.
@@ -59,7 +61,8 @@ pub enum OciError {
     },
     /// The registry wants other credentials.
     #[error(
-        "`{registry}` does not allow {what} {who}{message}; log in with `docker login {registry}`, and see that the account may use the repository"
+        "`{registry}` denied access to {what} {who}{message}; log in with `docker login \
+         {registry}`, and check that the account can access the repository"
     )]
     Denied {
         /// Host and port of the registry.
@@ -80,7 +83,7 @@ pub enum OciError {
         what: String,
     },
     /// The registry said no.
-    #[error("`{registry}` answered {status} to {what}{message}")]
+    #[error("`{registry}` returned status {status} for {what}{message}")]
     Refused {
         /// Host and port of the registry.
         registry: String,
@@ -92,7 +95,7 @@ pub enum OciError {
         message: String,
     },
     /// The answer is not what the registry protocol says.
-    #[error("`{registry}` does not answer as a registry does to {what}: {problem}")]
+    #[error("invalid response from `{registry}` for {what}: {problem}")]
     Protocol {
         /// Host and port of the registry.
         registry: String,
@@ -110,7 +113,7 @@ pub enum OciError {
         problem: String,
     },
     /// A part is over its bound.
-    #[error("{what}: more than {bytes_max} bytes, which is the most that is taken")]
+    #[error("{what}: exceeds the limit of {bytes_max} bytes")]
     TooLarge {
         /// The part.
         what: String,
@@ -119,7 +122,8 @@ pub enum OciError {
     },
     /// A part is not what its digest says.
     #[error(
-        "{what}: the bytes that came have digest {found}, {expected} was expected; they were changed or damaged on the way"
+        "{what}: digest mismatch (found {found}, expected {expected}); the content was modified \
+         or corrupted in transit"
     )]
     Digest {
         /// The part.
@@ -139,7 +143,7 @@ pub enum OciError {
         source: AppError,
     },
     /// The cache folder cannot be used.
-    #[error("cannot use the cache folder `{}`", path.display())]
+    #[error("cannot use the cache directory `{}`", path.display())]
     Cache {
         /// The folder, or a file in it.
         path: PathBuf,
@@ -148,7 +152,7 @@ pub enum OciError {
         source: std::io::Error,
     },
     /// This machine cannot call out.
-    #[error("the system's certificate roots cannot be read")]
+    #[error("cannot read the system's root certificates")]
     Roots(#[source] std::io::Error),
 }
 

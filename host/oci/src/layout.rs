@@ -142,7 +142,7 @@ pub(crate) fn check_image(what: &str, bytes: &[u8], application: Digest) -> Resu
         Some(named) if *named != application.to_string() => Err(OciError::artefact(
             what,
             format!(
-                "it is for the application {}, and the manifest holds {application}",
+                "it refers to the application {}, but the manifest contains {application}",
                 quoted(named, 80)
             ),
         )),
@@ -180,7 +180,8 @@ impl Manifest {
         let media_type = read.media_type.as_deref().unwrap_or(told);
         if media_type.contains("image.index") || media_type.contains("manifest.list") {
             return Err(wrong(
-                "it is an index of images for several machines; a Spin application is one for all"
+                "it is a multi-platform image index; a Spin application has one manifest for \
+                 all platforms"
                     .to_owned(),
             ));
         }
@@ -205,7 +206,7 @@ impl Manifest {
         if layers.len() > LAYERS_MAX {
             let count = layers.len();
             return Err(wrong(format!(
-                "{count} layers; at most {LAYERS_MAX} are read"
+                "too many layers ({count}, limit {LAYERS_MAX})"
             )));
         }
         let config = Part::of("the image configuration", config, CONFIG_BYTES_MAX)?;
@@ -234,7 +235,7 @@ impl Manifest {
             (Some(layer), None) => Ok(layer),
             (Some(_), Some(second)) => Err(OciError::artefact(
                 second.what.as_str(),
-                "it is a second application; an artefact holds one",
+                "it is a second application; an artefact may contain only one",
             )),
             (None, _) if self.config.media_type == APPLICATION => Ok(&self.config),
             (None, _) => Err(OciError::artefact(
@@ -251,7 +252,9 @@ impl Manifest {
             _ => false,
         };
         if lone {
-            return "it holds one component and no application; write a spin.toml around it and push that".to_owned();
+            return "it contains a single component, not an application; write a spin.toml for it \
+                 and push that"
+                .to_owned();
         }
         format!("no layer is a Spin application (`{APPLICATION}`); is it a container image?")
     }
@@ -265,7 +268,7 @@ impl Part {
         let digest = written
             .digest
             .parse()
-            .map_err(|_| OciError::artefact(what.as_str(), "its digest is no SHA-256"))?;
+            .map_err(|_| OciError::artefact(what.as_str(), "its digest is not SHA-256"))?;
         if written.size > bytes_max {
             return Err(OciError::TooLarge { what, bytes_max });
         }
@@ -326,7 +329,7 @@ mod tests {
         type Change = fn(&mut Value);
         let cases: [(&str, Change); 8] = [
             ("schemaVersion is 1", |m| m["schemaVersion"] = json!(1)),
-            ("index of images", |m| {
+            ("image index", |m| {
                 m["mediaType"] = json!("application/vnd.oci.image.index.v1+json")
             }),
             ("media type is `text/html`", |m| {
@@ -334,7 +337,7 @@ mod tests {
             }),
             ("`config` is missing", |m| m["config"] = json!(null)),
             ("`layers` is missing", |m| m["layers"] = json!(null)),
-            ("digest is no SHA-256", |m| {
+            ("digest is not SHA-256", |m| {
                 m["layers"][0]["digest"] = json!("md5:1")
             }),
             ("layer 1", |m| m["layers"][0]["size"] = json!(u64::MAX)),
@@ -358,7 +361,7 @@ mod tests {
         let error = application(|m| m["layers"] = json!([layer("x/tar")])).unwrap_err();
         assert!(error.contains("is it a container image?"), "{error}");
         let error = application(|m| m["layers"] = json!([layer(WASM_PLAIN)])).unwrap_err();
-        assert!(error.contains("write a spin.toml around it"), "{error}");
+        assert!(error.contains("write a spin.toml for it"), "{error}");
         let error = application(|m| m["layers"] = json!([layer(APPLICATION), layer(APPLICATION)]));
         assert!(error.unwrap_err().contains("layer 2"));
         let old = application(|m| {
@@ -374,7 +377,7 @@ mod tests {
         let bytes = image(one).unwrap();
         assert!(check_image("c", &bytes, one).is_ok());
         let error = check_image("c", &bytes, two).unwrap_err().to_string();
-        assert!(error.contains("it is for the application"), "{error}");
+        assert!(error.contains("it refers to the application"), "{error}");
         assert!(check_image("c", br#"{"architecture":"wasm","os":"x"}"#, two).is_ok());
         assert!(check_image("c", b"{}", two).is_err());
         let value: Value = serde_json::from_slice(&bytes).unwrap();

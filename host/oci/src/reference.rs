@@ -115,7 +115,7 @@ impl FromStr for Reference {
 
 fn parse(text: &str) -> Result<Reference, String> {
     if text.contains("://") {
-        return Err("leave out the scheme".to_owned());
+        return Err("remove the scheme".to_owned());
     }
     let (rest, digest) = match text.split_once('@') {
         Some((rest, digest)) => {
@@ -127,7 +127,7 @@ fn parse(text: &str) -> Result<Reference, String> {
         None => (text, None),
     };
     if !rest.contains('/') && is_host(rest) {
-        return Err("it is a registry, and names nothing in it".to_owned());
+        return Err("it names a registry but no repository".to_owned());
     }
     let (registry, rest) = match rest.split_once('/') {
         Some((first, rest)) if is_registry(first) => (first, rest),
@@ -169,7 +169,7 @@ fn is_host(text: &str) -> bool {
 }
 
 fn check_registry(registry: &str) -> Result<(), String> {
-    let odd = || format!("`{registry}` is no host");
+    let odd = || format!("`{registry}` is not a valid host");
     // An address of IPv6 stands in brackets; its colons are not the port's.
     let (host, port) = match registry.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => (host, Some(port)),
@@ -177,7 +177,7 @@ fn check_registry(registry: &str) -> Result<(), String> {
     };
     if port.is_some_and(|port| port.parse::<u16>().is_err()) {
         return Err(format!(
-            "`{registry}` has no port from 0 to 65535 after its colon"
+            "`{registry}` has an invalid port (expected 0 to 65535)"
         ));
     }
     if let Some(address) = host
@@ -210,7 +210,8 @@ fn check_name(name: &str) -> Result<(), String> {
     for part in name.split('/') {
         if !is_name_part(part) {
             return Err(format!(
-                "`{part}` is no part of a name: small letters and digits, with `.`, `_` or `-` between them"
+                "`{part}` is not a valid name segment (lowercase letters and digits, separated \
+                 by `.`, `_` or `-`)"
             ));
         }
     }
@@ -246,7 +247,8 @@ fn check_tag(tag: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "`{tag}` is no tag: up to {TAG_BYTES_MAX} letters, digits, `_`, `.` and `-`, not beginning with `.` or `-`"
+        "`{tag}` is not a valid tag (up to {TAG_BYTES_MAX} letters, digits, `_`, `.` and `-`, \
+         not starting with `.` or `-`)"
     ))
 }
 
@@ -327,24 +329,24 @@ mod tests {
     #[test]
     fn what_is_no_reference_says_why() {
         for (text, why) in [
-            ("https://ghcr.io/acme/shop", "leave out the scheme"),
-            ("", "no part of a name"),
-            ("ghcr.io/", "no part of a name"),
-            ("127.0.0.1:28500", "names nothing in it"),
-            ("localhost:5000", "names nothing in it"),
-            ("[::1]:5000", "names nothing in it"),
-            ("ghcr.io", "names nothing in it"),
-            ("ghcr.io/Acme/shop", "small letters"),
-            ("ghcr.io/acme//shop", "no part of a name"),
-            ("ghcr.io/a___b", "no part of a name"),
-            ("ghcr.io/acme/shop:", "is no tag"),
-            ("ghcr.io/acme/shop:.x", "is no tag"),
+            ("https://ghcr.io/acme/shop", "remove the scheme"),
+            ("", "not a valid name segment"),
+            ("ghcr.io/", "not a valid name segment"),
+            ("127.0.0.1:28500", "no repository"),
+            ("localhost:5000", "no repository"),
+            ("[::1]:5000", "no repository"),
+            ("ghcr.io", "no repository"),
+            ("ghcr.io/Acme/shop", "lowercase letters"),
+            ("ghcr.io/acme//shop", "not a valid name segment"),
+            ("ghcr.io/a___b", "not a valid name segment"),
+            ("ghcr.io/acme/shop:", "not a valid tag"),
+            ("ghcr.io/acme/shop:.x", "not a valid tag"),
             ("ghcr.io:70000/acme/shop", "no port"),
-            ("ghcr..io/acme/shop", "is no host"),
-            ("../apps/shop", "is no host"),
-            ("[::zz]:1/shop", "is no host"),
-            ("ghcr.io/acme/shop@md5:1", "is not a digest"),
-            ("ghcr.io/acme/shop@sha256:12", "is not a digest"),
+            ("ghcr..io/acme/shop", "not a valid host"),
+            ("../apps/shop", "not a valid host"),
+            ("[::zz]:1/shop", "not a valid host"),
+            ("ghcr.io/acme/shop@md5:1", "invalid digest"),
+            ("ghcr.io/acme/shop@sha256:12", "invalid digest"),
         ] {
             let error = text.parse::<Reference>().unwrap_err();
             assert!(error.to_string().contains(why), "{text}: {error}");

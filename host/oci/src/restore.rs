@@ -200,14 +200,14 @@ fn unfit(layer: &Part, at: &str, kind: Kind) -> OciError {
     };
     OciError::artefact(
         layer.what.as_str(),
-        format!("its media type is wrong: {at} needs it as `{expected}`"),
+        format!("wrong media type: {at} requires `{expected}`"),
     )
 }
 
 fn absent(at: &str, digest: Digest) -> OciError {
     OciError::artefact(
         at,
-        format!("no layer of the artefact holds {digest}; push it again"),
+        format!("no layer of the artefact contains {digest}; push it again"),
     )
 }
 

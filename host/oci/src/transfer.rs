@@ -212,5 +212,5 @@ async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, OciError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|_| OciError::artefact(what, "its processing broke off"))
+    done.map_err(|_| OciError::artefact(what, "processing was aborted"))
 }

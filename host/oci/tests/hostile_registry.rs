@@ -65,7 +65,7 @@ async fn a_registry_that_hangs_ends_in_an_error() {
         check(
             &error,
             "silent",
-            &["was silent", what, registry.host.as_str()],
+            &["timed out after", what, registry.host.as_str()],
         );
     }
 }
@@ -132,7 +132,11 @@ async fn an_answer_without_end_is_cut_short() {
         .await
         .unwrap();
     let error = pull(&reference, &Settings::default()).await.unwrap_err();
-    check(&error, "invalid-artefact", &["layer 4", "more comes than"]);
+    check(
+        &error,
+        "invalid-artefact",
+        &["layer 4", "received more than"],
+    );
 }
 
 #[tokio::test]
@@ -185,7 +189,7 @@ async fn lies_about_digests_are_found() {
         check(
             &error,
             "digest-mismatch",
-            &[kind, name.as_str(), "changed or damaged"],
+            &[kind, name.as_str(), "modified or corrupted"],
         );
         registry.shelf.lock().unwrap().blobs.insert(name, sound);
     }
@@ -217,7 +221,7 @@ async fn a_blob_of_another_length_is_found() {
     let name = part["digest"].as_str().unwrap().to_owned();
     for (bytes, why) in [
         ("\0asm", "4 bytes came"),
-        ("\0asm web and more", "more comes than"),
+        ("\0asm web and more", "received more than"),
     ] {
         let lie = Bytes::from_static(bytes.as_bytes());
         registry
@@ -298,7 +302,7 @@ async fn wrong_media_types_are_named() {
         check(
             &error,
             "invalid-artefact",
-            &[&layer, "media type is wrong", why],
+            &[&layer, "wrong media type", why],
         );
     }
     // A layer that nobody needs may be anything, and is not fetched.
@@ -343,7 +347,7 @@ async fn a_configuration_of_another_application_is_found() {
     check(
         &error,
         "invalid-artefact",
-        &["the image configuration", "it is for the application"],
+        &["the image configuration", "it refers to the application"],
     );
 }
 
@@ -444,10 +448,10 @@ async fn refusals_are_passed_on() {
 async fn answers_that_no_registry_gives_are_told() {
     let to = |location: &str| vec![("location", location.to_owned())];
     for (status, headers, why) in [
-        (307, vec![], "does not say where to"),
-        (307, to("::"), "what is no address"),
-        (307, to("ftp://127.0.0.1/x"), "what is no address"),
-        (307, to("/v2/again"), "from one address to the next"),
+        (307, vec![], "`Location` header is missing"),
+        (307, to("::"), "not a valid URL"),
+        (307, to("ftp://127.0.0.1/x"), "not a valid URL"),
+        (307, to("/v2/again"), "too many redirects"),
     ] {
         let registry = Fake::with(move |_, _, _| Fault::Say(status, headers.clone(), vec![])).await;
         let error = pull(&registry.reference("shop:1"), &Settings::default())
@@ -554,7 +558,7 @@ async fn a_token_service_is_asked_once_with_the_login() {
     check(
         &error,
         "denied",
-        &["with the credentials of Docker's configuration"],
+        &["with the credentials from the Docker configuration"],
     );
     assert!(!words(&error).contains("wrong-one"));
 }
@@ -584,8 +588,8 @@ async fn an_identity_token_is_changed_at_the_service() {
 #[tokio::test]
 async fn a_token_that_is_none_is_told() {
     for (body, why) in [
-        (&b"{}"[..], "gives no token"),
-        (br#"{"token":"a\nb"}"#, "cannot be sent in a header"),
+        (&b"{}"[..], "returned no token"),
+        (br#"{"token":"a\nb"}"#, "not a valid header value"),
     ] {
         let registry = Fake::with(move |_, path, headers| {
             if path == "/token" {

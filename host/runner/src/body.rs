@@ -29,7 +29,7 @@ enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// The component gave up, trapped, ran out of time, or was stopped.
-    #[error("the component broke its answer off")]
+    #[error("the component aborted its response")]
     BrokenOff,
 }
 
@@ -135,7 +135,7 @@ impl Written {
                 Some(Ok(frame))
             }
             Some(Err(error)) => {
-                tracing::debug!(%error, "a component broke its answer off");
+                tracing::debug!(%error, "a component aborted its response");
                 self.end();
                 Some(Err(BodyError::BrokenOff))
             }
@@ -194,7 +194,7 @@ impl RunnerBody {
                 Poll::Ready(None) => break true,
                 Poll::Ready(Some(Ok(frame))) => whole.push(frame),
                 Poll::Ready(Some(Err(error))) => {
-                    tracing::debug!(%error, "a component broke its answer off");
+                    tracing::debug!(%error, "a component aborted its response");
                     whole.bytes = None;
                     whole.frames.push_back(Err(BodyError::BrokenOff));
                     break true;

@@ -90,18 +90,18 @@ fn hint(import: &str) -> &'static str {
     };
     match (name.package, name.interface) {
         ("fermyon:spin" | "spin:sqlite", "sqlite") => {
-            "SQLite databases are not supported; a key-value store is"
+            "SQLite databases are not supported; use a key-value store"
         }
         ("fermyon:spin", "llm") => "language models are not supported",
         ("fermyon:spin", "redis" | "mysql" | "postgres" | "mqtt" | "rdbms-types")
         | ("spin:postgres" | "spin:redis" | "spin:mqtt" | "spin:mysql", _) => {
-            "databases and queues are reached over HTTP only"
+            "databases and queues can be reached only over HTTP"
         }
         ("fermyon:spin" | "spin:key-value" | "spin:variables", _) => {
             "build it with spin-sdk 5, which imports fermyon:spin@2.0.0"
         }
         ("wasi:keyvalue" | "wasi:config" | "wasi:otel", _) => {
-            "drafts of WASI are not supported; use Spin's own interfaces (spin-sdk 5)"
+            "draft WASI interfaces are not supported; use Spin's own interfaces (spin-sdk 5)"
         }
         ("wasi:http" | "wasi:cli" | "wasi:io" | "wasi:clocks" | "wasi:random", _)
         | ("wasi:filesystem" | "wasi:sockets", _)
@@ -167,7 +167,7 @@ fn exported(id: &str, exports: &[&str]) -> Result<(), RunError> {
         ),
         None => (
             "exports no HTTP handler".to_owned(),
-            "a component that a route names has to answer HTTP requests",
+            "a component with a route must handle HTTP requests",
         ),
     };
     Err(RunError::Export {

@@ -101,7 +101,7 @@ impl Engine {
     pub fn new(settings: &EngineSettings) -> Result<Self, RunError> {
         let instances = settings.instances_max.max(1);
         let wasmtime = wasmtime::Engine::new(&config(instances)).map_err(|error| {
-            let detail = format!("{error:#}; fewer `instances_max` need less address space");
+            let detail = format!("{error:#}; lower `instances_max` to use less address space");
             RunError::Engine { detail }
         })?;
         let cache = settings.cache.as_deref().map(|folder| {
@@ -180,7 +180,9 @@ impl Engine {
                     let sealed = seal(&self.compatibility, &digest, &code);
                     kept.store(&self.compatibility, &digest, &sealed);
                 }
-                Err(error) => tracing::warn!(component = id, %error, "cannot be kept compiled"),
+                Err(error) => {
+                    tracing::warn!(component = id, %error, "cannot cache the compiled component")
+                }
             }
         }
         Ok(component)

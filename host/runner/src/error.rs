@@ -9,13 +9,13 @@ use kgents_app::AppError;
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// The machine cannot run the engine as it is set up.
-    #[error("the engine cannot be set up: {detail}")]
+    #[error("cannot create the engine: {detail}")]
     Engine {
         /// What the machine said.
         detail: String,
     },
     /// The folder for compiled components cannot be used.
-    #[error("the cache folder `{folder}` cannot be made, or not closed to others", folder = folder.display())]
+    #[error("cannot create the cache directory `{folder}` or make it private", folder = folder.display())]
     Cache {
         /// The folder.
         folder: PathBuf,
@@ -24,7 +24,7 @@ pub enum RunError {
         source: io::Error,
     },
     /// The default key-value store cannot be opened.
-    #[error("the key-value store `{path}` cannot be opened: {detail}", path = path.display())]
+    #[error("cannot open the key-value store `{path}`: {detail}", path = path.display())]
     Store {
         /// Its file.
         path: PathBuf,
@@ -32,7 +32,7 @@ pub enum RunError {
         detail: String,
     },
     /// A component's static files cannot be laid out for it.
-    #[error("component `{component}`: its static files cannot be laid out")]
+    #[error("component `{component}`: cannot write its static files")]
     Files {
         /// Its id.
         component: String,
@@ -41,7 +41,7 @@ pub enum RunError {
         source: io::Error,
     },
     /// A component is not one that can be compiled.
-    #[error("component `{component}` cannot be compiled: {detail}")]
+    #[error("cannot compile component `{component}`: {detail}")]
     Wasm {
         /// Its id.
         component: String,
@@ -49,7 +49,9 @@ pub enum RunError {
         detail: String,
     },
     /// A component imports what this runner does not have.
-    #[error("component `{component}` imports `{import}`, which this runner does not have: {hint}")]
+    #[error(
+        "component `{component}` imports `{import}`, which this runner does not provide: {hint}"
+    )]
     Import {
         /// Its id.
         component: String,
@@ -88,7 +90,7 @@ pub enum RunError {
         detail: String,
     },
     /// A trigger names a component that is not there.
-    #[error("trigger `{trigger}` names component `{component}`, which the application has not")]
+    #[error("trigger `{trigger}` refers to unknown component `{component}`")]
     Target {
         /// The trigger's id.
         trigger: String,
@@ -97,8 +99,8 @@ pub enum RunError {
     },
     /// The system's certificate roots cannot be read, and a component may need them.
     #[error(
-        "the system's certificate roots cannot be read, and `allowed_outbound_hosts` allows \
-         `https`: install them (package `ca-certificates`)"
+        "cannot read the system's root certificates, which `https` in `allowed_outbound_hosts` \
+         requires; install the `ca-certificates` package"
     )]
     Roots(#[source] io::Error),
     /// Variables, allowed hosts or routes of the application make no sense.

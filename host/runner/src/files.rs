@@ -34,7 +34,7 @@ fn inside(guest: &str) -> io::Result<PathBuf> {
             Component::RootDir | Component::CurDir => {}
             Component::Normal(part) => path.push(part),
             Component::ParentDir | Component::Prefix(_) => {
-                let text = format!("`{guest}` leads out of the folder of static files");
+                let text = format!("`{guest}` points outside the static files directory");
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
             }
         }

@@ -110,11 +110,11 @@ fn full_url(headers: &HeaderMap, uri: &Uri) -> String {
 /// Why a request is not one for an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadHost {
-    #[error("the request names no host: send a `Host` header")]
+    #[error("the request has no host; send a `Host` header")]
     Absent,
-    #[error("the `Host` header is no host")]
+    #[error("invalid `Host` header")]
     Malformed,
-    #[error("the `Host` header and the address of the request name different hosts")]
+    #[error("the `Host` header does not match the host in the request URI")]
     Ambiguous,
 }
 

@@ -75,7 +75,7 @@ fn stand_back() {
     // Of this thread alone, on Linux; elsewhere it would be the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
-        tracing::debug!(%error, "guests that compute for long have no lower priority");
+        tracing::debug!(%error, "cannot lower the priority of CPU-bound guests");
     }
 }
 

@@ -129,7 +129,7 @@ impl Speaker {
             }
             Verdict::WriteThatDropped => tracing::warn!(
                 target: "kgents::guest", app, component, stream,
-                "too much output: what follows in this second is dropped",
+                "output rate limit exceeded; dropping output for the rest of this second",
             ),
             Verdict::Drop => {}
         }
@@ -171,7 +171,7 @@ impl Lines {
         }
         if left > 0 && !dropped.is_empty() {
             self.finish(&mut line);
-            line("too much output for one request: the rest of it is dropped");
+            line("output limit for one request exceeded; dropping the rest");
         }
     }
 

@@ -16,8 +16,8 @@ impl Host for Guest {
             Error::Undefined(format!("the component declares no variable `{shown}`"))
         } else {
             Error::InvalidName(format!(
-                "`{shown}` is no name of a variable: lower-case letters, digits and single \
-                 underscores, beginning with a letter"
+                "invalid variable name `{shown}`; start with a letter, and use lowercase \
+                 letters, digits and single underscores"
             ))
         }))
     }

@@ -6,26 +6,26 @@ use crate::algorithm::Algorithm;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Fault {
     /// It is no JWS in flattened JSON.
-    #[error("it is malformed: {0}")]
+    #[error("malformed signature: {0}")]
     Malformed(&'static str),
     /// It is made in a way that is not accepted.
-    #[error("its algorithm is `{0}`; only ES256, EdDSA and RS256 count")]
+    #[error("unsupported algorithm `{0}`; only ES256, EdDSA and RS256 are accepted")]
     Algorithm(String),
     /// It has a `crit` header, and nothing that could stand there is understood.
-    #[error("it asks for an extension of JWS (`crit`) that is not understood here")]
+    #[error("unsupported critical JWS extension (`crit`)")]
     Critical,
     /// It does not say which key made it.
-    #[error("it does not name its key (`kid`)")]
+    #[error("the signature has no key id (`kid`)")]
     NoKeyId,
     /// It holds, but anybody can have changed where the card leads. Reasons of other
     /// signatures, which may cover that, come first.
-    #[error("it does not cover the card's address (`url` of A2A 0.3)")]
+    #[error("the signature does not cover the card's URL (`url` of A2A 0.3)")]
     NoAddress,
     /// No trusted signer has such a key.
-    #[error("its key `{0}` is nobody's who is trusted here")]
+    #[error("key `{0}` does not belong to a trusted signer")]
     UnknownKey(String),
     /// The key of that name is for another algorithm.
-    #[error("it says {said}, but its key is for {key}")]
+    #[error("the signature's algorithm is {said}, but its key is for {key}")]
     Confusion {
         /// The signature's.
         said: Algorithm,
@@ -33,7 +33,7 @@ pub enum Fault {
         key: Algorithm,
     },
     /// None of the keys that it can be from signed this card.
-    #[error("it does not hold: the card was changed, or another key signed it")]
+    #[error("signature mismatch: the card was changed, or another key signed it")]
     Broken,
 }
 

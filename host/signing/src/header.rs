@@ -33,7 +33,7 @@ impl Protected {
             .decode(text)
             .map_err(|_| malformed("`protected` is not base64url"))?;
         let header = Json::read(&bytes)
-            .map_err(|_| malformed("`protected` is not JSON whose names are given once"))?;
+            .map_err(|_| malformed("`protected` is invalid JSON or has a duplicate key"))?;
         let Json::Object(members) = &header else {
             return Err(malformed("`protected` is not an object"));
         };
@@ -47,7 +47,7 @@ impl Protected {
         let is_beside =
             |(name, _): &(String, Json)| beside.is_some_and(|it| it.get(name).is_some());
         if members.iter().any(is_beside) {
-            return Err(malformed("`header` repeats what `protected` says"));
+            return Err(malformed("`header` repeats a parameter of `protected`"));
         }
         let text = |name| header.get(name).and_then(Json::text);
         let algorithm = text("alg").ok_or(malformed("`protected` has no `alg`"))?;

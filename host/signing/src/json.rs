@@ -29,10 +29,10 @@ pub enum Json {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// More than [`BYTES_MAX`].
-    #[error("it has more than {BYTES_MAX} bytes")]
+    #[error("it is larger than {BYTES_MAX} bytes")]
     TooLarge,
     /// Not JSON, nested deeper than 128, or a name given twice in one object.
-    #[error("it is not JSON with one meaning: {0}")]
+    #[error("invalid JSON: {0}")]
     Syntax(String),
 }
 
@@ -235,7 +235,7 @@ impl<'de> Visitor<'de> for Reader {
         let twice = names.iter().zip(names.iter().skip(1)).find(|(a, b)| a == b);
         if let Some((name, _)) = twice {
             let name: String = name.chars().take(64).collect();
-            return Err(A::Error::custom(format!("`{name}` is given twice")));
+            return Err(A::Error::custom(format!("duplicate key `{name}`")));
         }
         Ok(Json::Object(members))
     }
@@ -310,7 +310,7 @@ mod tests {
     #[test]
     fn what_has_two_meanings_or_none_is_refused() {
         for (text, why) in [
-            (r#"{"a":{"b":1,"\u0062":2}}"#, "`b` is given twice"),
+            (r#"{"a":{"b":1,"\u0062":2}}"#, "duplicate key `b`"),
             (r#""\ud800""#, "hex escape"),
             ("[1,]", "trailing comma"),
             ("1e999", "out of range"),

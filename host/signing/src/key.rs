@@ -28,19 +28,19 @@ pub(crate) const RSA_ENCRYPTION: ObjectIdentifier =
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// Neither JSON nor PEM.
-    #[error("it is neither a JWK, a JWKS nor PEM")]
+    #[error("unrecognised key format; expected a JWK, a JWKS or PEM")]
     Unknown,
     /// JSON with two meanings.
     #[error(transparent)]
     Json(#[from] Unreadable),
     /// PEM of something else.
-    #[error("it holds a `{0}`, not a public key; `openssl pkey -in FILE -pubout` prints it")]
+    #[error("expected a public key, found `{0}`; extract it with `openssl pkey -in FILE -pubout`")]
     Label(String),
     /// A key of another kind, or broken.
     #[error("{0}")]
     Unfit(&'static str),
     /// A set without any that fits.
-    #[error("none of its keys is for ES256, EdDSA or RS256")]
+    #[error("the key set has no key for ES256, EdDSA or RS256")]
     Nothing,
 }
 
@@ -148,14 +148,16 @@ impl PublicKey {
         let bytes = |name| {
             let value = text(name).and_then(|value| URL_SAFE_NO_PAD.decode(value).ok());
             value.ok_or(KeyError::Unfit(
-                "a member of the key is missing or not base64url",
+                "a field of the key is missing or not base64url",
             ))
         };
         let material = match (text("kty"), text("crv")) {
             (Some("EC"), Some("P-256")) => {
                 let (x, y) = (bytes("x")?, bytes("y")?);
                 if x.len() != 32 || y.len() != 32 {
-                    return Err(KeyError::Unfit("`x` and `y` of a P-256 key have 32 bytes"));
+                    return Err(KeyError::Unfit(
+                        "`x` and `y` of a P-256 key must be 32 bytes each",
+                    ));
                 }
                 Material::P256([&[4], x.as_slice(), &y].concat())
             }
@@ -165,9 +167,15 @@ impl PublicKey {
                 e: without_zeros(bytes("e")?),
             },
             (Some("oct"), _) => {
-                return Err(KeyError::Unfit("it is a shared secret, not a public key"));
+                return Err(KeyError::Unfit(
+                    "expected a public key, found a shared secret",
+                ));
             }
-            _ => return Err(KeyError::Unfit("it is none of EC P-256, Ed25519 and RSA")),
+            _ => {
+                return Err(KeyError::Unfit(
+                    "unsupported key type; expected EC P-256, Ed25519 or RSA",
+                ));
+            }
         };
         let key = Self {
             id: text("kid").filter(|id| !id.is_empty()).map(str::to_owned),
@@ -177,14 +185,14 @@ impl PublicKey {
         if !text("alg").is_none_or(is_for) || text("use").is_some_and(|for_what| for_what != "sig")
         {
             return Err(KeyError::Unfit(
-                "`alg` or `use` says that it is for something else",
+                "the key's `alg` or `use` is for another algorithm or purpose",
             ));
         }
         Ok(key)
     }
 
     fn of_pem(pem: &str) -> Result<Self, KeyError> {
-        const BROKEN: KeyError = KeyError::Unfit("the PEM is broken");
+        const BROKEN: KeyError = KeyError::Unfit("invalid PEM");
         let (label, document) = Document::from_pem(pem).map_err(|_| BROKEN)?;
         match label {
             "PUBLIC KEY" => Self::of_info(document.as_bytes()),
@@ -196,7 +204,7 @@ impl PublicKey {
     }
 
     fn of_info(der: &[u8]) -> Result<Self, KeyError> {
-        let broken = |_| KeyError::Unfit("the key is broken");
+        let broken = |_| KeyError::Unfit("invalid public key encoding");
         let info = SubjectPublicKeyInfoRef::from_der(der).map_err(broken)?;
         let key = info.subject_public_key.raw_bytes().to_vec();
         let curve = info.algorithm.parameters_oid().ok();
@@ -204,7 +212,11 @@ impl PublicKey {
             EC_PUBLIC_KEY if curve == Some(P256) && key.len() == 65 => Material::P256(key),
             ED25519_KEY => Material::Ed25519(ed25519(key)?),
             RSA_ENCRYPTION => Material::RsaDer(key),
-            _ => return Err(KeyError::Unfit("it is none of EC P-256, Ed25519 and RSA")),
+            _ => {
+                return Err(KeyError::Unfit(
+                    "unsupported key type; expected EC P-256, Ed25519 or RSA",
+                ));
+            }
         };
         Ok(Self::without_id(material))
     }
@@ -218,7 +230,7 @@ fn ed25519(key: Vec<u8>) -> Result<Vec<u8>, KeyError> {
     if key.len() == 32 {
         Ok(key)
     } else {
-        Err(KeyError::Unfit("an Ed25519 key has 32 bytes"))
+        Err(KeyError::Unfit("an Ed25519 key must be 32 bytes"))
     }
 }
 
@@ -245,13 +257,13 @@ mod tests {
             ("", "neither"),
             ("ssh-rsa AAAA", "neither"),
             ("{", "not JSON"),
-            (r#"{"kty":"EC","kty":"EC"}"#, "given twice"),
-            (r#"{"keys":[]}"#, "none of its keys"),
-            (r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#, "none of its keys"),
+            (r#"{"kty":"EC","kty":"EC"}"#, "duplicate key"),
+            (r#"{"keys":[]}"#, "has no key for"),
+            (r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#, "has no key for"),
             (r#"{"kty":"oct","k":"AAAA"}"#, "shared secret"),
             (
                 r#"{"kty":"EC","crv":"P-384","x":"AA","y":"AA"}"#,
-                "none of EC P-256",
+                "unsupported key type",
             ),
             (
                 r#"{"kty":"EC","crv":"P-256","x":"AA","y":"AA"}"#,

@@ -26,16 +26,16 @@ pub enum SignError {
     #[error("{0}")]
     Key(&'static str),
     /// The card has not one clear meaning.
-    #[error("the card cannot be signed: {0}")]
+    #[error("cannot sign the card: {0}")]
     Unreadable(#[from] Unreadable),
     /// It has a member that some read as another.
-    #[error("the card cannot be signed: `{0}` can be taken for another member")]
+    #[error("cannot sign the card: the field name `{0}` is ambiguous")]
     Ambiguous(String),
     /// It is no object.
-    #[error("the card cannot be signed: it is no object, or its `signatures` are no array")]
+    #[error("cannot sign the card: it is not an object, or `signatures` is not an array")]
     NotACard,
     /// The system gives no random numbers.
-    #[error("the system gives no random numbers")]
+    #[error("the system's random number generator failed")]
     Random,
 }
 
@@ -68,17 +68,18 @@ impl PrivateKey {
     /// # Errors
     /// When it is something else.
     pub fn of_pem(pem: &str) -> Result<Self, SignError> {
-        let broken = |_| SignError::Key("it is no PEM");
+        let broken = |_| SignError::Key("invalid PEM");
         let (label, document) = SecretDocument::from_pem(pem.trim()).map_err(broken)?;
         match label {
             "PRIVATE KEY" => Self::of_pkcs8(document.as_bytes()),
             "ENCRYPTED PRIVATE KEY" => Err(SignError::Key(
-                "the key is encrypted; `openssl pkcs8 -in FILE` decrypts it",
+                "the key is encrypted; decrypt it with `openssl pkcs8 -in FILE`",
             )),
             "EC PRIVATE KEY" | "RSA PRIVATE KEY" => Err(SignError::Key(
-                "the key is in an old format; `openssl pkcs8 -topk8 -nocrypt -in FILE` converts it",
+                "the key is in a legacy format; convert it with `openssl pkcs8 -topk8 -nocrypt \
+                 -in FILE`",
             )),
-            _ => Err(SignError::Key("it holds no private key")),
+            _ => Err(SignError::Key("the PEM contains no private key")),
         }
     }
 
@@ -87,9 +88,13 @@ impl PrivateKey {
     /// # Errors
     /// When it is something else, or a key for another algorithm.
     pub fn of_pkcs8(der: &[u8]) -> Result<Self, SignError> {
-        let info = PrivateKeyInfo::from_der(der).map_err(|_| SignError::Key("it is no PKCS #8"))?;
-        let unfit =
-            |_| SignError::Key("it is none of EC P-256, Ed25519 and RSA of 2,048 bits or more");
+        let info = PrivateKeyInfo::from_der(der)
+            .map_err(|_| SignError::Key("the key is not valid PKCS #8"))?;
+        let unfit = |_| {
+            SignError::Key(
+                "unsupported key; expected EC P-256, Ed25519, or RSA of 2,048 bits or more",
+            )
+        };
         let pair = match info.algorithm.oid {
             EC_PUBLIC_KEY => EcdsaKeyPair::from_pkcs8(
                 &ECDSA_P256_SHA256_FIXED_SIGNING,
@@ -99,7 +104,11 @@ impl PrivateKey {
             .map(Pair::Es256),
             ED25519_KEY => Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).map(Pair::EdDsa),
             RSA_ENCRYPTION => RsaKeyPair::from_pkcs8(der).map(Pair::Rs256),
-            _ => return Err(SignError::Key("it is none of EC P-256, Ed25519 and RSA")),
+            _ => {
+                return Err(SignError::Key(
+                    "unsupported key type; expected EC P-256, Ed25519 or RSA",
+                ));
+            }
         };
         let pair = pair.map_err(unfit)?;
         let digest = digest::digest(&digest::SHA256, pair.public());

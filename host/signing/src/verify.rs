@@ -47,16 +47,16 @@ pub struct Verified {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unverified {
     /// It has two meanings, or none.
-    #[error("the card cannot be verified: {0}")]
+    #[error("cannot verify the card: {0}")]
     Unreadable(#[from] Unreadable),
     /// It has a member that some read as another.
-    #[error("the card cannot be verified: `{0}` can be taken for another member")]
+    #[error("cannot verify the card: the field name `{0}` is ambiguous")]
     Ambiguous(String),
     /// It has no signature.
     #[error("the card is not signed")]
     Unsigned,
     /// Of several signatures this one came closest.
-    #[error("no signature of the card counts: {0}")]
+    #[error("the card has no valid signature: {0}")]
     Signature(Fault),
 }
 

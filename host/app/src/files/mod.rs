@@ -42,7 +42,7 @@ pub(crate) fn read_document(
 ) -> Result<String, AppError> {
     let bytes = read(path, document, bytes_max)?;
     if bytes.starts_with(b"\0asm") {
-        let problem = "is a WebAssembly file; name a manifest whose `source` it is";
+        let problem = "is a WebAssembly file; pass a manifest that has it as a `source`";
         return Err(AppError::document(document, problem));
     }
     String::from_utf8(bytes.into()).map_err(|error| {
@@ -94,7 +94,7 @@ pub(crate) fn guest_path(path: &str) -> Result<String, Problem> {
     for part in path.split('/').filter(|part| !matches!(*part, "" | ".")) {
         if part == ".." || part.contains(['\0', '\\']) {
             return Err(Problem::new(format!(
-                "{} is not a path of a file; write it without `..`, with `/` between its parts",
+                "invalid file path {}; use `/` as the separator, and no `..`",
                 quoted(path)
             )));
         }
@@ -103,7 +103,7 @@ pub(crate) fn guest_path(path: &str) -> Result<String, Problem> {
     }
     if absolute.is_empty() || path.ends_with('/') || absolute.len() > PATH_BYTES_MAX {
         return Err(Problem::new(format!(
-            "{} is not a path of a file; name the file, in at most {PATH_BYTES_MAX} bytes",
+            "invalid file path {}; it must name a file and be at most {PATH_BYTES_MAX} bytes",
             quoted(path)
         )));
     }
@@ -138,7 +138,9 @@ impl FileTree {
         if self.files.len() > FILES_MAX {
             return Err(AppError::invalid(
                 at,
-                format!("more than {FILES_MAX} files; include fewer, or put them into a store"),
+                format!(
+                    "more than {FILES_MAX} files; include fewer, or put them in a key-value store"
+                ),
             ));
         }
         Ok(())
@@ -161,7 +163,7 @@ impl FileTree {
                 return Err(AppError::invalid(
                     at,
                     format!(
-                        "{} is a file, and {} needs a folder there",
+                        "{} is a file, but {} needs it to be a directory",
                         quoted(file),
                         quoted(path)
                     ),
@@ -212,8 +214,13 @@ pub(crate) fn collect(
 }
 
 fn pattern(text: &str) -> Result<Pattern, Problem> {
-    Pattern::new(text)
-        .map_err(|error| Problem::new(format!("{} is not a pattern ({})", quoted(text), error.msg)))
+    Pattern::new(text).map_err(|error| {
+        Problem::new(format!(
+            "invalid glob pattern {} ({})",
+            quoted(text),
+            error.msg
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -319,11 +326,11 @@ mod tests {
             (pattern_of("dir/*.none"), "matches no file"),
             (pattern_of("../x"), "outside"),
             (pattern_of("/etc/hosts"), "outside"),
-            (pattern_of("."), "whole folder"),
-            (pattern_of("dir/[a"), "not a pattern"),
+            (pattern_of("."), "whole directory"),
+            (pattern_of("dir/[a"), "invalid glob pattern"),
             (placed("none", "/"), "does not exist"),
-            (placed("a.txt", "/"), "name the file"),
-            (placed("a.txt", "/../x"), "without `..`"),
+            (placed("a.txt", "/"), "must name a file"),
+            (placed("a.txt", "/../x"), "no `..`"),
         ] {
             let error = paths(std::slice::from_ref(&mount), &[])
                 .unwrap_err()
@@ -342,7 +349,7 @@ mod tests {
             paths(&conflict, &[])
                 .unwrap_err()
                 .to_string()
-                .contains("needs a folder")
+                .contains("needs it to be a directory")
         );
     }
 
@@ -366,7 +373,7 @@ mod tests {
             seen(pattern_of("dir"))
                 .unwrap_err()
                 .to_string()
-                .contains("link to a folder")
+                .contains("symlink to a directory")
         );
         let outside = tempfile::tempdir().unwrap();
         fs::write(outside.path().join("secret"), "s").unwrap();

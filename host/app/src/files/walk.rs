@@ -78,7 +78,9 @@ impl Walk {
                 )]);
             }
             if parts.is_empty() && destination.is_none() {
-                return Err(self.invalid(source, "is the whole folder; write `**/*` to include it"));
+                return Err(
+                    self.invalid(source, "is the whole directory; write `**/*` to include it")
+                );
             }
             self.below(&path, &mut found, 0)?;
             if destination.is_some() {
@@ -102,7 +104,7 @@ impl Walk {
         for file in found {
             let inside = file.strip_prefix(&base).unwrap_or(&file);
             let Some(inside) = inside.to_str() else {
-                return Err(self.invalid(&file.to_string_lossy(), "is not a name in UTF-8"));
+                return Err(self.invalid(&file.to_string_lossy(), "is not a valid UTF-8 name"));
             };
             let path = format!("{}/{inside}", destination.unwrap_or(""));
             placed.push((file, Destination { path, named: false }));
@@ -124,13 +126,13 @@ impl Walk {
                 PathPart::ParentDir | PathPart::RootDir | PathPart::Prefix(_) => {
                     return Err(self.invalid(
                         path,
-                        "is outside of the application's folder; copy the files into it",
+                        "is outside the application's directory; copy the files into it",
                     ));
                 }
             }
         }
         if parts.len() > DEPTH_MAX {
-            return Err(self.invalid(path, "is too deep"));
+            return Err(self.invalid(path, "is nested too deeply"));
         }
         Ok(parts)
     }
@@ -147,7 +149,7 @@ impl Walk {
         }
         Err(self.invalid(
             &path.display().to_string(),
-            "is a link out of the application's folder; copy what it leads to",
+            "is a symlink out of the application's directory; copy its target instead",
         ))
     }
 
@@ -164,7 +166,7 @@ impl Walk {
             if self.entries > ENTRIES_MAX {
                 return Err(AppError::invalid(
                     &self.at,
-                    format!("looks at more than {ENTRIES_MAX} files; write a narrower pattern"),
+                    format!("scans more than {ENTRIES_MAX} files; use a narrower pattern"),
                 ));
             }
             paths.push(entry.map_err(failed)?.path());
@@ -181,14 +183,14 @@ impl Walk {
         depth: usize,
     ) -> Result<(), AppError> {
         if depth > DEPTH_MAX {
-            return Err(self.invalid(&folder.display().to_string(), "is too deep"));
+            return Err(self.invalid(&folder.display().to_string(), "is nested too deeply"));
         }
         for path in self.entries(folder)? {
             self.inside(&path)?;
             if path.is_symlink() && path.is_dir() {
                 return Err(self.invalid(
                     &path.display().to_string(),
-                    "is a link to a folder; include the folder itself",
+                    "is a symlink to a directory; include the directory itself",
                 ));
             }
             if path.is_dir() {
@@ -198,7 +200,7 @@ impl Walk {
             } else {
                 return Err(self.invalid(
                     &path.display().to_string(),
-                    "is neither a file nor a folder; leave it out",
+                    "is neither a file nor a directory; exclude it",
                 ));
             }
         }
@@ -214,7 +216,7 @@ impl Walk {
         depth: usize,
     ) -> Result<(), AppError> {
         if depth > DEPTH_MAX {
-            return Err(self.invalid(&folder.display().to_string(), "is too deep"));
+            return Err(self.invalid(&folder.display().to_string(), "is nested too deeply"));
         }
         let Some((part, rest)) = parts.split_first() else {
             return Ok(());

@@ -38,14 +38,15 @@ pub(super) fn manifest(document: Document, profile: Option<&str>) -> Result<Mani
         return Err(AppError::unsupported(
             format!("trigger.{kind}"),
             format!("the trigger {}", quoted(kind)),
-            "`[[trigger.http]]` is; run the others with Spin",
+            "only `[[trigger.http]]` is, so run the others with Spin",
         ));
     }
     if trigger.http.is_empty() || trigger.http.len() > TRIGGERS_MAX {
         return Err(AppError::invalid(
             "trigger.http",
             format!(
-                "{} triggers; an application has 1 to {TRIGGERS_MAX}, each `[[trigger.http]]`",
+                "found {} triggers; an application needs 1 to {TRIGGERS_MAX} `[[trigger.http]]` \
+                 entries",
                 trigger.http.len()
             ),
         ));
@@ -96,8 +97,8 @@ fn check_application(application: &Application) -> Result<(), AppError> {
             if value.as_str() != Some("/") {
                 return Err(AppError::unsupported(
                     format!("{place}.base"),
-                    "a base of all routes",
-                    "write it at the beginning of each `route`, as Spin wants it too",
+                    "a base path for all routes",
+                    "put the prefix in each `route`, as Spin also requires",
                 ));
             }
         }
@@ -111,7 +112,7 @@ fn variable(name: &str, table: VariableTable) -> Result<LockedVariable, AppError
     if table.required == table.default.is_some() {
         return Err(AppError::invalid(
             place,
-            "write either `required = true`, or a `default`",
+            "set either `required = true` or a `default`",
         ));
     }
     Ok(LockedVariable {
@@ -132,10 +133,7 @@ fn triggers(
         if !table.id.is_empty() && !taken.insert(table.id.clone()) {
             return Err(AppError::invalid(
                 "trigger.http",
-                format!(
-                    "two have the id {}; an id stands for one",
-                    quoted(&table.id)
-                ),
+                format!("duplicate id {}; ids must be unique", quoted(&table.id)),
             ));
         }
     }
@@ -171,7 +169,7 @@ fn triggers(
             return Err(AppError::invalid(
                 format!("{}: component", trigger_place(id, config)),
                 format!(
-                    "there is no component {}; add it as `[component.NAME]`",
+                    "unknown component {}; add it as `[component.NAME]`",
                     quoted(component)
                 ),
             ));
@@ -229,8 +227,8 @@ fn trigger(
         if value.is_some() {
             return Err(AppError::unsupported(
                 format!("{}: {key}", trigger_place(&id, &config)),
-                "components around a component (middleware)",
-                "compose them beforehand",
+                "a middleware component",
+                "compose the components first",
             ));
         }
     }
@@ -338,13 +336,13 @@ fn refuse_unsupported(table: &ComponentTable, place: &str) -> Result<(), AppErro
         (
             "ai_models",
             table.ai_models.is_empty(),
-            "a model beside the component",
+            "a local AI model",
             "call one over HTTP, with its host in `allowed_outbound_hosts`",
         ),
         (
             "allowed_http_hosts",
             table.allowed_http_hosts.is_empty(),
-            "the old list of hosts",
+            "the deprecated host list",
             "write `allowed_outbound_hosts = [\"https://example.com\"]`",
         ),
     ];
@@ -363,28 +361,28 @@ pub(super) fn source(
     let Some(source) = source else {
         return Err(AppError::invalid(
             place,
-            "is not there; write the path of a WebAssembly file",
+            "is missing; set it to the path of a WebAssembly file",
         ));
     };
     match source {
         TextOr::Text(path) if path.is_empty() => Err(AppError::invalid(
             place,
-            "is empty; write the path of a WebAssembly file",
+            "is empty; set it to the path of a WebAssembly file",
         )),
         TextOr::Text(path) => Ok(Source(path.clone())),
         TextOr::Table(SourceTable {
             url: Some(_),
             digest: Some(_),
             ..
-        }) => Err(elsewhere(place, "WebAssembly from an address")),
+        }) => Err(elsewhere(place, "WebAssembly from a URL")),
         TextOr::Table(SourceTable {
             package: Some(_),
             version: Some(_),
             ..
-        }) => Err(elsewhere(place, "WebAssembly from a registry of packages")),
+        }) => Err(elsewhere(place, "WebAssembly from a package registry")),
         TextOr::Table(_) => Err(AppError::invalid(
             place,
-            "is no source; write the path of a WebAssembly file",
+            "is not a valid source; set it to the path of a WebAssembly file",
         )),
     }
 }
@@ -394,6 +392,6 @@ pub(super) fn elsewhere(place: &str, what: &str) -> AppError {
     AppError::unsupported(
         place,
         what,
-        "get it first (`wkg get`, or any download), and write the path of the file",
+        "download it first (for example with `wkg get`) and use the path of the file",
     )
 }

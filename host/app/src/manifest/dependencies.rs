@@ -37,17 +37,14 @@ pub(super) fn dependencies(
             return Err(AppError::invalid(
                 place,
                 format!(
-                    "{} names the same imports; an import has one source",
+                    "{} matches the same imports; an import can have only one source",
                     quoted(&other.to_string())
                 ),
             ));
         }
         let dependency = match dependency {
             TextOr::Text(_) => {
-                return Err(elsewhere(
-                    &place,
-                    "a dependency from a registry of packages",
-                ));
+                return Err(elsewhere(&place, "a dependency from a package registry"));
             }
             TextOr::Table(dependency) => dependency,
         };
@@ -56,8 +53,8 @@ pub(super) fn dependencies(
         {
             return Err(AppError::invalid(
                 place,
-                "`inherit_configuration` and `dependencies_inherit_configuration` say the same \
-                 thing; write one of them",
+                "`inherit_configuration` and `dependencies_inherit_configuration` are both set; \
+                 use only one of them",
             ));
         }
         let is_whole_package = matches!(
@@ -70,8 +67,8 @@ pub(super) fn dependencies(
         if is_whole_package && dependency.export.is_some() {
             return Err(AppError::invalid(
                 format!("{place}.export"),
-                "a package stands for all its interfaces; name one (`namespace:name/interface`) \
-                 to choose what satisfies it",
+                "a package name matches all its interfaces; name one \
+                 (`namespace:name/interface`) to choose the export that satisfies it",
             ));
         }
         let inherit = inherit(dependency, table.dependencies_inherit_configuration, &place)?;
@@ -105,7 +102,7 @@ fn inherit(
                 Some(name) => Err(AppError::invalid(
                     format!("{place}.inherit_configuration"),
                     format!(
-                        "{} cannot be inherited; these can: {}",
+                        "{} cannot be inherited; expected one of {}",
                         quoted(name),
                         INHERITABLE.join(", ")
                     ),
@@ -140,20 +137,20 @@ fn dependency_source(
     if forms != 1 {
         return Err(AppError::invalid(
             place,
-            "write exactly one of `path`, `component`, `url` with `digest`, `version`",
+            "set exactly one of `path`, `component`, `url` with `digest`, or `version`",
         ));
     }
     match (path, component) {
         (Some(path), _) if path.is_empty() => Err(AppError::invalid(
             format!("{place}.path"),
-            "is empty; write the path of a file",
+            "is empty; set it to the path of a file",
         )),
         (Some(path), _) => Ok(Source(path.clone())),
         (None, Some(component)) => component_as_dependency(id, component, all, place),
         (None, None) if url.is_some() || digest.is_some() => {
-            Err(elsewhere(place, "a dependency from an address"))
+            Err(elsewhere(place, "a dependency from a URL"))
         }
-        (None, None) => Err(elsewhere(place, "a dependency from a registry of packages")),
+        (None, None) => Err(elsewhere(place, "a dependency from a package registry")),
     }
 }
 
@@ -169,14 +166,14 @@ fn component_as_dependency(
     if dependency == id {
         return Err(AppError::invalid(
             place,
-            "is the component itself; name another",
+            "is the component itself; name a different one",
         ));
     }
     let Some(table) = all.get(dependency) else {
         return Err(AppError::invalid(
             place,
             format!(
-                "there is no component {}; add it as `[component.NAME]`",
+                "unknown component {}; add it as `[component.NAME]`",
                 quoted(dependency)
             ),
         ));
@@ -218,8 +215,8 @@ fn component_as_dependency(
     Err(AppError::invalid(
         place,
         format!(
-            "component {} cannot be a dependency, because it has its own {}; compose deeper \
-             trees beforehand, and give permissions to {}",
+            "component {} cannot be a dependency, because it has its own {}; compose nested \
+             dependencies first, and grant permissions to {}",
             quoted(dependency),
             own.join(", "),
             quoted(id)

@@ -114,12 +114,12 @@ pub fn parse_with_profile(text: &str, profile: Option<&str>) -> Result<Manifest,
 
 fn check_version(table: &toml::Table) -> Result<(), AppError> {
     const FIELD: &str = "spin_manifest_version";
-    let hint = "version 2 is read: `spin doctor` updates a manifest of version 1";
+    let hint = "only version 2 is, and `spin doctor` upgrades a version 1 manifest";
     match table.get(FIELD) {
         Some(toml::Value::Integer(2)) => Ok(()),
         Some(toml::Value::String(version)) if version.trim() == "2" => Err(AppError::invalid(
             FIELD,
-            "is a text and has to be a number; write `spin_manifest_version = 2`",
+            "must be a number, not a string; write `spin_manifest_version = 2`",
         )),
         Some(toml::Value::String(version)) => {
             Err(AppError::unsupported(FIELD, quoted(version), hint))
@@ -129,13 +129,13 @@ fn check_version(table: &toml::Table) -> Result<(), AppError> {
             format!("version {version}"),
             hint,
         )),
-        Some(_) => Err(AppError::invalid(FIELD, "is not a number; write `2`")),
+        Some(_) => Err(AppError::invalid(FIELD, "must be a number; write `2`")),
         None if table.contains_key("spin_version") => {
             Err(AppError::unsupported("spin_version", "version 1", hint))
         }
         None => Err(AppError::invalid(
             FIELD,
-            "is not there; a manifest begins with `spin_manifest_version = 2`",
+            "is missing; start the manifest with `spin_manifest_version = 2`",
         )),
     }
 }

@@ -249,7 +249,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for TextOr<T> {
             type Value = TextOr<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a text or a table")
+                f.write_str("a string or a table")
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<TextOr<T>, E> {
@@ -293,7 +293,7 @@ impl<'de> Deserialize<'de> for InheritValue {
             type Value = InheritValue;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("`true`, `false`, or a list of what is inherited")
+                f.write_str("`true`, `false`, or a list of permissions to inherit")
             }
 
             fn visit_bool<E: Error>(self, all: bool) -> Result<InheritValue, E> {

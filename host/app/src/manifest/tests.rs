@@ -157,7 +157,7 @@ fn other_versions_are_refused_with_a_hint() {
     check_refused("spin_manifest_version = 3", &["version 3"]);
     check_refused(
         "spin_manifest_version = \"2\"",
-        &["is a text", "write `spin_manifest_version = 2`"],
+        &["not a string", "write `spin_manifest_version = 2`"],
     );
     check_refused("spin_manifest_version = [2]", &["write `2`"]);
     check_refused("name = \"x\"", &["spin_manifest_version = 2"]);
@@ -222,7 +222,7 @@ fn what_is_not_supported_is_refused_by_name_with_a_hint() {
         "{ registry = \"ttl.sh\", package = \"a:b\", version = \"1.0.0\" }",
     ] {
         let text = format!("{HEAD}{WEB}[component.web]\nsource = {source}\n");
-        check_refused(&text, &["component.web.source", "get it first"]);
+        check_refused(&text, &["component.web.source", "download it first"]);
     }
     for dependency in [
         "\">=0.1\"",
@@ -230,7 +230,7 @@ fn what_is_not_supported_is_refused_by_name_with_a_hint() {
         "{ url = \"https://e.com/a.wasm\", digest = \"sha256:00\" }",
     ] {
         let text = web(&format!("dependencies = {{ \"a:b\" = {dependency} }}"));
-        check_refused(&text, &["component.web.dependencies", "get it first"]);
+        check_refused(&text, &["component.web.dependencies", "download it first"]);
     }
     let wagi = format!("{HEAD}{WEB}executor = {{ type = \"wagi\", argv = \"x\" }}\n");
     check_refused(&wagi, &["executor", "`wagi`"]);
@@ -268,11 +268,11 @@ fn what_does_not_fit_together_is_refused_at_its_place() {
     );
     check_refused(
         &web("[component.other]\ndescription = \"x\""),
-        &["component.other.source", "is not there"],
+        &["component.other.source", "is missing"],
     );
     check_refused(
         &web("").replace("\"/...\"", "\"x\""),
-        &["route", "begins with `/`"],
+        &["route", "must start with `/`"],
     );
     check_refused(
         &web("variables = { a = \"{{ b }}\" }"),
@@ -311,7 +311,7 @@ fn what_does_not_fit_together_is_refused_at_its_place() {
     }
     check_refused(&web("[variables]\nA = { default = \"\" }"), &["`A`"]);
     let twice = "[[trigger.http]]\nid = \"a\"\nroute = \"/a\"\ncomponent = \"web\"\n".repeat(2);
-    check_refused(&format!("{}{twice}", web("")), &["`a`", "stands for one"]);
+    check_refused(&format!("{}{twice}", web("")), &["`a`", "must be unique"]);
 }
 
 #[test]
@@ -369,7 +369,7 @@ fn dependencies_have_one_source_and_are_one_level_deep() {
         ),
         (
             "{ \"a:b\" = { path = \"x\", inherit_configuration = 1 } }",
-            "a list of what",
+            "a list of permissions",
         ),
     ] {
         check_refused(&web(&format!("dependencies = {dependencies}")), &[word]);
@@ -405,7 +405,7 @@ fn inheritance_is_said_once() {
     let error = inherit(whole, ", inherit_configuration = true")
         .unwrap_err()
         .to_string();
-    assert!(error.contains("write one of them"), "{error}");
+    assert!(error.contains("use only one of them"), "{error}");
 }
 
 #[test]

@@ -64,7 +64,7 @@ impl App {
         let name = text("name")
             .filter(|name| !name.is_empty())
             .ok_or_else(|| {
-                AppError::invalid("metadata.name", "is not there; an application has a name")
+                AppError::invalid("metadata.name", "is missing; an application needs a name")
             })?;
         Ok(App {
             name: name.to_owned(),
@@ -82,7 +82,7 @@ pub(crate) fn no_such_component<'a>(id: &str, all: impl Iterator<Item = &'a str>
     AppError::invalid(
         "component",
         format!(
-            "there is no component {}; there are {}",
+            "unknown component {}; available components: {}",
             quoted(id),
             all.join(", ")
         ),
@@ -117,7 +117,7 @@ fn triggers(lock: &LockedApp, component_ids: &[String]) -> Result<Vec<HttpTrigge
             return Err(AppError::unsupported(
                 place,
                 format!("the trigger {}", quoted(&locked.trigger_type)),
-                "`http` is; run the others with Spin",
+                "only `http` triggers are, so run the others with Spin",
             ));
         }
         let trigger = trigger_of(&locked.id, &locked.trigger_config)?;
@@ -135,7 +135,7 @@ fn triggers(lock: &LockedApp, component_ids: &[String]) -> Result<Vec<HttpTrigge
     if triggers.is_empty() {
         return Err(AppError::invalid(
             "triggers",
-            "there is none, so nothing would ever be run; add `[[trigger.http]]`",
+            "the application has no triggers; add `[[trigger.http]]`",
         ));
     }
     Ok(triggers)
@@ -144,8 +144,8 @@ fn triggers(lock: &LockedApp, component_ids: &[String]) -> Result<Vec<HttpTrigge
 pub(super) fn middleware(place: &str) -> AppError {
     AppError::unsupported(
         place,
-        "a component around a component (middleware)",
-        "compose them beforehand",
+        "a middleware component",
+        "compose the components first",
     )
 }
 
@@ -157,15 +157,15 @@ fn check_chaining(component: &Component, chosen: &BTreeSet<&str>) -> Result<(), 
             Some(ChainedTo::All) => {
                 return Err(AppError::invalid(
                     place,
-                    "`*.spin.internal` means all components, and only some are chosen; choose \
-                     none to run all",
+                    "`*.spin.internal` allows all components, but only some are selected; \
+                     remove the selection to run all of them",
                 ));
             }
             Some(ChainedTo::Component(other)) if !chosen.contains(other.as_str()) => {
                 return Err(AppError::invalid(
                     place,
                     format!(
-                        "component {} is not among the chosen ones; choose it as well",
+                        "component {} is not selected; select it as well",
                         quoted(&other)
                     ),
                 ));
@@ -302,7 +302,10 @@ impl Opening<'_> {
             if tree.contains(&path) {
                 return Err(AppError::invalid(
                     at,
-                    format!("two files are at {}; a path stands for one", quoted(&path)),
+                    format!(
+                        "duplicate file path {}; paths must be unique",
+                        quoted(&path)
+                    ),
                 ));
             }
             let bytes = self.content(
@@ -322,7 +325,7 @@ impl Opening<'_> {
     ) -> Result<(Vec<Template>, Vec<String>), AppError> {
         for (key, field, what) in [
             ("databases", "sqlite_databases", "an SQLite database"),
-            ("ai_models", "ai_models", "a model beside the component"),
+            ("ai_models", "ai_models", "a local AI model"),
         ] {
             let at = format!("{place}.{field}");
             let asked: Vec<String> = metadata(locked, key, &at)?.unwrap_or_default();
@@ -360,10 +363,7 @@ fn environment(
         if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
             return Err(AppError::invalid(
                 format!("{place}.environment"),
-                format!(
-                    "{} cannot be the name of an environment variable",
-                    quoted(name)
-                ),
+                format!("invalid environment variable name {}", quoted(name)),
             ));
         }
     }

@@ -142,7 +142,7 @@ fn webassembly_that_cannot_answer_is_refused_by_name() {
     );
     check_refused(
         with(decider(&["kgents:router/route@0.1.0"])),
-        &["does not answer HTTP"],
+        &["has no HTTP handler"],
     );
     check_refused(
         |packed| web(packed).source.content_type = "application/x".to_owned(),
@@ -234,11 +234,11 @@ fn what_does_not_fit_together_is_refused_at_its_place() {
     );
     check_refused(
         |packed| web(packed).files[0].path = "www//large.txt".to_owned(),
-        &["two files", "/www/large.txt"],
+        &["duplicate file path", "/www/large.txt"],
     );
     check_refused(
         |packed| web(packed).files[0].path = "www".to_owned(),
-        &["needs a folder"],
+        &["needs it to be a directory"],
     );
     check_refused(
         |packed| metadata_of(packed, "allowed_outbound_hosts", json!(["x"])),
@@ -297,7 +297,7 @@ fn components_are_chosen_with_their_triggers() {
     let error = App::open(&packed, &["web".to_owned()])
         .unwrap_err()
         .to_string();
-    assert!(error.contains("only some are chosen"), "{error}");
+    assert!(error.contains("only some are selected"), "{error}");
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn read(batch: &[u8], version: &str) -> Result<Vec<Message>, Unread> {
         if let Message::Request { id, method, .. } = message
             && method == "initialize"
         {
-            let message = "`initialize` must come by itself";
+            let message = "`initialize` must not be part of a batch";
             return Err(Unread {
                 id: Some(id.clone()),
                 fault: Fault::new(fault::INVALID_REQUEST, message),

@@ -99,7 +99,7 @@ impl Sessions {
                 if id.is_some_and(|id| session.answered(&id, outcome)) {
                     Reply::empty(StatusCode::ACCEPTED)
                 } else {
-                    let message = "nobody waits for this answer";
+                    let message = "no pending request matches this response";
                     let fault = Fault::new(fault::INVALID_REQUEST, message);
                     Reply::fault(None, fault.status(StatusCode::BAD_REQUEST))
                 }
@@ -183,7 +183,7 @@ impl Sessions {
         if let Some(version) = mirror::header(headers, mirror::VERSION)?
             && !version::supported().contains(&version)
         {
-            let message = "this version of the protocol is not spoken here";
+            let message = "unsupported protocol version";
             return Err(refused(message, StatusCode::BAD_REQUEST));
         }
         let Some(id) = mirror::header(headers, SESSION)? else {
@@ -193,12 +193,8 @@ impl Sessions {
         };
         let found = self.0.lock().get(id).cloned();
         let session = found.filter(|session| session.owner == caller);
-        let session = session.ok_or_else(|| {
-            refused(
-                "there is no such session: begin a new one",
-                StatusCode::NOT_FOUND,
-            )
-        })?;
+        let session = session
+            .ok_or_else(|| refused("unknown session; start a new one", StatusCode::NOT_FOUND))?;
         session.touch();
         Ok(session)
     }
@@ -245,7 +241,7 @@ async fn introduced(session: &Session) -> Result<Object, Fault> {
             None => {
                 return Err(Fault::new(
                     fault::INTERNAL,
-                    "the server says nothing of itself",
+                    "the server did not describe itself",
                 ));
             }
         }

@@ -100,7 +100,7 @@ async fn watch(session: &Session, params: &Object, on: bool) -> Result<Object, F
     let uri = params.text("uri");
     let uri = uri.ok_or_else(|| Fault::params("`uri` is missing"))?;
     let changes = session.watch(uri.clone(), on).ok_or_else(|| {
-        Fault::params("`uri`: it is too long, or this session watches too many resources")
+        Fault::params("`uri` is too long, or this session has too many subscriptions")
     })?;
     if !session.listens() {
         return Ok(Object::default());
@@ -127,7 +127,7 @@ async fn refusal(session: &Session, changes: u64, uri: &str) -> Option<Fault> {
         Err(fault) => Some(fault.clone()),
         Ok(agreed) if agreed.iter().any(|agreed| agreed == uri) => None,
         Ok(_) => {
-            let message = "nobody tells of changes of this resource";
+            let message = "this resource does not support subscriptions";
             Some(Fault::params(message).data(&serde_json::json!({ "uri": uri })))
         }
     }
@@ -152,7 +152,12 @@ async fn work(
                 Some(Event::End(outcome)) => {
                     break outcome.map_err(|fault| older(&ask.method, fault))?;
                 }
-                None => return Err(Fault::new(fault::INTERNAL, "the answer broke off")),
+                None => {
+                    return Err(Fault::new(
+                        fault::INTERNAL,
+                        "the response ended unexpectedly",
+                    ));
+                }
             }
         };
         if !is_question(&result) {
@@ -173,7 +178,7 @@ async fn work(
         // Whoever has thought about it for long has shown another token with the answer.
         service = session.service();
     }
-    let message = format!("it still wanted to know more after {ROUNDS_MAX} times");
+    let message = format!("the request still required input after {ROUNDS_MAX} rounds");
     Err(Fault::new(fault::INTERNAL, message))
 }
 
@@ -228,15 +233,15 @@ async fn gather(
     let mut waiting = Vec::new();
     for (key, request) in requests.iter() {
         let request: Object = serde_json::from_str(request.get())
-            .map_err(|_| Fault::new(fault::INTERNAL, "the server asked something unreadable"))?;
+            .map_err(|_| Fault::new(fault::INTERNAL, "the server sent an invalid input request"))?;
         let method = request.text("method").unwrap_or_default();
         let params = request.object("params");
         let (id, answer) = session
             .ask()
-            .ok_or_else(|| Fault::new(fault::INTERNAL, "the client cannot be asked"))?;
+            .ok_or_else(|| Fault::new(fault::INTERNAL, "cannot send a request to the client"))?;
         let asked = Piece::Message(message::request(Some(&id), &method, &params));
         if to.send(asked).await.is_err() {
-            return Err(Fault::new(fault::INTERNAL, "the client is gone"));
+            return Err(Fault::new(fault::INTERNAL, "the client disconnected"));
         }
         waiting.push((key.to_owned(), answer));
     }
@@ -251,12 +256,12 @@ async fn answer_of(
     answer: oneshot::Receiver<Result<Object, Fault>>,
     to: &mpsc::Sender<Piece>,
 ) -> Result<Object, Fault> {
-    let gone = || Fault::new(fault::INTERNAL, "the client is gone");
+    let gone = || Fault::new(fault::INTERNAL, "the client disconnected");
     tokio::select! {
         answered = timeout(PATIENCE, answer) => match answered {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(gone()),
-            Err(_) => Err(Fault::new(fault::INTERNAL, "the client did not answer in time")),
+            Err(_) => Err(Fault::new(fault::INTERNAL, "timed out waiting for the client")),
         },
         () = to.closed() => Err(gone()),
     }

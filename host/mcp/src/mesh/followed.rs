@@ -93,9 +93,9 @@ async fn whole(
             bytes += event.as_bytes().len();
         }
         if bytes > ARTIFACT_BYTES_MAX {
-            let message = format!("the agent's artifacts are above {ARTIFACT_BYTES_MAX} bytes");
+            let message = format!("the agent's artifacts exceed {ARTIFACT_BYTES_MAX} bytes");
             let failure = Failure::new(FailureKind::InvalidAgentResponse, message);
-            return Err(failure.hint("ask it for a stream by A2A"));
+            return Err(failure.hint("request a stream from it over A2A"));
         }
         sum.add(&told);
         if facts.state.is_some_and(TaskState::is_interrupted) {

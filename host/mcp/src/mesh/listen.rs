@@ -38,7 +38,8 @@ struct Filter {
 /// Notifications of what the filter wants; first, what of it there can be.
 pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
     let Some(mut filter) = ask.params.read::<Filter>("notifications") else {
-        let fault = Fault::params("`notifications` is missing: what do you want to be told?");
+        let fault =
+            Fault::params("`notifications` is missing; list the notifications to subscribe to");
         return crate::ask::once(Err(fault));
     };
     if !filter.task_ids.is_empty() && !tasks::is_spoken(&ask.client) {

@@ -142,7 +142,7 @@ impl Mesh {
         let payload = self.document(Target::Mesh, Operation::Rights).await;
         let payload = payload.map_err(|failure| refusal(&failure))?;
         serde_json::from_slice(payload.as_bytes())
-            .map_err(|_| Fault::new(fault::INTERNAL, "the mesh cannot say what you may do"))
+            .map_err(|_| Fault::new(fault::INTERNAL, "cannot determine the caller's permissions"))
     }
 
     async fn once(self, ask: Ask) -> Result<Object, Fault> {
@@ -263,7 +263,7 @@ pub fn knock() -> Call {
 fn unexpected() -> Failure {
     Failure::new(
         FailureKind::Internal,
-        "a stream came where a document was wanted",
+        "expected a single response, got a stream",
     )
 }
 

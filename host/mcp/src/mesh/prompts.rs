@@ -82,7 +82,7 @@ impl Mesh {
             .name()
             .ok_or_else(|| Fault::params("`name` is missing"))?;
         let prompt = PROMPTS.iter().find(|prompt| prompt.name == name);
-        let prompt = prompt.ok_or_else(|| Fault::params(format!("there is no prompt `{name}`")))?;
+        let prompt = prompt.ok_or_else(|| Fault::params(format!("unknown prompt `{name}`")))?;
         let given = ask.params.object("arguments");
         let text = match prompt.argument {
             None => prompt.text.to_owned(),

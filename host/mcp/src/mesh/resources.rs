@@ -73,7 +73,7 @@ pub(super) fn list(rights: &Rights) -> Vec<serde_json::Value> {
         all.push(entry(
             PHEROMONES,
             "pheromones",
-            "Signals between agents that are still in the air",
+            "Active signals between agents",
         ));
     }
     for agent in &rights.agents {
@@ -109,7 +109,7 @@ impl Mesh {
 
     /// What stands in a resource.
     pub(super) async fn text_of(&self, uri: &str) -> Result<String, Fault> {
-        let missing = || Fault::params("there is no such resource").data(&json!({ "uri": uri }));
+        let missing = || Fault::params("resource not found").data(&json!({ "uri": uri }));
         let (target, operation) = match Resource::of(uri).ok_or_else(missing)? {
             Resource::Agents(None) | Resource::Status => (Target::Mesh, Operation::ListAgents),
             Resource::Agents(Some(name)) => (Target::Agent(name), Operation::DescribeAgent),

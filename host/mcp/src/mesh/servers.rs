@@ -397,7 +397,7 @@ mod tests {
             panic!("{ended:?}");
         };
         assert_eq!(missing.code, fault::INVALID_PARAMS);
-        assert_eq!(missing.message, "there is no prompt `files__x`");
+        assert_eq!(missing.message, "unknown prompt `files__x`");
     }
 
     #[test]

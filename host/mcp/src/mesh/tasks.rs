@@ -36,7 +36,7 @@ pub(super) fn missing() -> Fault {
     let needed = json!({ "requiredCapabilities": { "extensions": { TASKS: {} } } });
     Fault::new(
         fault::MISSING_CAPABILITY,
-        "this is for clients that speak the tasks extension",
+        "this method requires the tasks extension",
     )
     .data(&needed)
 }
@@ -209,7 +209,7 @@ fn refused(failure: &Failure) -> Fault {
 }
 
 fn gone() -> Fault {
-    Fault::params("there is no such task, or not any more")
+    Fault::params("task not found or expired")
 }
 
 #[cfg(test)]

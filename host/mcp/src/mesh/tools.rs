@@ -185,7 +185,7 @@ impl Mesh {
         let name = ask
             .name()
             .ok_or_else(|| Fault::params("`name` is missing"))?;
-        let nobodys = || Fault::params(format!("there is no tool `{name}`"));
+        let nobodys = || Fault::params(format!("unknown tool `{name}`"));
         let is_own = TOOLS.iter().any(|tool| tool.name == name);
         let wanted = if is_own {
             own(&name, ask)
@@ -260,7 +260,7 @@ fn own(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
             let draft = draft(arguments(ask)?)?;
             (Target::Mesh, Operation::Emit(draft))
         }
-        _ => return Err(Fault::params(format!("there is no tool `{name}`"))),
+        _ => return Err(Fault::params(format!("unknown tool `{name}`"))),
     })
 }
 
@@ -275,7 +275,7 @@ fn budget(operation: serde_json::Value) -> (Target, Operation) {
 fn draft(wanted: EmitPheromone) -> Result<PheromoneDraft, Fault> {
     let payload = wanted.payload.map(|raw| {
         let text = Box::<str>::from(raw).into_string();
-        Payload::parse(text.into()).map_err(|_| Fault::params("`payload` is no JSON"))
+        Payload::parse(text.into()).map_err(|_| Fault::params("`payload` is not valid JSON"))
     });
     Ok(PheromoneDraft {
         kind: wanted.kind,

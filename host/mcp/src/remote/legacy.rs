@@ -41,9 +41,7 @@ async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault
     let client = &*server.in_session(client);
     let key = key(client);
     if key.len() > KEY_BYTES_MAX {
-        return Err(Fault::params(
-            "the capabilities of the client are too large",
-        ));
+        return Err(Fault::params("the client's capabilities are too large"));
     }
     if !server.keeps_session(client) {
         return match server.sessions.take(&key) {
@@ -282,8 +280,9 @@ async fn answered(
 
 /// Gives the server what it wanted to know, and lets it go on.
 async fn go_on(server: &Server, ask: &Ask, word: &str) -> Result<Work, Fault> {
-    let gone =
-        || Fault::params("`requestState` is not, or no longer, one of yours for this request");
+    let gone = || {
+        Fault::params("`requestState` is unknown, expired, or belongs to another caller or request")
+    };
     let about = About::of(&ask.method, &ask.params);
     let work = server.sessions.resume(&ask.client, word, &about);
     let mut work = work.ok_or_else(gone)?;

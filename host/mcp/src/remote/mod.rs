@@ -191,7 +191,7 @@ impl Server {
     /// An id that no other request to this server has.
     fn id(&self) -> Result<Id, Fault> {
         Id::number(self.next.fetch_add(1, Ordering::Relaxed))
-            .ok_or_else(|| Fault::new(fault::INTERNAL, "no id could be made"))
+            .ok_or_else(|| Fault::new(fault::INTERNAL, "cannot generate a request id"))
     }
 
     /// Which era the server speaks; asked once. Who waits meanwhile asks nothing.
@@ -277,11 +277,12 @@ async fn outcome(
 }
 
 fn silent() -> Fault {
-    Fault::new(fault::INTERNAL, "the server did not answer in time").status(StatusCode::BAD_GATEWAY)
+    Fault::new(fault::INTERNAL, "timed out waiting for the server").status(StatusCode::BAD_GATEWAY)
 }
 
 fn broke_off() -> Fault {
-    Fault::new(fault::INTERNAL, "the server broke off its answer").status(StatusCode::BAD_GATEWAY)
+    Fault::new(fault::INTERNAL, "the server's response ended unexpectedly")
+        .status(StatusCode::BAD_GATEWAY)
 }
 
 #[cfg(test)]
@@ -311,7 +312,7 @@ mod tests {
                 panic!("an answer of nobody");
             };
             assert!(fault.is_unreached());
-            assert!(fault.message.contains("did not answer in time"));
+            assert!(fault.message.contains("timed out"));
         }
         assert_eq!(wire.0.load(Ordering::SeqCst), 1, "asked for all of them");
     }

@@ -134,7 +134,7 @@ async fn whole(
     }
     Some(match read(&whole, Some(&own)) {
         Err(_) if !status.is_success() => {
-            let message = format!("the server answered {}", status.as_u16());
+            let message = format!("the server returned {}", status.as_u16());
             Err(Fault::new(fault::INTERNAL, message))
         }
         answer => answer,
@@ -153,7 +153,7 @@ fn read(message: &[u8], own: Option<&Id>) -> Result<Message, Fault> {
             },
             Some(own),
         ) if id.as_str() != own.as_str() => {
-            let message = "the server answered another request than the one it was sent";
+            let message = "the server's response has the id of another request";
             Err(Fault::new(fault::INTERNAL, message))
         }
         _ => Ok(message),
@@ -250,9 +250,12 @@ impl Reading {
 }
 
 fn unreadable() -> Fault {
-    Fault::new(fault::INTERNAL, "the server answered what is no message")
+    Fault::new(
+        fault::INTERNAL,
+        "the server's response is not a JSON-RPC message",
+    )
 }
 
 fn too_large() -> Fault {
-    Fault::new(fault::INTERNAL, "the server's answer is too large")
+    Fault::new(fault::INTERNAL, "the server's response is too large")
 }

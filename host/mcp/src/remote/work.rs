@@ -206,7 +206,12 @@ pub(super) fn asked(
 /// The result that asks the client. Until it answers, the server waits.
 fn ask_back(server: &Arc<Server>, client: &Client, work: Work) -> Result<Object, Fault> {
     let request = work.asked.as_ref().map(|(_, request)| request.clone());
-    let crowded = || Fault::new(fault::INTERNAL, "too many requests wait for their clients");
+    let crowded = || {
+        Fault::new(
+            fault::INTERNAL,
+            "too many requests are waiting for client input",
+        )
+    };
     let word = server.sessions.park(client, work).ok_or_else(crowded)?;
     let mut requests = Object::default();
     requests.set(ASKED, &request);

@@ -37,7 +37,7 @@ impl Registry {
             (Some(Challenge::Bearer { realm, service }), _) => {
                 let token = self.token(what, &realm, service.as_deref()).await?;
                 HeaderValue::from_str(&format!("Bearer {token}"))
-                    .map_err(|_| self.protocol(what, "its token cannot be sent in a header"))?
+                    .map_err(|_| self.protocol(what, "the token is not a valid header value"))?
             }
             (Some(Challenge::Basic), Login::Password { name, secret }) => {
                 self.basic(what, name, secret)?
@@ -45,7 +45,9 @@ impl Registry {
             (Some(Challenge::Basic), Login::Identity(_)) => {
                 return Err(OciError::Credentials {
                     registry: self.name.clone(),
-                    problem: "Docker's configuration holds an identity token, and the registry wants a password".to_owned(),
+                    problem: "the Docker configuration has an identity token, but the registry \
+                         requires a password"
+                        .to_owned(),
                 });
             }
             (Some(Challenge::Basic) | None, _) => return Err(self.denied(what, String::new())),
@@ -58,7 +60,7 @@ impl Registry {
     fn basic(&self, what: &str, name: &str, secret: &str) -> Result<HeaderValue, OciError> {
         let pair = STANDARD.encode(format!("{name}:{secret}"));
         let mut value = HeaderValue::from_str(&format!("Basic {pair}"))
-            .map_err(|_| self.protocol(what, "the password cannot be sent in a header"))?;
+            .map_err(|_| self.protocol(what, "the password is not a valid header value"))?;
         value.set_sensitive(true);
         Ok(value)
     }
@@ -73,10 +75,10 @@ impl Registry {
         let mut url = Url::parse(realm)
             .ok()
             .filter(is_http)
-            .ok_or_else(|| self.protocol(what, "the token service it names has no address"))?;
+            .ok_or_else(|| self.protocol(what, "the token service URL is invalid"))?;
         // A password must not leave in the clear because a registry says so.
         if url.scheme() != "https" && self.origin.starts_with("https:") {
-            return Err(self.protocol(what, "the token service it names is called without TLS"));
+            return Err(self.protocol(what, "the token service URL does not use TLS"));
         }
         let scope = format!(
             "repository:{}:{}",
@@ -115,7 +117,7 @@ impl Registry {
         let response = self.exchange(what, &call, authorization.as_ref()).await?;
         let response = self.accepted(what, response, &[StatusCode::OK]).await?;
         let body = self.read(what, response, TOKEN_BYTES_MAX, |_| {}).await?;
-        token_of(&body).ok_or_else(|| self.protocol(what, "its token service gives no token"))
+        token_of(&body).ok_or_else(|| self.protocol(what, "the token service returned no token"))
     }
 }
 
@@ -160,10 +162,10 @@ mod tests {
         let times = crate::settings::Times::default();
         let registry = Registry::new(&reference, Access::Pull, false, login, times).unwrap();
         for (realm, why) in [
-            ("http://auth.example/token", "without TLS"),
-            ("auth.example", "has no address"),
-            ("file:///etc/passwd", "has no address"),
-            ("", "has no address"),
+            ("http://auth.example/token", "does not use TLS"),
+            ("auth.example", "URL is invalid"),
+            ("file:///etc/passwd", "URL is invalid"),
+            ("", "URL is invalid"),
         ] {
             let error = registry.token("x", realm, None).await.unwrap_err();
             assert_eq!(error.code(), "protocol");

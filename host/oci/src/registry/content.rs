@@ -70,13 +70,17 @@ impl Registry {
             .await;
         let bytes = read.map_err(|error| match error {
             OciError::TooLarge { .. } => {
-                let problem = format!("more comes than the {size} bytes of the manifest");
+                let problem =
+                    format!("received more than the {size} bytes that the manifest declares");
                 OciError::artefact(what, problem)
             }
             other => other,
         })?;
         if bytes.len() as u64 != size {
-            let problem = format!("{} bytes came, the manifest says {size}", bytes.len());
+            let problem = format!(
+                "received {} bytes, but the manifest declares {size}",
+                bytes.len()
+            );
             return Err(OciError::artefact(what, problem));
         }
         check_digest(what, digest, Digest::from_bytes(hash.finalize().into()))?;
@@ -120,7 +124,7 @@ impl Registry {
         digest: Digest,
         bytes: Bytes,
     ) -> Result<(), OciError> {
-        let what = format!("storing the manifest of `{reference}`");
+        let what = format!("the manifest upload of `{reference}`");
         let url = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
         let mut call = Call::new(Method::PUT, url);
         call.content_type = Some(MANIFEST);

@@ -84,7 +84,7 @@ impl Registry {
     fn address(&self, what: &str, rest: &str) -> Result<Url, OciError> {
         format!("{}/v2/{}/{rest}", self.origin, self.repository)
             .parse()
-            .map_err(|_| self.protocol(what, "its address cannot be written"))
+            .map_err(|_| self.protocol(what, "cannot build the request URL"))
     }
 
     fn protocol(&self, what: &str, problem: impl Into<String>) -> OciError {

@@ -70,7 +70,7 @@ impl Registry {
             } else if status.is_redirection() && reads {
                 redirects += 1;
                 if redirects > REDIRECTS_MAX {
-                    return Err(self.protocol(what, "it leads from one address to the next"));
+                    return Err(self.protocol(what, "too many redirects"));
                 }
                 call.url = self.location(what, &call.url, response.headers())?;
             } else {
@@ -132,7 +132,7 @@ impl Registry {
             Some(Ok(response)) => Ok(response),
             Some(Err(error)) if answers_without_tls(&error) => Err(self.protocol(
                 what,
-                "it speaks plain HTTP; if nobody can be in between, say `--insecure`",
+                "the registry uses plain HTTP; pass `--insecure` if you trust the network",
             )),
             Some(Err(error)) => Err(OciError::Unreachable {
                 registry: host,
@@ -239,16 +239,18 @@ impl Registry {
     ) -> Result<Url, OciError> {
         let location = headers.get(header::LOCATION);
         let location = location.and_then(|location| location.to_str().ok());
-        let location = location.ok_or_else(|| self.protocol(what, "it does not say where to"))?;
+        let location =
+            location.ok_or_else(|| self.protocol(what, "the `Location` header is missing"))?;
         let to = if location.starts_with('/') {
             from.join(location)
         } else {
             Url::parse(location)
         };
         let to = to.ok().filter(is_http);
-        let to = to.ok_or_else(|| self.protocol(what, "it leads to what is no address"))?;
+        let to =
+            to.ok_or_else(|| self.protocol(what, "the `Location` header is not a valid URL"))?;
         if from.scheme() == "https" && to.scheme() != "https" {
-            return Err(self.protocol(what, "it leads from https to http"));
+            return Err(self.protocol(what, "it redirects from https to http"));
         }
         Ok(to)
     }
@@ -346,8 +348,8 @@ mod tests {
         }
         for (location, why) in [
             ("http://registry.example/y", "from https to http"),
-            ("y", "what is no address"),
-            ("ftp://store.example/y", "what is no address"),
+            ("y", "not a valid URL"),
+            ("ftp://store.example/y", "not a valid URL"),
         ] {
             let error = leads(from, location).unwrap_err();
             assert!(error.contains(why), "{location}: {error}");

@@ -29,13 +29,13 @@ pub(crate) use instance_pool::{REST_MAX, Resting};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
     /// No instance was free in time.
-    #[error("no instance was free in time")]
+    #[error("timed out waiting for a free instance")]
     Busy,
     /// The component took longer than it may.
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     Late(Duration),
     /// The runner is being closed.
-    #[error("the runner is being closed")]
+    #[error("the runner is shutting down")]
     Closing,
     /// It trapped, gave up, or did not answer.
     #[error("{0}")]
@@ -138,7 +138,11 @@ impl Loaded {
         let response = match sent {
             Ok(Ok(response)) => response,
             Ok(Err(code)) => return Err(gave_up(&code)),
-            Err(_) => return Err(Failure::Failed("it will not answer".to_owned())),
+            Err(_) => {
+                return Err(Failure::Failed(
+                    "it dropped the request without a response".to_owned(),
+                ));
+            }
         };
         let flow = Flow::new();
         let left = content_length(response.headers());
@@ -175,14 +179,14 @@ impl Loaded {
             (_, Some(failure)) => return Err(failure.clone()),
             (Some(Err(code)), None) => return Err(gave_up(&code)),
             (None, None) => {
-                return Err(Failure::Failed("it returned without an answer".to_owned()));
+                return Err(Failure::Failed("it returned without a response".to_owned()));
             }
         };
         let (head, mut written) = response.into_parts();
         let (mut body, ended) = RunnerBody::taken(&mut written);
         match (trapped, ended) {
             (Some(failure), false) => return Err(failure),
-            (Some(failure), true) => self.tell(&failure, "after its answer"),
+            (Some(failure), true) => self.tell(&failure, "after its response"),
             (None, true) => {
                 if let Some(live) = live {
                     self.rest_for_next(live);
@@ -213,14 +217,14 @@ impl Loaded {
             () = flow.stalled(timeout) => {
                 // INVARIANT: said before `work` is dropped, and the instance with it.
                 flow.break_off();
-                return self.tell(&Failure::Late(timeout), "in the middle of its answer");
+                return self.tell(&Failure::Late(timeout), "during its response");
             }
             _ = stop.wait_for(|stop| *stop) => return flow.break_off(),
         };
         if let Err(error) = &done.result {
             flow.break_off();
             let failure = trapped(error, done.memory_refused);
-            return self.tell(&failure, "in the middle of its answer");
+            return self.tell(&failure, "during its response");
         }
         let Some(live) = done.live.filter(|_| self.resting.wanted()) else {
             return;
@@ -330,14 +334,14 @@ fn trapped(error: &wasmtime::Error, memory_refused: bool) -> Failure {
         None => format!("{error:#}"),
     };
     Failure::Failed(if memory_refused {
-        format!("{why}; it asked for more memory than it may hold")
+        format!("{why}; it exceeded its memory limit")
     } else {
         why
     })
 }
 
 fn gave_up(code: &ErrorCode) -> Failure {
-    Failure::Failed(format!("it answered with an error: {code}"))
+    Failure::Failed(format!("it returned an error: {code}"))
 }
 
 fn content_length(headers: &HeaderMap) -> Option<u64> {

@@ -230,7 +230,7 @@ struct Late;
 
 impl fmt::Display for Late {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no connection in time")
+        f.write_str("connection timed out")
     }
 }
 
@@ -242,7 +242,7 @@ struct Nameless(io::Error);
 
 impl fmt::Display for Nameless {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the name cannot be resolved")
+        f.write_str("cannot resolve the host name")
     }
 }
 
@@ -254,7 +254,7 @@ impl StdError for Nameless {
 
 /// What a guest is told about a request that failed.
 fn told(error: &legacy::Error) -> Error {
-    tracing::debug!(error = ?error, "a request of a guest failed");
+    tracing::debug!(error = ?error, "a guest's outbound request failed");
     let mut cause: Option<&(dyn StdError + 'static)> = Some(error);
     while let Some(error) = cause {
         if error.is::<Late>() {

@@ -176,7 +176,7 @@ async fn send(
     let response = client::first_byte(options, answering).await??;
     Ok(response.map(|body| {
         let body = body.map_err(|error| {
-            tracing::debug!(%error, "the answer of a neighbour broke off");
+            tracing::debug!(%error, "the response of a chained component was aborted");
             Error::HttpResponseIncomplete
         });
         client::between_bytes(options, body)
@@ -202,7 +202,7 @@ fn judge(permits: &Permits, uri: &Uri) -> Result<Target, Error> {
         note(
             permits,
             uri,
-            "a request to a host that is not in `allowed_outbound_hosts`",
+            "denied a request to a host that is not in `allowed_outbound_hosts`",
         );
         return Err(Error::HttpRequestDenied);
     }

@@ -104,7 +104,7 @@ impl Runner {
         let request = request.map(|body| {
             let told = |error: B::Error| {
                 let error = error.into();
-                tracing::debug!(%error, "the body of a request broke off");
+                tracing::debug!(%error, "cannot read the request body");
                 WasiError::HttpProtocolError
             };
             body.map_err(told).boxed_unsync()
@@ -219,7 +219,7 @@ impl Inner {
         match component.answer(&self.this, call, stop).await {
             Ok(response) => response,
             Err(failure) => {
-                component.tell(&failure, "before its answer");
+                component.tell(&failure, "before its response");
                 refused(&failure)
             }
         }
@@ -323,7 +323,7 @@ fn refused(failure: &Failure) -> Response<RunnerBody> {
     match failure {
         Failure::Busy => plain(StatusCode::SERVICE_UNAVAILABLE, "busy: try again later\n"),
         Failure::Closing => plain(StatusCode::SERVICE_UNAVAILABLE, "closing\n"),
-        Failure::Late(_) => plain(StatusCode::GATEWAY_TIMEOUT, "no answer in time\n"),
+        Failure::Late(_) => plain(StatusCode::GATEWAY_TIMEOUT, "response timed out\n"),
         // As in Spin: what went wrong is for the log.
         Failure::Failed(_) => plain(StatusCode::INTERNAL_SERVER_ERROR, ""),
     }

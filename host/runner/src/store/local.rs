@@ -70,11 +70,12 @@ impl File {
         let database = database.map_err(|error| {
             failed(match error {
                 DatabaseError::DatabaseAlreadyOpen => {
-                    "another process has it open, and a store is for one at a time".to_owned()
+                    "another process has it open; only one process can use a store at a time"
+                        .to_owned()
                 }
                 DatabaseError::Storage(StorageError::Corrupted(why)) => format!(
-                    "it is damaged ({why}); put back a copy of it, or move it aside to begin with \
-                     an empty one"
+                    "it is corrupt ({why}); restore it from a backup, or move it aside to start \
+                     with an empty store"
                 ),
                 error => error.to_string(),
             })
@@ -101,7 +102,7 @@ fn write_all(database: &Database, queue: &Receiver<Write>) {
             group.push(next);
         }
         let result = commit(database, &group).map_err(|error| {
-            tracing::error!(%error, "a key-value store cannot be written");
+            tracing::error!(%error, "cannot write to a key-value store");
             error.to_string()
         });
         for write in group {
@@ -210,7 +211,7 @@ impl Local {
             }
         };
         let failed = |error: &dyn std::fmt::Display| {
-            tracing::error!(%error, "a key-value store cannot be read");
+            tracing::error!(%error, "cannot read a key-value store");
             Error::Other(error.to_string())
         };
         match tokio::task::spawn_blocking(reading).await {
@@ -315,7 +316,7 @@ mod tests {
         std::fs::write(&path, bytes).unwrap();
         let told = File::open(Some(&path)).map(|_| ()).unwrap_err().to_string();
         assert!(told.contains("store.redb"), "{told}");
-        assert!(told.contains("it is damaged"), "{told}");
+        assert!(told.contains("it is corrupt"), "{told}");
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -88,8 +88,8 @@ impl<'a> Stores<'a> {
                 return Err(RunError::StoreConfig {
                     label: label.to_owned(),
                     detail: format!(
-                        "`path` is `{}`, and there is no data folder that it could be in: \
-                         write an absolute path",
+                        "`path` is the relative path `{}`, but there is no data directory; use \
+                         an absolute path",
                         path.display()
                     ),
                 });
@@ -158,7 +158,7 @@ impl Keys {
         self.bytes = self.bytes.saturating_add(key.len()).saturating_add(8);
         if self.bytes > KEYS_BYTES_MAX {
             return Err(Error::Other(format!(
-                "the store has more keys than can be listed ({KEYS_BYTES_MAX} bytes of them)"
+                "the store has too many keys to list (limit {KEYS_BYTES_MAX} bytes)"
             )));
         }
         self.keys.push(key);
@@ -173,7 +173,7 @@ pub(crate) fn check_key(key: &str) -> Result<(), Error> {
     }
     if key.len() > KEY_BYTES_MAX {
         return Err(Error::Other(format!(
-            "the key has {} bytes, {KEY_BYTES_MAX} are allowed",
+            "the key is too long ({} bytes, limit {KEY_BYTES_MAX})",
             key.len()
         )));
     }
@@ -183,7 +183,7 @@ pub(crate) fn check_key(key: &str) -> Result<(), Error> {
 pub(crate) fn check_value(value: &[u8]) -> Result<(), Error> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(Error::Other(format!(
-            "the value has {} bytes, {VALUE_BYTES_MAX} are allowed",
+            "the value is too large ({} bytes, limit {VALUE_BYTES_MAX})",
             value.len()
         )));
     }

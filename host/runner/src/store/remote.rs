@@ -41,8 +41,8 @@ impl Remote {
         };
         if url.starts_with("rediss://") {
             return Err(wrong(
-                "TLS to Redis is not supported: use `redis://` within the cluster, or a local \
-                 proxy that speaks TLS",
+                "TLS to Redis is not supported; use `redis://` within the cluster, or a local \
+                 TLS proxy",
             ));
         }
         let client = Client::open(url)
@@ -121,10 +121,10 @@ impl Remote {
 
 /// What a guest is told; the log has the rest.
 fn failed(error: redis::RedisError) -> Error {
-    tracing::warn!(%error, "a key-value store on Redis failed");
+    tracing::warn!(%error, "a Redis key-value store request failed");
     Error::Other(
         if error.is_timeout() {
-            "the store did not answer in time"
+            "the store timed out"
         } else if error.is_io_error() {
             "the store cannot be reached"
         } else {

@@ -49,7 +49,7 @@ async fn a_loop_and_a_wait_without_end_are_504_when_time_is_up() {
     for path in ["loop", "sleep?n=86400000"] {
         let (status, body) = answer(&runner, &format!("/hostile/{path}")).await;
         assert_eq!(status, StatusCode::GATEWAY_TIMEOUT, "{path}");
-        assert_eq!(body, "no answer in time\n", "{path}");
+        assert_eq!(body, "response timed out\n", "{path}");
         assert_alive(&runner).await;
     }
 }
@@ -225,6 +225,6 @@ async fn a_flood_of_output_is_named_and_cut_short() {
         let said = lines.iter().filter(said).count();
         assert!(said > 10, "{stream}: {said}");
     }
-    let cut = |line: &&&str| line.contains("too much output");
+    let cut = |line: &&&str| line.contains("limit for one request exceeded");
     assert_eq!(lines.iter().filter(cut).count(), 2, "{lines:#?}");
 }
