@@ -1,4 +1,4 @@
-//! A packed application, checked: nothing in it surprises whoever runs it.
+//! The data types of a packed application and of a validated one.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What WebAssembly is from outside: a component at all, and with which imports and exports.
+//! Inspects WebAssembly: checks that it is a component and lists its imports and exports.
 
 use wasmparser::{Encoding, Parser, Payload};
 

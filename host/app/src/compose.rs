@@ -1,4 +1,4 @@
-//! A component and its dependencies made one, as Spin makes them one.
+//! Composes a component with its dependencies, as Spin does.
 //!
 //! It is done with the crate Spin uses, and each dependency is registered as Spin registers it:
 //! under the name of its package, without interface and version. So two dependencies of one
@@ -74,7 +74,7 @@ fn imports_by_dependency(
         let imports: Vec<String> = outside
             .imports
             .iter()
-            .filter(|import| name.means(import))
+            .filter(|import| name.matches(import))
             .cloned()
             .collect();
         if imports.is_empty() {
@@ -87,7 +87,7 @@ fn imports_by_dependency(
                 ),
             ));
         }
-        for import in outside.imports.iter().filter(|import| name.means(import)) {
+        for import in outside.imports.iter().filter(|import| name.matches(import)) {
             if let Some(other) = taken.insert(import, name) {
                 return Err(AppError::invalid(
                     place,

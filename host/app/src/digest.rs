@@ -1,4 +1,4 @@
-//! Content is named by its SHA-256.
+//! SHA-256 content digests.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! What can be wrong with an application, told so that its author can mend it.
+//! The errors of loading and validating an application.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Where a component may send requests: `allowed_outbound_hosts`, with Spin's rules.
+//! The egress allowlist of a component (`allowed_outbound_hosts`), with Spin's rules.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -68,7 +68,7 @@ impl HostPattern {
         let port_is_allowed = match &self.ports {
             Ports::Any => true,
             Ports::Only(range) => port
-                .or_else(|| usual_port(scheme))
+                .or_else(|| default_port(scheme))
                 .is_some_and(|port| range.contains(&u32::from(port))),
         };
         self.scheme.allows(scheme) && host_is_allowed && port_is_allowed
@@ -182,7 +182,7 @@ fn ports(port: &str, scheme: &str) -> Result<Ports, Problem> {
         return Ok(Ports::Any);
     }
     if port.is_empty() {
-        let port = usual_port(&scheme.to_ascii_lowercase())
+        let port = default_port(&scheme.to_ascii_lowercase())
             .map(u32::from)
             .ok_or_else(|| {
                 Problem::new(format!(
@@ -206,7 +206,7 @@ fn ports(port: &str, scheme: &str) -> Result<Ports, Problem> {
     Ok(Ports::Only(first..end))
 }
 
-fn usual_port(scheme: &str) -> Option<u16> {
+fn default_port(scheme: &str) -> Option<u16> {
     match scheme {
         "http" => Some(80),
         "https" => Some(443),

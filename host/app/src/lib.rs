@@ -1,31 +1,31 @@
-//! WHAT a Spin application is; running one is another room's business.
+//! Parses, packs and validates Spin applications. It does not run them.
 //!
-//! A manifest (`spin.toml`, version 2) and its files become a [`Packed`]: Spin's own locked-app
-//! JSON and every piece of content by its digest, with each component already composed with its
-//! dependencies. That is what is pushed to a registry and pulled from it. A [`Packed`] becomes an
-//! [`App`] by [`App::open`], which checks everything and refuses by name whatever is not
-//! supported, so that whoever runs an [`App`] finds nothing in it to be surprised by.
+//! A manifest (`spin.toml`, version 2) and its files become a [`Packed`]: Spin's locked-app
+//! JSON and all content by digest, with each component already composed with its dependencies.
+//! This is what is pushed to and pulled from a registry. [`App::open`] validates a [`Packed`]
+//! and rejects every unsupported feature by name, so the runtime can trust an [`App`].
 //!
-//! Reads files where a function says so; no network, no environment, no clock. Nothing here
-//! panics on any input: manifests, locks and artefacts come from strangers.
+//! Invariants: files are read only where a function says so; no network, environment or clock.
+//! No input causes a panic, since manifests, locks and artefacts are untrusted.
 //!
-//! What is accepted means what it means to Spin. Stricter than Spin, so that a mistake is an error
-//! and not a surprise:
+//! Whatever is accepted has the same meaning as in Spin. These are rejected, although Spin
+//! accepts them:
 //!
-//! - two triggers for the same paths, a route below `/.well-known/spin/`, a route that does not
-//!   begin with `/` or is not ASCII (Spin logs, or takes the last);
-//! - a pattern in `files` that matches nothing, links out of the application's folder or to
-//!   folders (`dir/**`, on the other hand, means the files below `dir`, and not nothing);
-//! - allowed hosts in letters other than ASCII, numbers that are no addresses (`127.1`), ranges
-//!   without a port;
-//! - core modules, which Spin adapts, and a dependency that would need Spin's adapter that takes
-//!   permissions away (`compose`);
-//! - WebAssembly from an address or a registry of packages: nothing is fetched here;
-//! - `.env` is not read: the environment is what the runner was started with.
+//! - two triggers for the same paths, a route under `/.well-known/spin/`, a route that does not
+//!   start with `/` or is not ASCII (Spin logs, or takes the last);
+//! - a pattern in `files` that matches nothing, and symlinks to directories or out of the
+//!   application's directory (`dir/**` matches the files under `dir`, rather than nothing);
+//! - allowed hosts that are not ASCII, numbers that are not IP addresses (`127.1`), empty port
+//!   ranges;
+//! - core modules, which Spin adapts, and a dependency that would need Spin's deny-all adapter
+//!   (`compose`);
+//! - WebAssembly from a URL or a package registry, since nothing is downloaded.
 //!
-//! Read in this order: `manifest` (spin.toml), `pack` (manifest and files to [`Packed`]) with
-//! `files` and `compose`, `lock` (the JSON), `app` ([`Packed`] to [`App`]), then what a runner
-//! asks for at run time: `template`, `variables`, `hosts`, `routes`, `runtime`.
+//! `.env` is not read; variables come from the environment of the runner.
+//!
+//! Reading order: `app` (the data types), `manifest` (spin.toml), `pack` (manifest to
+//! [`Packed`]) with `files` and `compose`, `lock` (the JSON), `open` and `trigger` ([`Packed`]
+//! to [`App`]), then the run-time parts: `template`, `variables`, `hosts`, `routes`, `runtime`.
 
 mod app;
 mod component;

@@ -1,4 +1,4 @@
-//! What one component may use: `[component.x.tool.kgents]`.
+//! The resource limits of a component: `[component.x.tool.kgents]`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Spin's locked-app JSON: an application with everything it needs, by digest.
+//! Reads and writes Spin's locked-app JSON, which refers to all content by digest.
 //!
 //! The names and the shape are Spin's (`spin.json`, the last layer of its artefacts). As Spin
 //! does, a reader skips fields it does not know, and refuses what is marked as not to be skipped:
@@ -216,7 +216,7 @@ impl LockedApp {
             serde_path_to_error::deserialize(&mut reader).map_err(|error| told(&error))?;
         reader.end().map_err(|error| told(&error))?;
         lock.check()?;
-        lock.settle();
+        lock.normalize();
         Ok(lock)
     }
 
@@ -257,13 +257,13 @@ impl LockedApp {
             let place = format!("component {}: {HOST_REQUIREMENTS}", quoted(&component.id));
             meets(&component.host_requirements, &place)?;
         }
-        once(
+        check_unique(
             "components",
             self.components
                 .iter()
                 .map(|component| component.id.as_str()),
         )?;
-        once(
+        check_unique(
             "triggers",
             self.triggers.iter().map(|trigger| trigger.id.as_str()),
         )
@@ -271,7 +271,7 @@ impl LockedApp {
 
     /// Leaves out requirements that are optional, and marks what is not to be skipped, so that
     /// what is written says the same as what was read.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn normalize(&mut self) {
         let is_required = |_: &String, value: &mut Value| value.as_str() != Some(OPTIONAL);
         self.host_requirements.retain(is_required);
         for component in &mut self.components {
@@ -319,7 +319,7 @@ fn meets(requirements: &Map<String, Value>, place: &str) -> Result<(), AppError>
     }
 }
 
-fn once<'a>(what: &str, ids: impl Iterator<Item = &'a str>) -> Result<(), AppError> {
+fn check_unique<'a>(what: &str, ids: impl Iterator<Item = &'a str>) -> Result<(), AppError> {
     let mut seen = BTreeSet::new();
     for id in ids {
         if !seen.insert(id) {
@@ -546,7 +546,7 @@ mod tests {
                     host_requirements: Some(requirement).filter(|_| chains).into_iter().collect(),
                 });
             }
-            lock.settle();
+            lock.normalize();
             lock
         }
     }

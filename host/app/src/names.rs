@@ -1,4 +1,4 @@
-//! The names that a manifest is made of, with Spin's rules for each.
+//! Validates the names in a manifest, by Spin's rules.
 
 use std::fmt;
 use std::str::FromStr;
@@ -85,7 +85,7 @@ pub enum DependencyName {
 
 impl DependencyName {
     /// Whether the import `import` (`namespace:name/interface@version`, or a plain name) is meant.
-    pub fn means(&self, import: &str) -> bool {
+    pub fn matches(&self, import: &str) -> bool {
         match (self, ImportName::of(import)) {
             (DependencyName::Plain(name), None) => name == import,
             (
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_package_means_all_its_interfaces_and_a_version_only_itself() {
-        let check = |dependency: &str, import: &str| name(dependency).means(import);
+        let check = |dependency: &str, import: &str| name(dependency).matches(import);
         assert!(check("kgents:router", "kgents:router/route@0.1.0"));
         assert!(check("kgents:router", "kgents:router/route"));
         assert!(check("kgents:router/route", "kgents:router/route@0.1.0"));

@@ -1,4 +1,4 @@
-//! From a folder to an application with everything it needs, by digest.
+//! Packs an application directory into a lock and content-addressed blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -58,7 +58,7 @@ impl Packed {
             Some(folder) if folder != Path::new("") => folder.to_owned(),
             _ => PathBuf::from("."),
         };
-        let packed = Packing {
+        let packed = Packer {
             folder,
             blobs: BTreeMap::new(),
         }
@@ -69,12 +69,12 @@ impl Packed {
 }
 
 /// An application on its way into blobs.
-struct Packing {
+struct Packer {
     folder: PathBuf,
     blobs: BTreeMap<Digest, Bytes>,
 }
 
-impl Packing {
+impl Packer {
     fn pack(mut self, manifest: Manifest, options: &PackOptions) -> Result<Packed, AppError> {
         let chosen = &options.component_ids;
         for id in chosen {
@@ -106,7 +106,7 @@ impl Packing {
                 lock.components.push(self.component(id, component)?);
             }
         }
-        lock.settle();
+        lock.normalize();
         Ok(Packed {
             lock,
             blobs: self.blobs,

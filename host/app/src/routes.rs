@@ -1,4 +1,4 @@
-//! Which trigger a path is for, exactly as Spin decides it.
+//! Matches a request path to a trigger, exactly as Spin does.
 //!
 //! The matching is done by the crate, in the version, that Spin uses. Not every text is safe to
 //! give to it as a route, so what a route may be is checked here first.

@@ -1,4 +1,4 @@
-//! What an operator adds to an application: `runtime-config.toml`.
+//! Parses the operator's `runtime-config.toml`.
 
 use std::collections::BTreeMap;
 use std::fmt;

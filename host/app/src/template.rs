@@ -1,4 +1,4 @@
-//! Values with variables in them: `https://{{ host }}/`.
+//! String templates with variables: `https://{{ host }}/`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! A trigger, as a lock keeps it.
+//! Parses and validates the configuration of an HTTP trigger.
 
 use std::collections::BTreeMap;
 
@@ -34,15 +34,15 @@ struct StaticConfig {
 pub(crate) fn trigger_place(id: &str, config: &Value) -> String {
     let component = config.get("component").and_then(Value::as_str);
     match config.get("route") {
-        Some(Value::String(route)) => told(id, Some(route), component),
-        Some(Value::Object(_)) => told(id, None, component),
+        Some(Value::String(route)) => describe(id, Some(route), component),
+        Some(Value::Object(_)) => describe(id, None, component),
         _ => format!("trigger {}", quoted(id)),
     }
 }
 
 /// `route` is `None` for a trigger that is private.
-fn told(id: &str, route: Option<&str>, component: Option<&str>) -> String {
-    if !is_made_up(id) {
+fn describe(id: &str, route: Option<&str>, component: Option<&str>) -> String {
+    if !is_generated_id(id) {
         return format!("trigger {}", quoted(id));
     }
     let route = route.map_or_else(
@@ -56,7 +56,7 @@ fn told(id: &str, route: Option<&str>, component: Option<&str>) -> String {
 }
 
 /// Whether an id has the form that Spin gives to a trigger without one.
-fn is_made_up(id: &str) -> bool {
+fn is_generated_id(id: &str) -> bool {
     id.ends_with("-http-trigger")
         || id
             .strip_prefix("http-trigger")
@@ -74,7 +74,7 @@ impl HttpTrigger {
             Target::Component(id) => Some(id.as_str()),
             Target::Static(_) => None,
         };
-        told(&self.id, route, component)
+        describe(&self.id, route, component)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The values of an application's variables.
+//! Resolves an application's variables from their providers.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,10 +1,10 @@
-//! Documents that people write, in YAML or JSON: read into a Rust type by way of
-//! the JSON Schema that the type publishes, so that an editor, the check and the
-//! type cannot disagree, and every mistake is told at once with its place.
+//! Parses YAML or JSON configuration into Rust types. A document is first validated against the
+//! JSON Schema of its type, so editors, the validator and the type cannot disagree. All errors
+//! are reported together, each with its position.
 //!
-//! Reading order: [`encoding`] (bytes to text), [`stream`] (a file's documents), [`node`]
-//! (a document as a tree that knows its places), [`kubernetes`] (resources), [`shape`]
-//! (the tree against a schema), [`read`] (from text to type).
+//! Reading order: [`encoding`] (bytes to text), [`node`] (the document tree), [`stream`]
+//! (multi-document files), [`kubernetes`] (resources), [`shape`] (schema validation), [`read`]
+//! (text to type).
 
 pub mod encoding;
 pub mod kubernetes;

@@ -1,5 +1,4 @@
-//! A YAML or JSON document as a tree that remembers its lines, so that every
-//! mistake can be shown where it is. Order of keys is kept.
+//! A YAML or JSON document as a tree with line and column numbers. Key order is preserved.
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
@@ -129,7 +128,7 @@ impl Node {
 
 /// Where the parser speaks to programmers: what its message has in it, and what is said
 /// instead. The first that fits.
-const SAID: &[(&str, &str)] = &[
+const PARSER_MESSAGES: &[(&str, &str)] = &[
     ("unsupported tag", A_TAG),
     ("budget breached", TOO_LARGE),
     ("exceeded", TOO_LARGE),
@@ -205,7 +204,7 @@ fn plain(message: &str) -> String {
     }
     let end = line.find(" at line ").unwrap_or(line.len());
     let said = line.get(..end).unwrap_or(line);
-    match SAID.iter().find(|(part, _)| said.contains(part)) {
+    match PARSER_MESSAGES.iter().find(|(part, _)| said.contains(part)) {
         Some((_, plain)) => (*plain).to_owned(),
         None => said.trim_end_matches([':', ' ']).to_owned(),
     }

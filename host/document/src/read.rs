@@ -1,4 +1,4 @@
-//! From a file's text to its type: the document, every mistake in it, the value.
+//! Parses, validates and deserialises a document in one step.
 
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;

@@ -1,6 +1,5 @@
-//! Checks a document against the JSON Schema that its Rust type publishes, and
-//! reports every mistake at once with its line. So the schema an editor uses,
-//! the check and the type can never disagree.
+//! Validates a document against the JSON Schema of its Rust type, and reports all errors with
+//! their lines.
 //!
 //! It knows the part of JSON Schema that our types give rise to: `type`,
 //! `properties`, `required`, `additionalProperties`, `propertyNames`, `items`, `enum`,

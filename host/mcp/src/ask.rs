@@ -1,6 +1,6 @@
-//! What is asked of a server, and what it answers, in the words of the newest revision
-//! whichever the client speaks. Whoever offers something implements [`Service`] once;
-//! [`crate::modern`] and [`crate::legacy`] do the rest.
+//! Requests, response events and the [`Service`] trait, in the terms of the newest revision. A
+//! server implements [`Service`] once; [`crate::modern`] and [`crate::legacy`] adapt it to each
+//! client's revision.
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 

@@ -1,5 +1,5 @@
-//! How long to wait before a server is listened to again that has ended its stream: it may be
-//! started anew.
+//! The backoff before resubscribing to a server that ended its stream, for example on a
+//! restart.
 
 use std::time::Duration;
 

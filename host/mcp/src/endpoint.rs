@@ -1,4 +1,4 @@
-//! Both eras at one address over HTTP.
+//! One HTTP endpoint for both the modern and the legacy revisions.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use tokio::sync::watch;
 
 use crate::ask::{Ask, Event, Events, Service};
 use crate::fault::{self, Fault};
-use crate::guard::Guard;
 use crate::legacy::{SESSION, Serving, Sessions};
 use crate::message::{self, Id, Message};
 use crate::modern;
 use crate::object::Object;
+use crate::origin_check::Guard;
 use crate::reply::Reply;
 
 /// An address at which the protocol is spoken.

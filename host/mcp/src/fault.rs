@@ -1,4 +1,4 @@
-//! Errors as the protocol has them. Source: MCP 2026-07-28, "Error Codes".
+//! MCP errors and their codes. Source: MCP 2026-07-28, "Error Codes".
 
 use http::StatusCode;
 use serde::{Deserialize, Serialize};

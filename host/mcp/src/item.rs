@@ -1,13 +1,13 @@
-//! One item of a server's list. The official clients refuse a whole list for one item that is
-//! not as the protocol has it, and at `/mcp` that is the list of all servers.
-//! Source: the schema of MCP 2026-07-28, `Tool`, `Prompt`, `Resource` and `ResourceTemplate`.
+//! Validates one item of a server's list. The official clients reject a whole list for one
+//! invalid item, and the list at `/mcp` combines all servers. Source: the schema of MCP
+//! 2026-07-28, `Tool`, `Prompt`, `Resource` and `ResourceTemplate`.
 
 use std::collections::HashSet;
 
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::marks;
+use crate::header_annotations;
 use crate::object::Object;
 use crate::schema;
 
@@ -56,10 +56,10 @@ const RULES: [Rule; 25] = [
 /// # Errors
 /// Why it is left out, in a phrase.
 pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<Object, String> {
-    if let Some(flaw) = marks::flaw(item) {
+    if let Some(flaw) = header_annotations::first_error(item) {
         return Err(flaw);
     }
-    let item = mended(serde_json::from_str(item.get()).map_err(|_| "it is not an object")?);
+    let item = normalized(serde_json::from_str(item.get()).map_err(|_| "it is not an object")?);
     let key = match list {
         "resources" => "uri",
         "resourceTemplates" => "uriTemplate",
@@ -77,7 +77,7 @@ pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<
     if let Some((at, _)) = RULES.iter().find(|(at, rule)| !holds(&value, at, *rule)) {
         Err(format!("`{own:.64}`: `{at}` does not match the MCP schema"))
     } else if let Some(flaw) = SCHEMAS.iter().find_map(|name| {
-        let flaw = schema::flaw(value.get(name)?, *name == "inputSchema")?;
+        let flaw = schema::first_error(value.get(name)?, *name == "inputSchema")?;
         Some(format!("`{name}` {flaw}"))
     }) {
         Err(format!("`{own:.64}`: {flaw}"))
@@ -91,7 +91,7 @@ pub fn read(item: &RawValue, list: &str, known: &mut HashSet<String>) -> Result<
 }
 
 /// What is untouched stays as it came, to the byte.
-fn mended(mut item: Object) -> Object {
+fn normalized(mut item: Object) -> Object {
     // Some servers write what they leave out so.
     for name in named(&item, "null") {
         item.remove(&name);

@@ -1,42 +1,43 @@
-//! The Model Context Protocol (MCP), for the mesh: what language models and their
-//! programs reach tools, resources and prompts by.
+//! The Model Context Protocol (MCP): server, client, and the mesh's own tools, resources and
+//! prompts.
 //!
-//! Two eras of it are served at one endpoint: revision 2026-07-28, in which every request
-//! stands by itself, and those up to 2025-11-25, which begin with `initialize` and keep a
-//! session. Whoever offers something speaks the newer one ([`ask::Service`]); the older is
-//! made from it here. What nobody here knows of passes as it came.
+//! One endpoint serves two eras of the protocol. Revision 2026-07-28 (modern) is stateless.
+//! Revisions up to 2025-11-25 (legacy) start with `initialize` and keep a session. A server
+//! implements the modern one ([`ask::Service`]), and this crate derives the legacy one from it.
+//! Unknown fields pass through unchanged.
 //!
-//! Reading order: [`object`] and [`message`] (JSON), [`fault`], [`version`], [`ask`] (what
-//! is asked and answered), [`guard`], [`mirror`] and [`marks`] (what HTTP adds), [`reply`],
-//! [`modern`], [`legacy`], [`endpoint`] (both at one address), [`remote`] (servers elsewhere),
-//! [`offer`] over [`item`] (what they have), [`talk`] (as agents), [`carried`] (both ways through the
-//! exchange), `backoff` (when to listen again), and [`mesh`], what the mesh offers.
+//! Reading order:
+//! - messages: [`object`], [`message`], [`fault`], [`version`], [`ask`];
+//! - HTTP: [`origin_check`], [`header_params`], [`header_annotations`], [`reply`];
+//! - server: [`modern`], [`legacy`], [`endpoint`];
+//! - client: [`remote`], [`catalog`], [`item`], `backoff`;
+//! - the mesh: [`message_to_tool_call`], [`exchange_adapter`], [`mesh`].
 
 pub mod ask;
 mod backoff;
-pub mod carried;
+pub mod catalog;
 pub mod endpoint;
+pub mod exchange_adapter;
 pub mod fault;
-pub mod guard;
+pub mod header_annotations;
+pub mod header_params;
 pub mod item;
 pub mod legacy;
-pub mod marks;
 pub mod mesh;
 pub mod message;
-pub mod mirror;
+pub mod message_to_tool_call;
 pub mod modern;
 pub mod object;
-pub mod offer;
+pub mod origin_check;
 mod parameter;
 pub mod remote;
 pub mod reply;
 mod schema;
-pub mod talk;
 pub mod version;
 
 pub use ask::{Ask, Client, Event, Events, Service};
 pub use endpoint::{Endpoint, Request};
 pub use fault::Fault;
-pub use guard::Guard;
 pub use object::{Object, Raw};
+pub use origin_check::Guard;
 pub use reply::{Body, Reply};

@@ -1,4 +1,4 @@
-//! JSON-RPC 2.0 as the protocol uses it: members are kept as they came.
+//! JSON-RPC 2.0 messages. Fields are kept as raw JSON.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub struct Unread {
 }
 
 impl Unread {
-    fn nameless(code: i64, message: String) -> Self {
+    fn without_id(code: i64, message: String) -> Self {
         Self {
             id: None,
             fault: Fault::new(code, message),
@@ -114,7 +114,10 @@ impl Message {
         let text = text(body)?;
         if is_batch(body) {
             let message = "batches are not supported; send one message at a time";
-            return Err(Unread::nameless(fault::INVALID_REQUEST, message.to_owned()));
+            return Err(Unread::without_id(
+                fault::INVALID_REQUEST,
+                message.to_owned(),
+            ));
         }
         let envelope: Envelope<'_> = serde_json::from_str(text).map_err(|error| {
             let code = if error.is_data() {
@@ -122,7 +125,7 @@ impl Message {
             } else {
                 fault::PARSE
             };
-            Unread::nameless(code, format!("invalid JSON-RPC message: {error}"))
+            Unread::without_id(code, format!("invalid JSON-RPC message: {error}"))
         })?;
         envelope.message()
     }
@@ -133,11 +136,11 @@ impl Message {
     /// [`Unread`]: as [`Message::read`] for any of them; none or too many.
     pub fn read_all(body: &[u8]) -> Result<Vec<Self>, Unread> {
         let messages: Vec<&RawValue> = serde_json::from_str(text(body)?).map_err(|error| {
-            Unread::nameless(fault::PARSE, format!("invalid JSON-RPC batch: {error}"))
+            Unread::without_id(fault::PARSE, format!("invalid JSON-RPC batch: {error}"))
         })?;
         if messages.is_empty() || messages.len() > BATCH_MAX {
             let message = format!("a batch must have 1 to {BATCH_MAX} messages");
-            return Err(Unread::nameless(fault::INVALID_REQUEST, message));
+            return Err(Unread::without_id(fault::INVALID_REQUEST, message));
         }
         let messages = messages.into_iter();
         messages
@@ -154,7 +157,7 @@ pub fn is_batch(body: &[u8]) -> bool {
 
 fn text(body: &[u8]) -> Result<&str, Unread> {
     kgents_gateway::json_text(body)
-        .map_err(|detail| Unread::nameless(fault::PARSE, format!("invalid JSON: {detail}")))
+        .map_err(|detail| Unread::without_id(fault::PARSE, format!("invalid JSON: {detail}")))
 }
 
 impl Envelope<'_> {

@@ -1,4 +1,4 @@
-//! Revision 2026-07-28: every request by itself.
+//! Serves the stateless revision 2026-07-28.
 
 use bytes::Bytes;
 use futures_util::stream::StreamExt;
@@ -9,8 +9,8 @@ use crate::ask::{
     RESULT_TYPE, SUBSCRIPTION_ID, Service,
 };
 use crate::fault::{self, Fault};
+use crate::header_params;
 use crate::message::{self, Id};
-use crate::mirror;
 use crate::object::Object;
 use crate::reply::{Piece, Reply};
 use crate::version;
@@ -42,7 +42,7 @@ const CACHED: [&str; 6] = [
 /// Whether a request is of this revision, or of one after it: it tells its version itself.
 #[must_use]
 pub fn is_modern(headers: &HeaderMap, method: &str, params: &Object) -> bool {
-    let said = headers.get(mirror::VERSION);
+    let said = headers.get(header_params::VERSION);
     let said = said.and_then(|value| value.to_str().ok());
     method == "server/discover"
         || params.object(META).has(PROTOCOL_VERSION)
@@ -64,17 +64,17 @@ pub async fn answer(
     service: &dyn Service,
 ) -> Reply {
     let asked = read(method, params).and_then(|(version, mut ask)| {
-        match mirror::header(headers, mirror::VERSION)? {
+        match header_params::header(headers, header_params::VERSION)? {
             Some(said) if said == version => {}
             _ => {
                 let message =
                     "the header `mcp-protocol-version` does not match the version in `_meta`";
-                return Err(mirror::mismatch(message));
+                return Err(header_params::mismatch(message));
             }
         }
         supported(&version)?;
-        mirror::check(headers, &ask.method, &ask.params)?;
-        ask.mirrored = mirror::mirrored(headers)?;
+        header_params::check(headers, &ask.method, &ask.params)?;
+        ask.mirrored = header_params::mirrored(headers)?;
         known(&ask.method)?;
         Ok(ask)
     });

@@ -1,5 +1,4 @@
-//! A JSON object whose members stay the text they came in, so that what nobody here
-//! knows survives.
+//! A JSON object that keeps its values as raw text, so unknown fields pass through unchanged.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -64,7 +64,7 @@ const IDENTIFIER: [&str; 36] = [
 
 /// What a string parameter takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub(crate) enum ParameterKind {
     /// Any words.
     FreeText,
     /// A path, an id, or a value of a fixed form.
@@ -73,7 +73,7 @@ pub(crate) enum Takes {
     Unknown,
 }
 
-impl Takes {
+impl ParameterKind {
     pub(crate) fn of(name: &str, schema: &Object) -> Self {
         let word = last_word(name);
         let constraints = ["enum", "const", "format", "pattern"];
@@ -119,19 +119,23 @@ mod tests {
     #[test]
     fn the_last_word_and_the_schema_decide() {
         for (name, schema, expected) in [
-            ("query", json!({}), Takes::FreeText),
-            ("searchQuery", json!({}), Takes::FreeText),
-            ("queryID", json!({}), Takes::Identifier),
-            ("repo_path", json!({}), Takes::Identifier),
+            ("query", json!({}), ParameterKind::FreeText),
+            ("searchQuery", json!({}), ParameterKind::FreeText),
+            ("queryID", json!({}), ParameterKind::Identifier),
+            ("repo_path", json!({}), ParameterKind::Identifier),
             (
                 "input",
                 json!({"description": "The absolute path to read"}),
-                Takes::Identifier,
+                ParameterKind::Identifier,
             ),
-            ("topic", json!({"enum": ["a"]}), Takes::Identifier),
-            ("city", json!({}), Takes::Unknown),
+            ("topic", json!({"enum": ["a"]}), ParameterKind::Identifier),
+            ("city", json!({}), ParameterKind::Unknown),
         ] {
-            assert_eq!(Takes::of(name, &Object::of(&schema)), expected, "{name}");
+            assert_eq!(
+                ParameterKind::of(name, &Object::of(&schema)),
+                expected,
+                "{name}"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Answers on their way over HTTP: one JSON document where nothing comes before the end,
-//! else a stream of Server-Sent Events.
+//! HTTP responses: one JSON document if no notification precedes the result, otherwise
+//! Server-Sent Events.
 
 use std::time::Duration;
 

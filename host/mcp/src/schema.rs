@@ -40,7 +40,7 @@ const NUMBERS: [&str; 8] = [
 
 /// The first fault of a schema, as a phrase. An input schema may have the boolean bounds of
 /// draft 4, as servers made from OpenAPI 3.0 write them.
-pub(crate) fn flaw(root: &Value, is_input: bool) -> Option<String> {
+pub(crate) fn first_error(root: &Value, is_input: bool) -> Option<String> {
     // References relative to an `$id` or `$anchor` are left to the client.
     let text = root.to_string();
     let has_bases = text.contains(r#""$id":"#) || text.contains(r#""$anchor":"#);
@@ -107,8 +107,12 @@ mod tests {
     #[test]
     fn boolean_bounds_are_accepted_in_input_schemas_only() {
         let schema = json!({"properties": {"n": {"minimum": 0, "exclusiveMinimum": true}}});
-        assert_eq!(flaw(&schema, true), None);
-        assert!(flaw(&schema, false).unwrap().contains("exclusiveMinimum"));
+        assert_eq!(first_error(&schema, true), None);
+        assert!(
+            first_error(&schema, false)
+                .unwrap()
+                .contains("exclusiveMinimum")
+        );
     }
 
     #[test]
@@ -137,7 +141,7 @@ mod tests {
             ),
         ] {
             let schema = json!({"properties": {"p": property}, "$defs": {"A B": {}}});
-            match (flaw(&schema, true), fault) {
+            match (first_error(&schema, true), fault) {
                 (Some(found), Some(fault)) => assert!(found.contains(fault), "{found}"),
                 (found, fault) => assert_eq!(found.as_deref(), fault, "{property}"),
             }

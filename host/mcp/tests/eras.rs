@@ -1,5 +1,5 @@
-//! A client and a server that speak over HTTP, without sockets: whichever era the two have
-//! agreed on, whoever asks sees the same.
+//! A client and a server over in-memory HTTP. The caller sees the same behaviour in both
+//! protocol eras.
 
 #![allow(
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use kgents_mcp::ask::{self, Ask, Client, Event, Events, Service};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::remote::{Http, HttpWire, Remote, Sending};
-use kgents_mcp::{Body, Endpoint, Fault, Object, Reply, Request, carried, fault};
+use kgents_mcp::{Body, Endpoint, Fault, Object, Reply, Request, exchange_adapter, fault};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
@@ -191,8 +191,8 @@ struct Through(Remote);
 
 impl Service for Through {
     fn answer(&self, ask: Ask) -> Events {
-        let ask = carried::ask(&carried::call(ask));
-        let carry = |event| carried::event(carried::piece(event));
+        let ask = exchange_adapter::ask(&exchange_adapter::call(ask));
+        let carry = |event| exchange_adapter::event(exchange_adapter::piece(event));
         self.0.answer(ask).map(carry).boxed()
     }
 }

@@ -1,4 +1,4 @@
-//! Sessions of earlier revisions last longer than the tokens that their callers show.
+//! Legacy sessions outlive their callers' tokens.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Files in one layer: tar in gzip. What is read stays in memory, by digest; paths
-//! in an archive lead nowhere. Pure.
+//! Reads and writes tar.gz layers. Files are kept in memory by digest; archive paths are never
+//! used on disk. Pure.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
-//! An application as an artefact: which blobs, in which layers, in Spin's layout.
-//! Pure.
+//! Turns an application into the blobs and layers of an OCI artefact, in Spin's layout. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

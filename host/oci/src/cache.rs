@@ -1,5 +1,5 @@
-//! Blobs that were pulled before, by digest, in a folder. What is read is proven
-//! again: the folder may have been written by anybody, or by a dying disk.
+//! A content-addressed disk cache of pulled blobs. Digests are verified on every read, since
+//! the directory may be modified or corrupt.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};

@@ -1,5 +1,4 @@
-//! Who one is to a registry: what `docker login` left in Docker's configuration,
-//! with its credential helpers.
+//! Looks up registry credentials in the Docker configuration and its credential helpers.
 
 use std::env;
 use std::fmt;

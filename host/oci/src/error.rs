@@ -1,5 +1,4 @@
-//! Why an application could not be pushed or pulled, in words for whoever asked
-//! for it.
+//! The errors of a push or pull.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,4 @@
-//! The artefact's layout, which is Spin's: a manifest, an image configuration that
-//! nobody runs, and layers. Pure.
+//! Spin's artefact layout: a manifest, a placeholder image configuration and layers. Pure.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::reference::Reference;
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Asked for: the manifest, and what may stand in its place, so that it can be
 /// told apart from nothing.
-pub(crate) const MANIFESTS_TOLD: &str = "application/vnd.oci.image.manifest.v1+json, \
+pub(crate) const ACCEPTED_MANIFESTS: &str = "application/vnd.oci.image.manifest.v1+json, \
     application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json, \
     application/vnd.docker.distribution.manifest.list.v2+json";
@@ -74,7 +73,7 @@ pub(crate) struct Descriptor {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Written<'a> {
+struct ManifestOut<'a> {
     schema_version: u8,
     media_type: &'a str,
     config: Descriptor,
@@ -85,7 +84,7 @@ struct Written<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Read {
+struct ManifestIn {
     schema_version: u64,
     media_type: Option<String>,
     config: Option<Descriptor>,
@@ -156,7 +155,7 @@ pub(crate) fn write(
     layers: Vec<Descriptor>,
     annotations: &BTreeMap<String, String>,
 ) -> Result<Vec<u8>, OciError> {
-    let written = Written {
+    let written = ManifestOut {
         schema_version: 2,
         media_type: MANIFEST,
         config,
@@ -176,7 +175,8 @@ impl Manifest {
     pub(crate) fn read(reference: &Reference, told: &str, bytes: &[u8]) -> Result<Self, OciError> {
         let what = format!("the manifest of `{reference}`");
         let wrong = |problem: String| OciError::artefact(what.clone(), problem);
-        let read: Read = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
+        let read: ManifestIn =
+            serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
         let media_type = read.media_type.as_deref().unwrap_or(told);
         if media_type.contains("image.index") || media_type.contains("manifest.list") {
             return Err(wrong(
@@ -240,13 +240,13 @@ impl Manifest {
             (None, _) if self.config.media_type == APPLICATION => Ok(&self.config),
             (None, _) => Err(OciError::artefact(
                 format!("`{reference}`"),
-                self.what_else(),
+                self.describe_other_artefact(),
             )),
         }
     }
 
     /// What this is, if it is no Spin application.
-    fn what_else(&self) -> String {
+    fn describe_other_artefact(&self) -> String {
         let lone = match self.layers.as_slice() {
             [layer] => layer.media_type == WASM_PLAIN || layer.media_type == WASM,
             _ => false,

@@ -1,14 +1,13 @@
-//! Spin applications in registries: `push` and `pull`, in the layout of `spin
-//! registry push`, so that `spin up -f`, the containerd shim and this program load
-//! what any of them has pushed.
+//! Pushes Spin applications to OCI registries and pulls them. The layout is that of `spin
+//! registry push`, so `spin up -f`, the containerd shim and kgents can load each other's
+//! artefacts.
 //!
-//! What comes from a registry is judged as what comes from a stranger: manifest,
-//! configuration and every blob are proven by their digests, sizes are bounded
-//! before and while they are read, and a registry that hangs ends in an error.
+//! Invariants: registries are untrusted. The manifest, the configuration and every blob are
+//! verified against their digests, sizes are limited before and during reads, and every wait
+//! has a timeout.
 //!
-//! Reading order: `reference` (what an artefact is called), `layout` (what it looks
-//! like), `assemble` and `restore` (an application as an artefact and back, pure)
-//! with `archive`; `transfer` (push and pull), then what it stands on: `registry`
+//! Reading order: `reference`, `layout`, `assemble` and `restore` (application to artefact and
+//! back, pure) with `archive`; `transfer` (push and pull), then what it uses: `registry`
 //! (HTTP), `credentials`, `cache`; `settings`, `error`.
 
 mod archive;
@@ -26,5 +25,5 @@ mod transfer;
 pub use credentials::Credentials;
 pub use error::OciError;
 pub use reference::Reference;
-pub use settings::{Settings, Times};
+pub use settings::{Settings, Timeouts};
 pub use transfer::{Pulled, pull, push};

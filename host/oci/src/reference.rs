@@ -1,4 +1,4 @@
-//! What an artefact is called: `REGISTRY/NAME:TAG`, or `REGISTRY/NAME@DIGEST`.
+//! Parses artefact references: `REGISTRY/NAME:TAG` or `REGISTRY/NAME@DIGEST`.
 
 use std::fmt;
 use std::net::IpAddr;

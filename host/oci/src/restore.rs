@@ -1,5 +1,4 @@
-//! An artefact as an application: which of its layers are needed, and what they
-//! make together. Pure.
+//! Selects the layers to fetch and rebuilds an application from them. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +24,7 @@ pub(crate) enum Kind {
 
 /// A content that the application refers to and does not hold itself.
 #[derive(Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct RequiredBlob {
     /// By whom: `component `web`: source`.
     at: String,
     digest: Digest,
@@ -42,7 +41,7 @@ pub(crate) struct Plan {
 }
 
 /// What `lock` refers to and does not hold itself. What it holds is proven here.
-pub(crate) fn wanted(lock: &LockedApp) -> Result<Vec<Wanted>, AppError> {
+pub(crate) fn wanted(lock: &LockedApp) -> Result<Vec<RequiredBlob>, AppError> {
     let mut wanted = Vec::new();
     for component in &lock.components {
         for (at, content, kind) in contents(component) {
@@ -50,7 +49,7 @@ pub(crate) fn wanted(lock: &LockedApp) -> Result<Vec<Wanted>, AppError> {
                 inline_digest(&at, content, inline)?;
             } else {
                 let digest = digest(&at, content)?;
-                wanted.push(Wanted { at, digest, kind });
+                wanted.push(RequiredBlob { at, digest, kind });
             }
         }
     }
@@ -59,7 +58,7 @@ pub(crate) fn wanted(lock: &LockedApp) -> Result<Vec<Wanted>, AppError> {
 
 /// The layers of `manifest` that hold what is `wanted`. Layers that nobody wants
 /// are not fetched, whatever they are.
-pub(crate) fn plan(manifest: &Manifest, wanted: &[Wanted]) -> Result<Plan, OciError> {
+pub(crate) fn plan(manifest: &Manifest, wanted: &[RequiredBlob]) -> Result<Plan, OciError> {
     let mut by_digest: BTreeMap<Digest, Vec<&Part>> = BTreeMap::new();
     for layer in &manifest.layers {
         by_digest.entry(layer.digest).or_default().push(layer);
@@ -69,7 +68,7 @@ pub(crate) fn plan(manifest: &Manifest, wanted: &[Wanted]) -> Result<Plan, OciEr
     let mut contents = Vec::new();
     let mut seen = BTreeSet::new();
     let mut in_archives = false;
-    for Wanted { at, digest, kind } in wanted {
+    for RequiredBlob { at, digest, kind } in wanted {
         let layers = by_digest.get(digest).map(Vec::as_slice).unwrap_or_default();
         match layers.iter().find(|layer| fits(layer, *kind)) {
             Some(layer) => {
@@ -78,7 +77,7 @@ pub(crate) fn plan(manifest: &Manifest, wanted: &[Wanted]) -> Result<Plan, OciEr
                 }
             }
             None => match layers.first() {
-                Some(layer) => return Err(unfit(layer, at, *kind)),
+                Some(layer) => return Err(wrong_media_type(layer, at, *kind)),
                 None if *kind == Kind::File && !archives.is_empty() => in_archives = true,
                 None => return Err(absent(at, *digest)),
             },
@@ -109,17 +108,17 @@ pub(crate) fn plan(manifest: &Manifest, wanted: &[Wanted]) -> Result<Plan, OciEr
 pub(crate) fn restore(
     reference: &Reference,
     mut lock: LockedApp,
-    wanted: &[Wanted],
+    wanted: &[RequiredBlob],
     mut found: BTreeMap<Digest, Bytes>,
 ) -> Result<Packed, OciError> {
-    for Wanted { at, digest, .. } in wanted {
+    for RequiredBlob { at, digest, .. } in wanted {
         if !found.contains_key(digest) {
             return Err(absent(at, *digest));
         }
     }
     let mut blobs = BTreeMap::new();
     for component in &mut lock.components {
-        let whole = make_whole(component, &mut found, &mut blobs);
+        let whole = restore_component(component, &mut found, &mut blobs);
         whole.map_err(|source| OciError::App {
             reference: reference.to_string(),
             source,
@@ -130,7 +129,7 @@ pub(crate) fn restore(
 
 /// Take all contents of `component` out of it, compose it, and put what it then
 /// refers to into `blobs`.
-fn make_whole(
+fn restore_component(
     component: &mut LockedComponent,
     found: &mut BTreeMap<Digest, Bytes>,
     blobs: &mut BTreeMap<Digest, Bytes>,
@@ -193,7 +192,7 @@ fn fits(layer: &Part, kind: Kind) -> bool {
     }
 }
 
-fn unfit(layer: &Part, at: &str, kind: Kind) -> OciError {
+fn wrong_media_type(layer: &Part, at: &str, kind: Kind) -> OciError {
     let expected = match kind {
         Kind::Component => layout::WASM,
         Kind::File => layout::DATA,

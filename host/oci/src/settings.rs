@@ -1,4 +1,4 @@
-//! How one talks to registries.
+//! Registry client settings: credentials, TLS, cache and timeouts.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub struct Settings {
     /// `None` keeps nothing. It only grows: whoever owns it clears it.
     pub cache: Option<PathBuf>,
     /// How long is waited.
-    pub times: Times,
+    pub timeouts: Timeouts,
 }
 
 impl Settings {
@@ -31,7 +31,7 @@ impl Settings {
 
 /// How long is waited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Times {
+pub struct Timeouts {
     /// For a connection.
     pub connect: Duration,
     /// For the next byte in either direction.
@@ -40,7 +40,7 @@ pub struct Times {
     pub whole: Duration,
 }
 
-impl Default for Times {
+impl Default for Timeouts {
     /// A registry in another part of the world answers within a second; the rest is
     /// for bad networks. A quarter of an hour moves 256 MiB at 300 kB/s.
     fn default() -> Self {

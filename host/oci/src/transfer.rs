@@ -47,7 +47,7 @@ pub async fn push(
         digest,
     } = {
         let (packed, reference) = (packed.clone(), reference.clone());
-        off_thread("the artefact", move || assemble(&packed, &reference)).await??
+        run_blocking("the artefact", move || assemble(&packed, &reference)).await??
     };
     if let Some(expected) = reference.digest()
         && expected != digest
@@ -70,7 +70,7 @@ pub async fn push(
         stored.try_collect::<Vec<()>>().await?;
         registry.store_manifest(reference, digest, manifest).await
     };
-    within(reference, settings, pushing).await?;
+    with_timeout(reference, settings, pushing).await?;
     Ok(digest)
 }
 
@@ -96,7 +96,7 @@ pub async fn pull(reference: &Reference, settings: &Settings) -> Result<Pulled, 
             digest: fetched.digest,
         })
     };
-    within(reference, settings, pulling).await
+    with_timeout(reference, settings, pulling).await
 }
 
 async fn open(
@@ -106,7 +106,7 @@ async fn open(
 ) -> Result<Registry, OciError> {
     let login = settings.credentials.login(reference).await?;
     let plain = settings.plain(reference);
-    Registry::new(reference, access, plain, login, settings.times)
+    Registry::new(reference, access, plain, login, settings.timeouts)
 }
 
 async fn store(registry: &Registry, blob: Blob) -> Result<(), OciError> {
@@ -114,12 +114,12 @@ async fn store(registry: &Registry, blob: Blob) -> Result<(), OciError> {
     registry.store(&what, blob.digest, blob.bytes).await
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     reference: &Reference,
     settings: &Settings,
     work: impl Future<Output = Result<T, OciError>>,
 ) -> Result<T, OciError> {
-    let whole = settings.times.whole;
+    let whole = settings.timeouts.whole;
     let done = tokio::time::timeout(whole, work).await;
     done.unwrap_or_else(|_| {
         Err(OciError::Late {
@@ -161,11 +161,11 @@ impl Source<'_> {
             let left = CONTENTS_BYTES_MAX.saturating_sub(held);
             let what = part.what.clone();
             let unpacked =
-                off_thread(&part.what, move || archive::read(&what, &bytes, left)).await??;
+                run_blocking(&part.what, move || archive::read(&what, &bytes, left)).await??;
             found.extend(unpacked);
         }
         let reference = reference.clone();
-        off_thread("the application", move || {
+        run_blocking("the application", move || {
             restore::restore(&reference, lock, &wanted, found)
         })
         .await?
@@ -196,18 +196,18 @@ impl Source<'_> {
             return self.registry.blob(what, *digest, *size).await;
         };
         let (reading, digest, size) = (cache.clone(), *digest, *size);
-        if let Some(bytes) = off_thread(what, move || reading.get(digest, size)).await? {
+        if let Some(bytes) = run_blocking(what, move || reading.get(digest, size)).await? {
             return Ok(bytes);
         }
         let bytes = self.registry.blob(what, digest, size).await?;
         let (writing, kept) = (cache.clone(), bytes.clone());
-        off_thread(what, move || writing.put(digest, &kept)).await?;
+        run_blocking(what, move || writing.put(digest, &kept)).await?;
         Ok(bytes)
     }
 }
 
 /// Work that takes milliseconds or waits for a disk, where it holds nobody up.
-async fn off_thread<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     what: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, OciError> {

@@ -1,5 +1,5 @@
-//! Registries that hang, lie, drop and forget, and artefacts that are no Spin
-//! application. Each ends in an error that says what and where.
+//! Faulty registries and invalid artefacts. Each must end in an error that says what failed and
+//! where.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,7 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kgents_app::Digest;
-use kgents_oci::{OciError, Settings, Times, pull, push};
+use kgents_oci::{OciError, Settings, Timeouts, pull, push};
 use serde_json::{Value, json};
 use support::{APPLICATION, DATA, Fake, Fault, WASM, as_pulled, hasty, logged_in, shop};
 
@@ -99,9 +99,9 @@ async fn a_registry_that_takes_no_upload_ends_in_an_error() {
 async fn a_registry_that_is_slow_without_end_is_given_up() {
     let registry = Fake::with(|_, _, _| Fault::Hang).await;
     let settings = Settings {
-        times: Times {
+        timeouts: Timeouts {
             whole: Duration::from_millis(300),
-            ..Times::default()
+            ..Timeouts::default()
         },
         ..Settings::default()
     };

@@ -1,4 +1,4 @@
-//! What is pushed has Spin's layout, and what has Spin's layout is pulled.
+//! Pushed artefacts have Spin's layout, and artefacts in Spin's layout can be pulled.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! Bodies of answers: what a component wrote, whole or still coming.
+//! Response bodies, buffered or streamed from a running component.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -20,9 +20,9 @@ pub struct RunnerBody(Kind);
 
 enum Kind {
     /// All of it is here.
-    Whole(Whole),
+    Buffered(Buffered),
     /// A component is still writing it.
-    Written(Written),
+    StreamingBody(StreamingBody),
 }
 
 /// An answer could not be given whole, after its head had left.
@@ -34,7 +34,7 @@ pub enum BodyError {
 }
 
 /// Frames in hand.
-struct Whole {
+struct Buffered {
     frames: VecDeque<Result<Frame<Bytes>, BodyError>>,
     /// Bytes in them; `None` when trailers or an error follow, which a length
     /// given in advance would forbid.
@@ -42,7 +42,7 @@ struct Whole {
 }
 
 /// What the body and whoever runs its component tell each other.
-pub(crate) struct Flow {
+pub(crate) struct StreamProgress {
     started: Instant,
     /// When a piece was last taken, in milliseconds since `started`.
     moved_ms: AtomicU64,
@@ -51,7 +51,7 @@ pub(crate) struct Flow {
     done: Notify,
 }
 
-impl Flow {
+impl StreamProgress {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             started: Instant::now(),
@@ -69,15 +69,15 @@ impl Flow {
 
     /// The body cannot be finished. Said before the instance goes, whose end the
     /// body would otherwise take for its own.
-    pub(crate) fn break_off(&self) {
+    pub(crate) fn abort(&self) {
         self.broken.store(true, Ordering::Release);
     }
 
-    /// Wait until no piece was taken for `patience`.
-    pub(crate) async fn stalled(&self, patience: Duration) {
+    /// Wait until no piece was taken for `timeout`.
+    pub(crate) async fn stalled(&self, timeout: Duration) {
         loop {
             let moved = Duration::from_millis(self.moved_ms.load(Ordering::Relaxed));
-            let Some(until) = (self.started + moved).checked_add(patience) else {
+            let Some(until) = (self.started + moved).checked_add(timeout) else {
                 return std::future::pending().await;
             };
             if until <= Instant::now() {
@@ -94,9 +94,9 @@ impl Flow {
 }
 
 /// A body that a component still writes.
-struct Written {
+struct StreamingBody {
     body: HyperOutgoingBody,
-    flow: Arc<Flow>,
+    flow: Arc<StreamProgress>,
     /// Whoever runs the component.
     task: Option<AbortHandle>,
     /// Bytes still to come, where the head told how many: a server that has them
@@ -104,7 +104,7 @@ struct Written {
     left: Option<u64>,
 }
 
-impl Written {
+impl StreamingBody {
     fn end(&mut self) {
         self.task = None;
         self.flow.done.notify_one();
@@ -151,7 +151,7 @@ impl Written {
     }
 }
 
-impl Drop for Written {
+impl Drop for StreamingBody {
     fn drop(&mut self) {
         if let Some(task) = self.task.take() {
             task.abort();
@@ -174,7 +174,7 @@ impl RunnerBody {
         } else {
             VecDeque::from([Ok(Frame::data(bytes))])
         };
-        Self(Kind::Whole(Whole {
+        Self(Kind::Buffered(Buffered {
             frames,
             bytes: Some(count),
         }))
@@ -184,7 +184,7 @@ impl RunnerBody {
     /// whether the component finished the body, too.
     pub(crate) fn taken(body: &mut HyperOutgoingBody) -> (Self, bool) {
         let mut cx = Context::from_waker(Waker::noop());
-        let mut whole = Whole {
+        let mut whole = Buffered {
             frames: VecDeque::new(),
             bytes: Some(0),
         };
@@ -201,12 +201,12 @@ impl RunnerBody {
                 }
             }
         };
-        (Self(Kind::Whole(whole)), ended)
+        (Self(Kind::Buffered(whole)), ended)
     }
 
     /// Put what another body holds behind this one. Both are whole.
     pub(crate) fn append(&mut self, more: Self) {
-        if let (Kind::Whole(whole), Kind::Whole(more)) = (&mut self.0, more.0) {
+        if let (Kind::Buffered(whole), Kind::Buffered(more)) = (&mut self.0, more.0) {
             whole.bytes = whole
                 .bytes
                 .zip(more.bytes)
@@ -220,10 +220,10 @@ impl RunnerBody {
     pub(crate) fn written(
         body: HyperOutgoingBody,
         left: Option<u64>,
-        flow: Arc<Flow>,
+        flow: Arc<StreamProgress>,
         task: AbortHandle,
     ) -> Self {
-        let mut written = Written {
+        let mut written = StreamingBody {
             body,
             flow,
             task: Some(task),
@@ -233,11 +233,11 @@ impl RunnerBody {
             // Nobody will ask for what is not to come.
             written.end();
         }
-        Self(Kind::Written(written))
+        Self(Kind::StreamingBody(written))
     }
 }
 
-impl Whole {
+impl Buffered {
     fn push(&mut self, frame: Frame<Bytes>) {
         let count = frame.data_ref().map(length);
         self.bytes = self
@@ -263,7 +263,7 @@ impl Body for RunnerBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut self.0 {
-            Kind::Whole(whole) => {
+            Kind::Buffered(whole) => {
                 let frame = whole.frames.pop_front();
                 if let Some(bytes) = &mut whole.bytes
                     && let Some(Ok(frame)) = &frame
@@ -273,20 +273,20 @@ impl Body for RunnerBody {
                 }
                 Poll::Ready(frame)
             }
-            Kind::Written(written) => written.poll_frame(cx),
+            Kind::StreamingBody(written) => written.poll_frame(cx),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Kind::Whole(whole) => whole.frames.is_empty(),
-            Kind::Written(_) => false,
+            Kind::Buffered(whole) => whole.frames.is_empty(),
+            Kind::StreamingBody(_) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
-            Kind::Whole(Whole {
+            Kind::Buffered(Buffered {
                 bytes: Some(bytes), ..
             }) => SizeHint::with_exact(*bytes),
             _ => SizeHint::default(),
@@ -335,10 +335,10 @@ mod tests {
 
     #[tokio::test]
     async fn the_end_of_an_instance_is_not_taken_for_the_end_of_its_answer() {
-        let flow = Flow::new();
+        let flow = StreamProgress::new();
         let task = tokio::spawn(std::future::pending::<()>());
         let body = RunnerBody::written(hyper("half"), None, Arc::clone(&flow), task.abort_handle());
-        flow.break_off();
+        flow.abort();
         let error = body.collect().await.map(|_| ()).unwrap_err();
         assert_eq!(error, BodyError::BrokenOff);
         flow.done().await;
@@ -347,7 +347,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_caller_who_goes_away_stops_the_component() {
-        let flow = Flow::new();
+        let flow = StreamProgress::new();
         let task = tokio::spawn(std::future::pending::<()>());
         let body = RunnerBody::written(hyper("x"), None, Arc::clone(&flow), task.abort_handle());
         drop(body);
@@ -357,7 +357,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_component_may_go_on_after_its_answer_was_taken() {
-        let flow = Flow::new();
+        let flow = StreamProgress::new();
         let task = tokio::spawn(async { 7 });
         let body = RunnerBody::written(hyper("x"), None, Arc::clone(&flow), task.abort_handle());
         body.collect().await.unwrap();
@@ -367,7 +367,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_of_a_told_length_ends_with_its_last_byte() {
-        let flow = Flow::new();
+        let flow = StreamProgress::new();
         let task = tokio::spawn(async { 7 });
         let mut body = RunnerBody::written(
             hyper("five!"),
@@ -384,7 +384,7 @@ mod tests {
     #[tokio::test]
     async fn an_answer_is_stalled_when_nobody_took_a_piece_for_long() {
         let began = Instant::now();
-        let flow = Flow::new();
+        let flow = StreamProgress::new();
         tokio::time::sleep(Duration::from_millis(40)).await;
         flow.moved();
         flow.stalled(Duration::from_millis(60)).await;

@@ -1,5 +1,5 @@
-//! What a component may import and must export. Everything else is refused by
-//! name when the application is loaded, not when its first request comes.
+//! Checks a component's imports and exports. Unsupported ones are rejected by name at load
+//! time, not on the first request.
 
 use wasmtime::component::Component;
 

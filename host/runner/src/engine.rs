@@ -1,5 +1,5 @@
-//! The wasmtime engine that applications run in: pooled memory, a tick that
-//! makes guests yield, and a bound on how many run at once.
+//! The wasmtime engine for applications: pooled memory, an epoch tick that makes guests yield,
+//! and a concurrency limit.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use wasmtime::{
 };
 
 use crate::error::RunError;
-use crate::lane::Lane;
+use crate::low_priority_pool::LowPriorityPool;
 
 /// How often guests that compute give way to others. As in Spin: fine enough for
 /// a bound on time, and a hundred wake-ups a second cost nothing measurable.
@@ -27,7 +27,7 @@ const INSTANCES_MAX: u32 = 1000;
 
 /// Instances that wait to be used again, of all components together. Each keeps
 /// its memory, so there are few.
-pub(crate) const RESTING_MAX: u32 = 256;
+pub(crate) const IDLE_INSTANCES_MAX: u32 = 256;
 
 /// Linear memories a composed component has at most: its own, and one for each
 /// dependency. Spin's number.
@@ -88,8 +88,8 @@ pub struct Engine {
     cache: Option<Arc<Cache>>,
     instances: u32,
     places: Arc<Semaphore>,
-    resting: Arc<Semaphore>,
-    lane: Arc<Lane>,
+    idle: Arc<Semaphore>,
+    low_priority_pool: Arc<LowPriorityPool>,
 }
 
 impl Engine {
@@ -118,18 +118,18 @@ impl Engine {
             .map_err(|error| RunError::Engine {
                 detail: error.to_string(),
             })?;
-        let lane = Lane::new().map_err(|error| RunError::Engine {
+        let low_priority_pool = LowPriorityPool::new().map_err(|error| RunError::Engine {
             detail: error.to_string(),
         })?;
-        let permits = |count: u32| Arc::new(Semaphore::new(count as usize));
+        let permissions = |count: u32| Arc::new(Semaphore::new(count as usize));
         Ok(Self {
             compatibility: fingerprint(&wasmtime).into(),
             wasmtime,
             cache: cache.map(Arc::new),
-            places: permits(instances),
-            resting: permits(RESTING_MAX),
+            places: permissions(instances),
+            idle: permissions(IDLE_INSTANCES_MAX),
             instances,
-            lane: Arc::new(lane),
+            low_priority_pool: Arc::new(low_priority_pool),
         })
     }
 
@@ -150,13 +150,13 @@ impl Engine {
     }
 
     /// One permit for each instance that may wait to be used again.
-    pub(crate) fn resting(&self) -> &Arc<Semaphore> {
-        &self.resting
+    pub(crate) fn idle(&self) -> &Arc<Semaphore> {
+        &self.idle
     }
 
     /// Where guests go on that compute for long.
-    pub(crate) fn lane(&self) -> &Arc<Lane> {
-        &self.lane
+    pub(crate) fn low_priority_pool(&self) -> &Arc<LowPriorityPool> {
+        &self.low_priority_pool
     }
 
     /// Machine code for the component `id`: from the cache if it can be trusted, else
@@ -190,7 +190,7 @@ impl Engine {
 }
 
 fn config(instances: u32) -> Config {
-    let slots = instances.saturating_add(RESTING_MAX);
+    let slots = instances.saturating_add(IDLE_INSTANCES_MAX);
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(slots)
         .total_core_instances(slots.saturating_mul(16))

@@ -1,4 +1,4 @@
-//! Why an application does not run.
+//! The errors of loading an application.
 
 use std::io;
 use std::path::PathBuf;

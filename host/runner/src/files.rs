@@ -1,4 +1,4 @@
-//! A component's static files, laid out in a private folder that it may read.
+//! Writes a component's static files to a private directory that it may read.
 
 use std::fs;
 use std::io;
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 ///
 /// # Errors
 /// What the system says; a path that leads out of the folder.
-pub(crate) fn lay_out(files: &[GuestFile]) -> io::Result<TempDir> {
+pub(crate) fn write_files(files: &[GuestFile]) -> io::Result<TempDir> {
     let folder = tempfile::Builder::new().prefix("kgents-files-").tempdir()?;
     for file in files {
         let path = folder.path().join(inside(&file.path)?);
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn files_are_where_the_guest_looks_for_them_and_go_with_the_runner() {
-        let folder = lay_out(&[file("/a.txt", "a"), file("/d/e/b.txt", "b")]).unwrap();
+        let folder = write_files(&[file("/a.txt", "a"), file("/d/e/b.txt", "b")]).unwrap();
         let read = |path: &str| fs::read_to_string(folder.path().join(path)).unwrap();
         assert_eq!((read("a.txt"), read("d/e/b.txt")), ("a".into(), "b".into()));
         let path = folder.path().to_owned();
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn a_path_that_leads_out_is_refused() {
         for path in ["/../a", "..", "/a/../../b"] {
-            assert!(lay_out(&[file(path, "a")]).is_err(), "{path}");
+            assert!(write_files(&[file(path, "a")]).is_err(), "{path}");
         }
     }
 }

@@ -13,7 +13,7 @@ const OPEN_MAX: usize = 256;
 impl Guest {
     fn opened(&self, store: &Resource<OpenStore>) -> wasmtime::Result<Store> {
         let OpenStore { label } = self.table.get(store)?;
-        let store = self.permits.stores.get(label).cloned();
+        let store = self.permissions.stores.get(label).cloned();
         store.ok_or_else(|| wasmtime::format_err!("unknown store `{label}`"))
     }
 }
@@ -25,7 +25,7 @@ impl HostStore for Guest {
         &mut self,
         label: String,
     ) -> wasmtime::Result<Result<Resource<OpenStore>, Error>> {
-        if !self.permits.stores.contains_key(&label) {
+        if !self.permissions.stores.contains_key(&label) {
             return Ok(Err(Error::AccessDenied));
         }
         if self.stores_open >= OPEN_MAX {

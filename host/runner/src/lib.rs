@@ -1,58 +1,52 @@
-//! Runs a Spin application ([`kgents_app::App`]): its components answer HTTP
-//! requests in an engine of their own, with what their manifest allows and
-//! nothing else.
+//! Runs a Spin application ([`kgents_app::App`]). Its components handle HTTP requests in a
+//! dedicated wasmtime engine, with only the permissions in their manifest.
 //!
-//! In reading order:
-//! - [`settings`], [`error`]: what an operator decides, what can be wrong;
-//! - [`engine`]: wasmtime, pooled; compiled code kept between starts;
-//! - `check`, `link`: what components may import and must export, and what they
-//!   get for it;
-//! - `load`: from an application to a [`Runner`];
-//! - [`runner`]: from a request to the component that is for it; `headers`;
-//! - `component`, `resting`, `lane`: an instance for each request, or for several,
-//!   and where it computes;
-//! - `state`, `bound`, `files`, `speech`, `store`, `variables`, `outbound`: what
-//!   one guest has and is held to;
-//! - [`body`]: answers, whole or still coming.
+//! Reading order:
+//! - [`settings`], [`error`];
+//! - [`engine`]: pooled wasmtime, with a cache of compiled code;
+//! - `check`, `bindings`, `link`: the allowed imports and exports, and the linker;
+//! - [`runner`], `headers`: loads an application and routes requests to components;
+//! - `component`, `low_priority_pool`: instances, their reuse and their scheduling;
+//! - `permissions`, `state`, `memory_limiter`, `files`, `guest_stdio`, `store`, `key_value`,
+//!   `variables`, `outbound`: the capabilities and limits of one guest;
+//! - [`body`]: response bodies.
 //!
-//! What a guest cannot do, whatever it does:
-//! - reach a host that is not in its `allowed_outbound_hosts`, or any socket (raw
-//!   TCP, UDP and name look-ups are refused, whatever that list says; real Spin
-//!   allows some);
-//! - see files, variables, stores or the environment of anybody else;
-//! - hold more memory than its limit, or 2,000 of the host's resources, or 64 KiB
-//!   of headers in one place; the host's memory that it holds by them stays below
-//!   some 200 MB at the very worst;
-//! - keep others from running: who computes for long goes on in threads of low
-//!   priority, and its request ends at its time limit;
-//! - fill the log: 64 KiB a request and stream, 256 KiB a second and component.
+//! A guest cannot:
+//! - reach a host that is not in its `allowed_outbound_hosts`, or open any socket (raw TCP, UDP
+//!   and DNS lookups are always denied; Spin allows some);
+//! - see the files, variables, stores or environment of another component;
+//! - exceed its memory limit, 2,000 host resources, or 64 KiB in one header map; the host
+//!   memory behind those resources stays below about 200 MB in the worst case;
+//! - starve other guests: CPU-bound guests move to low-priority threads, and every request ends
+//!   at its timeout;
+//! - flood the log: the limits are 64 KiB per request and stream, and 256 KiB per second and
+//!   component.
 //!
-//! Answers, where a component gives none: 500 (it trapped, gave up, or ran out of
-//! memory; no body, as in Spin), 504 (its time limit), 503 (no room, or closing).
+//! If a component gives no response, the status is 500 (trap, error or out of memory; no body,
+//! as in Spin), 504 (timeout) or 503 (at capacity or shutting down).
 //!
-//! Differences from real Spin, each on purpose: time limits and `reuse`; an
-//! answer that breaks off is seen to break off, not ended as if it were whole;
-//! `spin-*` headers cannot be sent by clients; the host in `spin-full-url` is
-//! right under HTTP/2; `http://self` is answered in-process, from `0.0.0.0:0`;
-//! keys on Redis have a prefix of the application and the label.
+//! Deliberate differences from Spin: timeouts and `reuse`; an aborted response is seen as
+//! aborted, not as complete; clients cannot send `spin-*` headers; the host in `spin-full-url`
+//! is correct under HTTP/2; `http://self` is handled in-process, from `0.0.0.0:0`; Redis keys
+//! are prefixed with the application and the label.
 
 mod bindings;
 mod body;
-mod bound;
 mod check;
 mod component;
 pub mod engine;
 pub mod error;
 mod files;
+mod guest_stdio;
 mod headers;
 mod key_value;
-mod lane;
 mod link;
+mod low_priority_pool;
+mod memory_limiter;
 mod outbound;
 mod permissions;
 pub mod runner;
 pub mod settings;
-mod speech;
 mod state;
 mod store;
 mod variables;

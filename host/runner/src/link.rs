@@ -1,5 +1,5 @@
-//! What guests can call: WASI 0.2, wasi:http, and Spin's key-value stores and
-//! variables. The one linker of an application.
+//! Builds an application's linker: WASI 0.2, wasi:http, and Spin's key-value and variables
+//! interfaces.
 
 use wasmtime::StoreContextMut;
 use wasmtime::component::{HasSelf, Linker, Resource};

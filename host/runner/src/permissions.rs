@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use kgents_app::{AllowedHosts, Limits};
 
-use crate::speech::Speaker;
+use crate::guest_stdio::GuestLogger;
 use crate::store::Store;
 
 /// What one component may do; the same for all its requests.
-pub(crate) struct Permits {
+pub(crate) struct Permissions {
     /// Who it is, for the log, and what it may write there.
-    pub(crate) speaker: Speaker,
+    pub(crate) logger: GuestLogger,
     /// Its environment.
     pub(crate) environment: Vec<(String, String)>,
     /// Folder with its static files, if it has any.

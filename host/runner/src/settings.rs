@@ -1,4 +1,4 @@
-//! What an operator decides about an application.
+//! The operator's settings for an application.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What belongs to one guest while it runs, and what its component may do.
+//! The wasmtime store data of one guest.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use wasmtime::component::ResourceTable;
 use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxBuilder, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
-use crate::bound::Bound;
+use crate::guest_stdio::{Channel, GuestOutput};
+use crate::memory_limiter::MemoryLimiter;
 use crate::outbound::Outbound;
-use crate::permissions::Permits;
-use crate::speech::{Channel, Speech};
+use crate::permissions::Permissions;
 
 /// Resources (bodies, streams, headers, stores) that a guest may hold at once.
 /// Each costs the host memory that is not the guest's. One request takes some ten
@@ -21,8 +21,8 @@ const FIELDS_BYTES_MAX: usize = 64 * 1024;
 
 /// What wasmtime keeps for one guest.
 pub(crate) struct Guest {
-    pub(crate) permits: Arc<Permits>,
-    pub(crate) bound: Bound,
+    pub(crate) permissions: Arc<Permissions>,
+    pub(crate) limiter: MemoryLimiter,
     pub(crate) outbound: Outbound,
     pub(crate) table: ResourceTable,
     /// Key-value stores it has open.
@@ -34,26 +34,29 @@ pub(crate) struct Guest {
 impl Guest {
     /// # Errors
     /// When the folder of static files cannot be opened.
-    pub(crate) fn new(permits: &Arc<Permits>, outbound: Outbound) -> wasmtime::Result<Self> {
+    pub(crate) fn new(
+        permissions: &Arc<Permissions>,
+        outbound: Outbound,
+    ) -> wasmtime::Result<Self> {
         let mut table = ResourceTable::new();
         table.set_max_capacity(RESOURCES_MAX);
         let mut wasi = WasiCtxBuilder::new();
-        wasi.envs(&permits.environment)
-            .stdout(Speech::new(&permits.speaker, Channel::Stdout))
-            .stderr(Speech::new(&permits.speaker, Channel::Stderr))
+        wasi.envs(&permissions.environment)
+            .stdout(GuestOutput::new(&permissions.logger, Channel::Stdout))
+            .stderr(GuestOutput::new(&permissions.logger, Channel::Stderr))
             // Sockets are linked, since every standard library imports them, and
             // nothing about them is allowed.
             .allow_tcp(false)
             .allow_udp(false)
             .allow_ip_name_lookup(false);
-        if let Some(folder) = &permits.files {
+        if let Some(folder) = &permissions.files {
             wasi.preopened_dir(folder, "/", FsPerms::ReadOnly)?;
         }
         let mut http = WasiHttpCtx::new();
         http.set_field_size_limit(FIELDS_BYTES_MAX);
         Ok(Self {
-            bound: Bound::new(permits.limits.memory_bytes),
-            permits: Arc::clone(permits),
+            limiter: MemoryLimiter::new(permissions.limits.memory_bytes),
+            permissions: Arc::clone(permissions),
             outbound,
             table,
             stores_open: 0,

@@ -1,4 +1,4 @@
-//! Spin's `variables`, for guests.
+//! Implements Spin's `variables` interface for guests.
 
 use crate::bindings::fermyon::spin::variables::{Error, Host};
 use crate::state::Guest;
@@ -8,7 +8,7 @@ const NAME_BYTES_TOLD: usize = 100;
 
 impl Host for Guest {
     async fn get(&mut self, name: String) -> wasmtime::Result<Result<String, Error>> {
-        if let Some(value) = self.permits.variables.get(&name) {
+        if let Some(value) = self.permissions.variables.get(&name) {
             return Ok(Ok(value.clone()));
         }
         let shown: String = name.chars().take(NAME_BYTES_TOLD).collect();

@@ -1,6 +1,6 @@
-//! What of a card is signed. A2A 1.0.1 §8.4.1 leaves out what says nothing and keeps the
-//! rest; its official SDKs also leave out every empty value and whatever they do not know.
-//! Both are in use, so both are read.
+//! Builds the signed payload of a card. A2A 1.0.1 §8.4.1 omits default values and keeps the
+//! rest; the official SDKs also omit every empty value and every unknown field. Both forms are
+//! in use, so both are supported.
 
 use std::fmt;
 
@@ -111,7 +111,7 @@ impl<'a> Walk<'a> {
     }
 
     fn unknown(&mut self, name: &str, value: &Json, message: &'static Message) -> Option<Json> {
-        if message.taken_for(name).is_some() {
+        if message.aliased_field(name).is_some() {
             self.twin.get_or_insert(path(&self.at));
         }
         if self.form == Form::Spec {
@@ -127,7 +127,7 @@ impl<'a> Walk<'a> {
             return None;
         }
         let is_empty = match value {
-            Json::Truth(truth) => !truth,
+            Json::Bool(truth) => !truth,
             Json::Text(text) => text.is_empty(),
             Json::Array(elements) => elements.is_empty(),
             Json::Object(members) => members.is_empty(),
@@ -165,7 +165,7 @@ impl<'a> Walk<'a> {
             Json::Text(text) => text.is_empty(),
             Json::Array(elements) => elements.is_empty(),
             Json::Object(members) => members.is_empty(),
-            Json::Truth(_) | Json::Number(_) => false,
+            Json::Bool(_) | Json::Number(_) => false,
         };
         (self.form == Form::Spec || !is_nothing).then_some(kept)
     }

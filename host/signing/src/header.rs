@@ -1,5 +1,4 @@
-//! The protected header of a signature: which key, which algorithm. Source: RFC 7515 §4,
-//! A2A 1.0.1 §8.4.2.
+//! The JWS protected header: key id and algorithm. Source: RFC 7515 §4, A2A 1.0.1 §8.4.2.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,5 +1,4 @@
-//! JSON as it is signed: each name once, and written in the one way that RFC 8785 (JCS)
-//! gives it.
+//! A JSON tree that rejects duplicate keys and serialises canonically (RFC 8785, JCS).
 
 use std::fmt;
 
@@ -14,7 +13,7 @@ pub enum Json {
     /// `null`
     Null,
     /// `true` or `false`
-    Truth(bool),
+    Bool(bool),
     /// A number, as the double that it means. Source: RFC 8785 §3.2.2.3.
     Number(f64),
     /// Text
@@ -78,7 +77,7 @@ impl Json {
     fn write(&self, out: &mut String) {
         match self {
             Self::Null => out.push_str("null"),
-            Self::Truth(truth) => out.push_str(if *truth { "true" } else { "false" }),
+            Self::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
             Self::Number(number) => write_number(*number, out),
             Self::Text(text) => write_text(text, out),
             Self::Array(elements) => {
@@ -197,7 +196,7 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_bool<E>(self, truth: bool) -> Result<Json, E> {
-        Ok(Json::Truth(truth))
+        Ok(Json::Bool(truth))
     }
 
     // Both roundings are to the nearest double, as for any parser of JSON.
@@ -326,7 +325,7 @@ mod tests {
     pub(crate) fn any_json() -> impl Strategy<Value = Json> {
         let leaf = prop_oneof![
             Just(Json::Null),
-            any::<bool>().prop_map(Json::Truth),
+            any::<bool>().prop_map(Json::Bool),
             any::<f64>()
                 .prop_filter("JSON has it", |number| number.is_finite())
                 .prop_map(|number| Json::Number(number + 0.0)),

@@ -1,4 +1,8 @@
-//! Public keys, as people keep them: JWK, JWKS (RFC 7517) or PEM.
+//! Parses public keys from JWK, JWKS (RFC 7517) or PEM, and verifies signatures with them.
+//!
+//! This uses ring rather than `jsonwebtoken`, whose RSA backend rejects keys above 4,096 bits
+//! and accepts keys below 2,048, and whose JWK type does not know the `Ed25519` algorithm name
+//! (RFC 9864).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

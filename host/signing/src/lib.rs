@@ -1,13 +1,12 @@
-//! Signed agent cards: is this card as its signer wrote it, and what exactly did they sign?
-//! No I/O and no clock; random numbers only to sign.
+//! Signs and verifies A2A agent cards (JWS over canonical JSON). No I/O and no clock;
+//! randomness is used only for keys and signing.
 //!
-//! Reading order: `json` (a document without double meanings, and RFC 8785), `schema`
-//! (the members of an A2A card), `form` (what of a card is signed: the specification and
-//! the SDKs differ), `header` (what a signature says of itself), `key` (whose it may be),
-//! `verify`, `sign`.
+//! Reading order: `json` (strict parsing and RFC 8785), `schema` (the fields of a card), `form`
+//! (the signed payload, on which the specification and the SDKs differ), `algorithm`, `fault`,
+//! `header`, `key`, `verify`, `sign`.
 //!
-//! Invariants: nothing panics on any input; a card with a name given twice is refused
-//! before anything is computed; the algorithm is the key's, never the card's word alone.
+//! Invariants: no input causes a panic; a card with a duplicate key is rejected before any
+//! cryptography runs; the key determines the algorithm, never the card alone.
 
 mod algorithm;
 mod fault;

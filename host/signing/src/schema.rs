@@ -1,6 +1,5 @@
-//! The members of an A2A AgentCard, as far as their meaning for signatures goes: which are
-//! known, and which stay when they say nothing. Source: specification/a2a.proto of A2A
-//! 1.0.1, `AgentCard` and what it holds.
+//! The fields of an A2A AgentCard, and which of them stay in the signed payload when empty.
+//! Source: specification/a2a.proto of A2A 1.0.1, `AgentCard` and its nested messages.
 
 /// The members that one kind of object has.
 pub(crate) struct Message(pub &'static [Field]);
@@ -179,7 +178,7 @@ impl Message {
 
     /// The member that an SDK reads from this other name: protobuf takes a member's name
     /// in the proto too, `supported_interfaces` for `supportedInterfaces`.
-    pub(crate) fn taken_for(&self, name: &str) -> Option<&'static Field> {
+    pub(crate) fn aliased_field(&self, name: &str) -> Option<&'static Field> {
         let same = |field: &&Field| {
             let plain = name.chars().filter(|char| *char != '_');
             name.contains('_')

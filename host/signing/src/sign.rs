@@ -1,4 +1,4 @@
-//! Signing cards, in both forms, so that whoever verifies them finds theirs.
+//! Private keys, and signing a card in both payload forms so that every verifier accepts it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

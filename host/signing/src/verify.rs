@@ -1,4 +1,4 @@
-//! Verifying a card: whose signature holds over it, and over how much of it.
+//! Verifies a card's signatures against trusted keys, and reports which fields they cover.
 
 use std::sync::Arc;
 
@@ -132,7 +132,9 @@ pub fn verify(card: &[u8], trusted: &[Trusted]) -> Result<Verified, Unverified> 
     let mut closest = None;
     let mut narrower = None;
     for signature in signatures.iter().take(SIGNATURES_MAX) {
-        match Signature::read(signature).and_then(|signature| hold(&signature, &forms, trusted)) {
+        match Signature::read(signature)
+            .and_then(|signature| verify_signature(&signature, &forms, trusted))
+        {
             Ok(verified) if verified.form == Form::Spec => return Ok(verified),
             Ok(_) if has_old_address(&card) => closest = closest.max(Some(Fault::NoAddress)),
             // One that covers more may come later: ours do, after those for the SDKs.
@@ -151,7 +153,7 @@ fn has_old_address(card: &Json) -> bool {
 }
 
 /// Whose signature it is, and over which of the forms it holds.
-fn hold(
+fn verify_signature(
     signature: &Signature<'_>,
     forms: &[(Form, Signed)],
     trusted: &[Trusted],

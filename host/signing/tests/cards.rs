@@ -1,4 +1,5 @@
-//! Cards signed by the official Python SDK (`sdk/make.py`), by us, and by nobody.
+//! Verifies cards signed by the official Python SDK (`sdk/make.py`) and by this crate, and
+//! rejects forged ones.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,

@@ -1,4 +1,4 @@
-//! Reading files: whole documents, WebAssembly, and the files a component sees.
+//! Reads documents, WebAssembly and a component's static files, with size limits.
 
 mod walk;
 

@@ -1,4 +1,4 @@
-//! Which files a manifest means.
+//! Expands the `files` patterns of a manifest.
 
 use std::fs;
 use std::path::{Component as PathPart, Path, PathBuf};

@@ -1,4 +1,4 @@
-//! From the keys of a manifest to a manifest that fits together.
+//! Validates a deserialised manifest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -374,12 +374,15 @@ pub(super) fn source(
             url: Some(_),
             digest: Some(_),
             ..
-        }) => Err(elsewhere(place, "WebAssembly from a URL")),
+        }) => Err(remote_source_error(place, "WebAssembly from a URL")),
         TextOr::Table(SourceTable {
             package: Some(_),
             version: Some(_),
             ..
-        }) => Err(elsewhere(place, "WebAssembly from a package registry")),
+        }) => Err(remote_source_error(
+            place,
+            "WebAssembly from a package registry",
+        )),
         TextOr::Table(_) => Err(AppError::invalid(
             place,
             "is not a valid source; set it to the path of a WebAssembly file",
@@ -388,7 +391,7 @@ pub(super) fn source(
 }
 
 /// Packing reads from this machine only, so that the same folder always packs to the same thing.
-pub(super) fn elsewhere(place: &str, what: &str) -> AppError {
+pub(super) fn remote_source_error(place: &str, what: &str) -> AppError {
     AppError::unsupported(
         place,
         what,

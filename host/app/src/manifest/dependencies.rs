@@ -1,8 +1,8 @@
-//! What the imports of a component are satisfied with.
+//! Validates the `dependencies` table of a component.
 
 use std::collections::BTreeMap;
 
-use super::checks::{elsewhere, source};
+use super::checks::{remote_source_error, source};
 use super::schema::{ComponentTable, DependencyTable, InheritValue, TextOr};
 use super::{ManifestDependency, Source};
 use crate::error::AppError;
@@ -44,7 +44,10 @@ pub(super) fn dependencies(
         }
         let dependency = match dependency {
             TextOr::Text(_) => {
-                return Err(elsewhere(&place, "a dependency from a package registry"));
+                return Err(remote_source_error(
+                    &place,
+                    "a dependency from a package registry",
+                ));
             }
             TextOr::Table(dependency) => dependency,
         };
@@ -148,9 +151,12 @@ fn dependency_source(
         (Some(path), _) => Ok(Source(path.clone())),
         (None, Some(component)) => component_as_dependency(id, component, all, place),
         (None, None) if url.is_some() || digest.is_some() => {
-            Err(elsewhere(place, "a dependency from a URL"))
+            Err(remote_source_error(place, "a dependency from a URL"))
         }
-        (None, None) => Err(elsewhere(place, "a dependency from a package registry")),
+        (None, None) => Err(remote_source_error(
+            place,
+            "a dependency from a package registry",
+        )),
     }
 }
 

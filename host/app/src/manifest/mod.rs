@@ -1,4 +1,4 @@
-//! `spin.toml`, version 2: read strictly and made whole.
+//! Parses `spin.toml`, version 2, strictly.
 //!
 //! What Spin only carries along for other tools is accepted and left alone: `targets`, `tool`
 //! tables other than ours, `build`, profiles that are not asked for. Everything else either has

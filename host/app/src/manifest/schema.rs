@@ -1,4 +1,4 @@
-//! The keys of a manifest, exactly: an unknown one is an error.
+//! The TOML schema of a manifest. Unknown keys are errors.
 
 use std::collections::BTreeMap;
 use std::fmt;

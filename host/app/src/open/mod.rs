@@ -1,4 +1,4 @@
-//! From a lock and its content to an application that can be run.
+//! Validates a lock and its content, and builds an [`App`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +50,7 @@ impl App {
                     lock.components.iter().map(|c| c.id.as_str()),
                 ));
             };
-            let component = Opening {
+            let component = Validator {
                 packed,
                 variables: &variables,
             }
@@ -177,12 +177,12 @@ fn check_chaining(component: &Component, chosen: &BTreeSet<&str>) -> Result<(), 
 }
 
 /// What a component is checked against.
-struct Opening<'a> {
+struct Validator<'a> {
     packed: &'a Packed,
     variables: &'a BTreeMap<String, Variable>,
 }
 
-impl Opening<'_> {
+impl Validator<'_> {
     fn component(&self, locked: &LockedComponent) -> Result<Component, AppError> {
         let place = format!("component.{}", locked.id);
         component_id(&locked.id).map_err(|problem| problem.at("component"))?;

@@ -1,12 +1,12 @@
-//! Several messages in one body, as revision 2025-03-26 has them and no other.
-//! Source: MCP 2025-03-26, "Batching" and "Sending Messages to the Server".
+//! JSON-RPC batches, which only revision 2025-03-26 allows. Source: MCP 2025-03-26, "Batching"
+//! and "Sending Messages to the Server".
 
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt};
 use http::{HeaderMap, StatusCode};
 
-use super::{Serving, Sessions, work};
+use super::{Serving, Sessions, request};
 use crate::fault::{self, Fault};
 use crate::message::{Message, Unread};
 use crate::reply::{Piece, Reply};
@@ -32,7 +32,7 @@ impl Sessions {
             match message {
                 Message::Request { id, method, params } => {
                     let (session, service) = (Arc::clone(&session), Arc::clone(&to.service));
-                    answers.push(work::pieces(session, id, method, params, service));
+                    answers.push(request::pieces(session, id, method, params, service));
                 }
                 told => drop(self.answer(headers, told, to.clone()).await),
             }

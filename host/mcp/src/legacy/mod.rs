@@ -1,14 +1,13 @@
-//! Revisions up to 2025-11-25: a session that begins with `initialize`, in which the server
-//! may ask the client too. What a [`Service`] wants to know before it goes on is asked here,
-//! and the request repeated with the answers.
+//! Serves the session-based revisions up to 2025-11-25, in which a server may send requests to
+//! the client. When a [`Service`] requires input, this module asks the client and repeats the
+//! request with the answers.
 //!
-//! Reading order: this file, `session` (what is kept of one), `work` (one request), `line` (its
-//! answer, should the connection break), `batch` (several messages at once).
+//! Reading order: this file, `session`, `request`, `resumable_stream`, `batch`.
 
 mod batch;
-mod line;
+mod request;
+mod resumable_stream;
 mod session;
-mod work;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,13 +21,13 @@ use tokio::time::Instant;
 
 use crate::ask::{Ask, Client, Event, META, SERVER_INFO, Service, TASKS};
 use crate::fault::{self, Fault};
+use crate::header_params;
 use crate::message::{self, Id, Message};
-use crate::mirror;
 use crate::object::Object;
 use crate::reply::Reply;
 use crate::version;
 
-use line::Lines;
+use resumable_stream::ResumableStreams;
 use session::Session;
 
 /// The header that names a session.
@@ -82,8 +81,8 @@ impl Sessions {
         match message {
             Message::Request { id, method, params } => {
                 let answering = Arc::clone(&session);
-                let pieces = work::pieces(answering, id, method, params, to.service);
-                if Lines::are_for(session.version) {
+                let pieces = request::pieces(answering, id, method, params, to.service);
+                if ResumableStreams::are_for(session.version) {
                     session.lines.reply(pieces).await
                 } else {
                     Reply::of(pieces).await
@@ -116,7 +115,7 @@ impl Sessions {
                 session.serve(to.service);
                 match last.and_then(|last| session.lines.resume(last)) {
                     Some(rest) => Reply::written(rest),
-                    None => Reply::events(work::changes(session)),
+                    None => Reply::events(request::changes(session)),
                 }
             }
             Err(fault) => Reply::fault(None, fault),
@@ -138,7 +137,7 @@ impl Sessions {
     /// Tells nobody any more what changes. What is worked on is finished.
     pub fn close(&self) {
         for session in self.0.lock().values() {
-            session.hang_up();
+            session.close_streams();
         }
     }
 
@@ -180,13 +179,13 @@ impl Sessions {
     fn of(&self, headers: &HeaderMap, caller: &str) -> Result<Arc<Session>, Fault> {
         let refused =
             |message: &str, status| Fault::new(fault::INVALID_REQUEST, message).status(status);
-        if let Some(version) = mirror::header(headers, mirror::VERSION)?
+        if let Some(version) = header_params::header(headers, header_params::VERSION)?
             && !version::supported().contains(&version)
         {
             let message = "unsupported protocol version";
             return Err(refused(message, StatusCode::BAD_REQUEST));
         }
-        let Some(id) = mirror::header(headers, SESSION)? else {
+        let Some(id) = header_params::header(headers, SESSION)? else {
             let message =
                 "the header `mcp-session-id` is missing; a session begins with `initialize`";
             return Err(refused(message, StatusCode::BAD_REQUEST));

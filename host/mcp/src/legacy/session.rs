@@ -1,5 +1,5 @@
-//! What is kept of a session: who the client is, what it was asked and has not answered,
-//! what it can still cancel.
+//! Session state: the client's identity, pending server-to-client requests, and cancellable
+//! requests.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::Serving;
-use super::line::Lines;
+use super::resumable_stream::ResumableStreams;
 use crate::ask::{Client, Service};
 use crate::fault::Fault;
 use crate::message::Id;
 use crate::object::{Object, Raw};
 
-type Answers = HashMap<String, oneshot::Sender<Result<Object, Fault>>>;
+type PendingResponses = HashMap<String, oneshot::Sender<Result<Object, Fault>>>;
 
 /// Resources, at most, that one session watches,
 const WATCHED_MAX: usize = 1024;
@@ -26,14 +26,14 @@ const URI_BYTES_MAX: usize = 4096;
 
 /// Resources of whose changes a session wants to be told.
 #[derive(Clone, Default)]
-pub(super) struct Watched {
+pub(super) struct Subscriptions {
     pub uris: BTreeSet<String>,
     /// How often they have become others.
     pub changes: u64,
 }
 
 /// What came of listening to the service.
-pub(super) struct Heard {
+pub(super) struct Subscription {
     /// How often what the session watches had changed when that began.
     pub changes: u64,
     /// The resources of whose changes it is told; or why it is told nothing.
@@ -50,16 +50,16 @@ pub(super) struct Session {
     /// What answered the latest request.
     service: Mutex<Arc<dyn Service>>,
     level: Mutex<Option<Raw>>,
-    pub watched: watch::Sender<Watched>,
+    pub watched: watch::Sender<Subscriptions>,
     /// None until the service has said something.
-    pub heard: watch::Sender<Option<Heard>>,
+    pub heard: watch::Sender<Option<Subscription>>,
     /// Requests to the client that it has not answered.
-    asked: Mutex<Answers>,
+    asked: Mutex<PendingResponses>,
     /// Requests of the client that are worked on, by id; dropping one cancels it.
     running: Mutex<HashMap<String, oneshot::Sender<()>>>,
     next: AtomicU64,
     /// Its latest answers.
-    pub lines: Lines,
+    pub lines: ResumableStreams,
     used: Mutex<Instant>,
     /// True from when it has ended.
     pub ended: watch::Sender<bool>,
@@ -83,7 +83,7 @@ impl Session {
             asked: Mutex::default(),
             running: Mutex::default(),
             next: AtomicU64::new(1),
-            lines: Lines::default(),
+            lines: ResumableStreams::default(),
             used: Mutex::new(Instant::now()),
             ended: watch::Sender::default(),
         }
@@ -189,12 +189,12 @@ impl Session {
     }
 
     /// Ends the streams on which it is told what changes.
-    pub fn hang_up(&self) {
+    pub fn close_streams(&self) {
         self.ended.send_replace(true);
     }
 
     pub fn end(&self) {
-        self.hang_up();
+        self.close_streams();
         self.running.lock().clear();
         self.asked.lock().clear();
     }

@@ -1,4 +1,4 @@
-//! What changes, for who wants to be told: here, and in servers behind the mesh.
+//! Change notifications (`subscriptions/listen`) for the mesh and the servers behind it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::resources::Resource;
 use super::rights::{Agent, Rights};
-use super::{Exchange, Mesh, Passed, Revision, servers, tasks, watched};
+use super::{Exchange, Mesh, Passed, Revision, resource_watch, servers, tasks};
 use crate::ask::{Ask, Event, Events};
 use crate::fault::Fault;
 use crate::modern::ACKNOWLEDGED;
@@ -42,7 +42,7 @@ pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
             Fault::params("`notifications` is missing; list the notifications to subscribe to");
         return crate::ask::once(Err(fault));
     };
-    if !filter.task_ids.is_empty() && !tasks::is_spoken(&ask.client) {
+    if !filter.task_ids.is_empty() && !tasks::client_supports_tasks(&ask.client) {
         return crate::ask::once(Err(tasks::missing()));
     }
     let mut wanted = std::mem::take(&mut filter.resource_subscriptions);
@@ -53,7 +53,7 @@ pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
     filter.resource_subscriptions = ours;
     let behind = servers::owners(&theirs).into_iter().map(|(agent, uris)| {
         let passed = Passed::new(Arc::clone(&exchange), agent.clone());
-        watched::changes(passed, agent, uris, ask.client.clone())
+        resource_watch::changes(passed, agent, uris, ask.client.clone())
     });
     let behind = join_all(behind);
     let listening = async move {

@@ -1,26 +1,23 @@
-//! What the mesh offers to language models and their programs: its own tools, every
-//! agent's skills, what is registered and in the air, and prompts to begin with. Each
-//! request becomes calls that go through the exchange, like anybody's; nothing is decided
-//! here, and a caller finds what policies let it use.
+//! The mesh as an MCP server: its own tools, every agent's skills, the registry and pheromones
+//! as resources, and prompts. Every request becomes calls through the exchange. Nothing is
+//! authorized here, and a caller sees only what policy allows.
 //!
-//! Reading order: this file, `rights` (what the caller may), `tools`, `skills`, `speech`
-//! (between A2A's messages and tools' contents), `followed` (for who waits),
-//! `tasks` (long work), `resources`, `prompts`,
-//! `servers` (those behind the mesh, all at one address), `passed` (one by itself), `listen`,
-//! `watched` (what is told of theirs).
+//! Reading order: this file, `rights`, `tools`, `skills`, `a2a_content`, `blocking_call`,
+//! `tasks`, `resources`, `prompts`, `servers` (all upstream servers at one endpoint),
+//! `passthrough` (a single one), `listen`, `resource_watch`.
 
-mod followed;
+mod a2a_content;
+mod blocking_call;
 mod listen;
-mod passed;
+mod passthrough;
 mod prompts;
+mod resource_watch;
 mod resources;
 mod rights;
 mod servers;
 mod skills;
-mod speech;
 mod tasks;
 mod tools;
-mod watched;
 
 use std::sync::Arc;
 
@@ -35,11 +32,11 @@ use crate::modern::LISTEN;
 use crate::object::Object;
 use crate::version;
 
-pub use passed::Passed;
+#[cfg(test)]
+pub(crate) use a2a_content::{AgentMessage, send_message};
+pub use passthrough::Passed;
 pub use rights::Rights;
 pub use skills::agent_part;
-#[cfg(test)]
-pub(crate) use speech::{Words, say};
 
 /// How long a list may be kept that says what there is: changes are told to who listens.
 const LIST_TTL_MS: u64 = 10_000;
@@ -87,7 +84,7 @@ pub struct Known {
     pub streams: bool,
     /// Whether it is a server of tools itself.
     pub is_server: bool,
-    /// What that has, if it was read: an [`crate::offer::Offer`].
+    /// What that has, if it was read: an [`crate::catalog::Offer`].
     pub offer: Option<Payload>,
 }
 
@@ -178,7 +175,9 @@ impl Service for Mesh {
         match ask.method.as_str() {
             "server/discover" => ask::once(Ok(discovered())),
             LISTEN => listen::events(Arc::clone(&self.exchange), &ask),
-            method if method.starts_with("tasks/") && !tasks::is_spoken(&ask.client) => {
+            method
+                if method.starts_with("tasks/") && !tasks::client_supports_tasks(&ask.client) =>
+            {
                 ask::once(Err(tasks::missing()))
             }
             "tools/call"
@@ -269,7 +268,7 @@ fn unexpected() -> Failure {
 
 /// A failure where no tool was at work, so that nothing else can carry it.
 fn refusal(failure: &Failure) -> Fault {
-    crate::carried::fault_of(failure.clone())
+    crate::exchange_adapter::fault_of(failure.clone())
 }
 
 /// What a model is told of a failure: that, and what it can do about it.

@@ -1,5 +1,4 @@
-//! Prompts to begin with, for whoever runs a mesh or works with one; and what completes
-//! arguments and URIs.
+//! The built-in prompts, and completion of arguments and URIs.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! What is registered, in the air and how it is doing, as documents to read.
+//! The registry, active pheromones and mesh status as MCP resources.
 
 use std::collections::BTreeMap;
 

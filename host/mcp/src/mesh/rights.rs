@@ -1,8 +1,8 @@
-//! What the caller may do here, as the exchange tells it.
+//! The caller's permissions, as reported by the exchange.
 
 use serde::Deserialize;
 
-use crate::offer::Offer;
+use crate::catalog::Offer;
 
 /// The answer to [`kgents_gateway::call::Operation::Rights`]. What is not in it, the caller
 /// may not do, or not see.

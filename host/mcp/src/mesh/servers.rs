@@ -1,22 +1,22 @@
-//! Servers of tools behind the mesh, all at one address: what each has, under names that
-//! tell whose it is. Tools and prompts are `AGENT__NAME`, resources `kgents+AGENT+URI`, tasks
-//! `AGENT+ID`. What they say passes as it came, but for the names in it that lead back here.
+//! Aggregates all upstream MCP servers at one endpoint, under prefixed names: `AGENT__NAME` for
+//! tools and prompts, `kgents+AGENT+URI` for resources, `AGENT+ID` for tasks. Responses pass
+//! unchanged, except that those names are rewritten.
 
 use std::collections::BTreeMap;
 
 use futures_util::stream::{self, StreamExt};
 use kgents_gateway::call::{Failure, FailureKind, Payload};
 
+use super::a2a_content::signed;
+use super::resource_watch::UPDATED;
 use super::rights::Rights;
 use super::skills::{agent_part, may_be_digest, name, split};
-use super::speech::signed;
-use super::watched::UPDATED;
 use super::{Exchange, Known, Passed, Replied};
 use crate::ask::{Ask, Event, Events, META};
-use crate::carried;
+use crate::catalog::Offer;
+use crate::exchange_adapter;
 use crate::fault;
 use crate::object::Object;
-use crate::offer::Offer;
 
 /// What URIs of resources elsewhere begin with.
 const ELSEWHERE: &str = "kgents+";
@@ -200,7 +200,7 @@ pub(super) fn pass(passed: &Passed, agent: String, ask: Ask, as_none: Events) ->
             if piece.as_ref().is_err_and(has_none) {
                 return stream::iter(as_none.take()).flatten().left_stream();
             }
-            let event = match carried::event(piece) {
+            let event = match exchange_adapter::event(piece) {
                 Event::End(Ok(result)) => Event::End(Ok(signed(renamed(result, &agent), &head))),
                 Event::Notification { method, params } if method == UPDATED => {
                     let params = moved(params, &agent);
@@ -302,9 +302,11 @@ mod tests {
                     Err(Failure::new(FailureKind::UnknownAgent, message))
                 }
                 Operation::Mcp(call) if self.is_bare => {
-                    carried::piece(Event::End(Err(Fault::method(&call.method))))
+                    exchange_adapter::piece(Event::End(Err(Fault::method(&call.method))))
                 }
-                _ => carried::piece(Event::End(Err(Fault::params("no agent has this file")))),
+                _ => exchange_adapter::piece(Event::End(Err(Fault::params(
+                    "no agent has this file",
+                )))),
             };
             let head = ReplyHead::default();
             let body = Answered::Once(answer);

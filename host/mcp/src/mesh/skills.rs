@@ -1,14 +1,13 @@
-//! Skills of agents as tools: `AGENT__SKILL`. An agent's name has no underscore, so the
-//! first two tell where its skill begins, and a tool keeps its name whatever else is
-//! registered.
+//! Exposes agent skills as tools named `AGENT__SKILL`. Agent names have no underscore, so the
+//! first `__` is the separator, and a tool's name does not depend on what else is registered.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::Exchange;
+use super::a2a_content::AgentMessage;
 use super::rights::{Agent, Rights, Skill};
-use super::speech::Words;
 use crate::object::{Object, Raw};
 
 /// Between an agent's name and a skill's.
@@ -23,7 +22,7 @@ const EXAMPLES_MAX: usize = 3;
 /// What is said to an agent about one of its skills.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct SkillArguments {
     /// What you want, in plain words.
     message: String,
     /// Structured data to go with the words, for agents that want it.
@@ -48,7 +47,7 @@ pub(super) fn list(rights: &Rights) -> impl Iterator<Item = Object> {
             "name": name(&agent.name, &skill.id),
             "title": skill.name,
             "description": description,
-            "inputSchema": super::tools::schema::<Wanted>(),
+            "inputSchema": super::tools::schema::<SkillArguments>(),
             "annotations": { "openWorldHint": true },
         }))
     })
@@ -74,8 +73,8 @@ pub(super) fn split(tool: &str) -> Option<(&str, &str)> {
 }
 
 /// What is said to the agent.
-pub(super) fn words(wanted: Wanted, skill: String) -> Words {
-    Words {
+pub(super) fn words(wanted: SkillArguments, skill: String) -> AgentMessage {
+    AgentMessage {
         text: wanted.message,
         data: wanted.data,
         task_id: wanted.task_id,

@@ -1,7 +1,6 @@
-//! Long work of agents as tasks of the protocol's own extension: who speaks it gets a task
-//! instead of waiting, and asks how that is doing. It is the agent's own task, so nothing is
-//! kept here: its id tells whose it is and when it began, and whether the caller may ask is
-//! judged as for any task. Source: MCP Tasks, 2026-07-28.
+//! Exposes long-running agent tasks through the MCP tasks extension, so a client can poll
+//! instead of waiting. No state is kept here: the task id encodes the agent and the start time,
+//! and access is authorized as for any task. Source: MCP Tasks, 2026-07-28.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,7 +9,7 @@ use kgents_gateway::call::{Failure, FailureKind, Operation, Payload, Target, Tas
 use kgents_gateway::facts::{ResultFacts, TaskState};
 use serde_json::{Value, json};
 
-use super::{Answered, Mesh, Replied, refusal, speech};
+use super::{Answered, Mesh, Replied, a2a_content, refusal};
 use crate::ask::{Ask, Client, RESULT_TYPE, TASKS};
 use crate::fault::{self, Fault};
 use crate::object::Object;
@@ -27,7 +26,7 @@ const WORKING: &str = "working";
 const COMPLETED: &str = "completed";
 
 /// Whether a client takes tasks for answers.
-pub(super) fn is_spoken(client: &Client) -> bool {
+pub(super) fn client_supports_tasks(client: &Client) -> bool {
     client.capabilities.object("extensions").has(TASKS)
 }
 
@@ -53,13 +52,13 @@ pub(super) fn at_once(operation: Operation) -> Operation {
 
 /// A task, as its id tells where it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Place {
+struct TaskRef {
     agent: String,
     began_ms: u64,
     task: String,
 }
 
-impl Place {
+impl TaskRef {
     fn read(id: &str) -> Option<Self> {
         let mut parts = id.splitn(3, '+');
         let (agent, began, task) = (parts.next()?, parts.next()?, parts.next()?);
@@ -72,7 +71,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for TaskRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}+{:x}+{}", self.agent, self.began_ms, self.task)
     }
@@ -86,22 +85,25 @@ impl Mesh {
             _ => None,
         };
         let Some(place) = place else {
-            return speech::result(replied).await;
+            return a2a_content::result(replied).await;
         };
         let mut seen = None;
         for wait in GRACE {
             tokio::time::sleep(wait).await;
-            let Ok(answer) = self.look(&place).await else {
+            let Ok(answer) = self.poll_task(&place).await else {
                 break;
             };
             if status(&answer) != WORKING {
-                return Ok(speech::signed(speech::answered(&answer), &replied.head));
+                return Ok(a2a_content::signed(
+                    a2a_content::answered(&answer),
+                    &replied.head,
+                ));
             }
             seen = Some(answer);
         }
         let mut task = shown(&place, seen.as_ref(), WORKING);
         task.set(RESULT_TYPE, &"task");
-        Ok(speech::signed(task, &replied.head))
+        Ok(a2a_content::signed(task, &replied.head))
     }
 
     /// Answers a request about a task.
@@ -109,7 +111,7 @@ impl Mesh {
         let id = ask
             .name()
             .ok_or_else(|| Fault::params("`taskId` is missing"))?;
-        let place = Place::read(&id).ok_or_else(gone)?;
+        let place = TaskRef::read(&id).ok_or_else(not_found)?;
         match ask.method.as_str() {
             "tasks/cancel" => match self.about(&place, Operation::CancelTask).await {
                 Err(failure) if !is(&failure, FailureKind::TaskNotCancelable) => {
@@ -120,13 +122,13 @@ impl Mesh {
             },
             // An agent that wants to know something ends the call by that, and is told by the
             // next one.
-            "tasks/update" => self.look(&place).await.map(|_| Object::default()),
+            "tasks/update" => self.poll_task(&place).await.map(|_| Object::default()),
             _ => {
-                let answer = self.look(&place).await?;
+                let answer = self.poll_task(&place).await?;
                 let status = status(&answer);
                 let mut task = shown(&place, Some(&answer), status);
                 if status == COMPLETED {
-                    task.set("result", &speech::answered(&answer));
+                    task.set("result", &a2a_content::answered(&answer));
                 }
                 Ok(task)
             }
@@ -134,7 +136,7 @@ impl Mesh {
     }
 
     /// How a task is doing, as the answer to a message would tell it.
-    async fn look(&self, place: &Place) -> Result<Payload, Fault> {
+    async fn poll_task(&self, place: &TaskRef) -> Result<Payload, Fault> {
         let task = self.about(place, Operation::GetTask).await;
         let mut answer = Object::default();
         answer.set("task", &task.map_err(|failure| refused(&failure))?);
@@ -143,7 +145,7 @@ impl Mesh {
 
     async fn about(
         &self,
-        place: &Place,
+        place: &TaskRef,
         operation: fn(TaskCall) -> Operation,
     ) -> Result<Payload, Failure> {
         let about = TaskCall {
@@ -156,10 +158,10 @@ impl Mesh {
 }
 
 /// The task that an answer is about, if it is still worked on.
-fn begun(agent: &str, answer: &Payload) -> Option<Place> {
+fn begun(agent: &str, answer: &Payload) -> Option<TaskRef> {
     let task = ResultFacts::of(answer).task_id?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
-    (status(answer) == WORKING).then(|| Place {
+    (status(answer) == WORKING).then(|| TaskRef {
         agent: agent.to_owned(),
         began_ms: u64::try_from(now.as_millis()).unwrap_or(0),
         task,
@@ -176,7 +178,7 @@ fn status(answer: &Payload) -> &'static str {
 }
 
 /// A task as the protocol has it.
-fn shown(place: &Place, answer: Option<&Payload>, status: &str) -> Object {
+fn shown(place: &TaskRef, answer: Option<&Payload>, status: &str) -> Object {
     let answer = answer.map_or(&b"null"[..], |answer| answer.as_bytes());
     let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
     let text = |at: &str| answer.pointer(at).and_then(Value::as_str);
@@ -202,13 +204,13 @@ fn is(failure: &Failure, kind: FailureKind) -> bool {
 
 fn refused(failure: &Failure) -> Fault {
     if is(failure, FailureKind::TaskNotFound) || is(failure, FailureKind::UnknownAgent) {
-        gone()
+        not_found()
     } else {
         refusal(failure)
     }
 }
 
-fn gone() -> Fault {
+fn not_found() -> Fault {
     Fault::params("task not found or expired")
 }
 
@@ -318,12 +320,12 @@ mod tests {
     #[test]
     fn an_id_reads_back_whatever_the_agent_calls_its_task() {
         for task in ["t1", "a+b", "", "größe"] {
-            let place = Place {
+            let place = TaskRef {
                 agent: "slow".to_owned(),
                 began_ms: 1_765_000_000_000,
                 task: task.to_owned(),
             };
-            assert_eq!(Place::read(&place.to_string()), Some(place));
+            assert_eq!(TaskRef::read(&place.to_string()), Some(place));
         }
     }
 }

@@ -1,5 +1,4 @@
-//! The mesh's own tools. Their arguments are types, and what a model is told of them is made
-//! from these.
+//! The mesh's own tools. Their input schemas are generated from the argument types.
 
 use kgents_gateway::call::{FailureKind, Operation, Payload, PheromoneDraft, RouteCall, Target};
 use schemars::{JsonSchema, generate::SchemaSettings};
@@ -7,8 +6,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use super::a2a_content::{self, AgentMessage};
 use super::rights::Rights;
-use super::speech::{self, Words};
 use super::{Answered, Mesh, call, skills, tasks};
 use crate::ask::Ask;
 use crate::fault::Fault;
@@ -192,7 +191,8 @@ impl Mesh {
         } else {
             let called = skills::called(&name, self.exchange.as_ref());
             let (agent, skill) = called.ok_or_else(nobodys)?;
-            let wanted = arguments(ask).map(|wanted| speech::say(skills::words(wanted, skill)));
+            let wanted = arguments(ask)
+                .map(|wanted| a2a_content::send_message(skills::words(wanted, skill)));
             if wanted.is_err() && !self.rights().await?.invoked(&agent) {
                 return Err(nobodys());
             }
@@ -200,9 +200,9 @@ impl Mesh {
         };
         let (target, operation) = match wanted {
             Ok(wanted) => wanted,
-            Err(fault) => return Ok(speech::mistaken(&fault.message)),
+            Err(fault) => return Ok(a2a_content::tool_error(&fault.message)),
         };
-        let takes_tasks = tasks::is_spoken(&ask.client);
+        let takes_tasks = tasks::client_supports_tasks(&ask.client);
         let replied = match takes_tasks {
             true => {
                 let operation = tasks::at_once(operation);
@@ -220,7 +220,7 @@ impl Mesh {
         }
         match takes_tasks {
             true => self.settled(replied).await,
-            false => speech::result(replied).await,
+            false => a2a_content::result(replied).await,
         }
     }
 }
@@ -231,7 +231,7 @@ fn own(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
         "kgents_call" => {
             let wanted: CallAgent = arguments(ask)?;
             let target = wanted.agent.clone().map_or(Target::Mesh, Target::Agent);
-            (target, speech::say(wanted.into()))
+            (target, a2a_content::send_message(wanted.into()))
         }
         "kgents_route" => {
             let Route {
@@ -265,11 +265,14 @@ fn own(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
 }
 
 fn budget(operation: serde_json::Value) -> (Target, Operation) {
-    let words = Words {
+    let words = AgentMessage {
         data: serde_json::value::to_raw_value(&operation).ok(),
-        ..Words::default()
+        ..AgentMessage::default()
     };
-    (Target::Agent(BUDGET.to_owned()), speech::say(words))
+    (
+        Target::Agent(BUDGET.to_owned()),
+        a2a_content::send_message(words),
+    )
 }
 
 fn draft(wanted: EmitPheromone) -> Result<PheromoneDraft, Fault> {

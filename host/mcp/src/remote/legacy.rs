@@ -1,4 +1,4 @@
-//! A server of a revision up to 2025-11-25: its sessions, and requests in them.
+//! The client for revisions up to 2025-11-25: opens sessions and sends requests in them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,9 +6,11 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use serde_json::json;
 
-use super::beside::{self, Messages};
+use super::notification_stream::{self, Messages};
+use super::pending_request::{
+    ACKNOWLEDGED, ASKED, PendingRequest, RequestSubject, Work, WorkKind, events,
+};
 use super::session::{Session, key, owner};
-use super::work::{ACKNOWLEDGED, ASKED, About, Asking, What, Work, events};
 use super::{Outgoing, Received, Server, broke_off, modern, outcome};
 use crate::ask::{Ask, Client, Events, META, SERVER_INFO, name_member, once};
 use crate::fault::Fault;
@@ -26,7 +28,7 @@ pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
     let answered = match (ask.method.as_str(), ask.params.text("requestState")) {
         ("server/discover", _) => return once(introduce(&server, &ask.client).await),
         (method, _) if method.starts_with("tasks/") => Err(Fault::method(method)),
-        (_, Some(word)) => go_on(&server, &ask, &word).await,
+        (_, Some(word)) => resume_with_input(&server, &ask, &word).await,
         (LISTEN, None) => listen(&server, &ask).await,
         (_, None) => begin(&server, &ask).await,
     };
@@ -64,7 +66,7 @@ async fn session(server: &Server, client: &Client) -> Result<Arc<Session>, Fault
 
 /// Whether a server that speaks the newest revision has sessions too. One that gives them no
 /// names could not tell whose answer comes to what it asks.
-pub(super) async fn is_spoken(server: &Server, client: &Client) -> Result<bool, Fault> {
+pub(super) async fn supports_sessions(server: &Server, client: &Client) -> Result<bool, Fault> {
     let received = initialize(server, client).await?;
     if received.status.is_server_error() {
         return Err(broke_off());
@@ -151,7 +153,7 @@ async fn request(
     method: &str,
     mut params: Object,
     client: Option<&Client>,
-) -> Result<(Received, Asking), Fault> {
+) -> Result<(Received, PendingRequest), Fault> {
     let id = server.id()?;
     let mut meta = params.object(META);
     let token = meta.remove("progressToken");
@@ -159,8 +161,8 @@ async fn request(
         meta.set("progressToken", &id);
         params.set(META, &meta);
     }
-    let mut asking = Asking {
-        about: About::of(method, &params),
+    let mut asking = PendingRequest {
+        about: RequestSubject::of(method, &params),
         wire: Arc::clone(&server.wire),
         session: Arc::clone(session),
         id: Some(id.clone()),
@@ -179,7 +181,9 @@ async fn request(
     let sending = server.wire.send(out);
     // Whatever the server says that it tells: some tell of changed lists without saying so.
     let sent = match client.filter(|client| client.hears_in_calls && session.is_named()) {
-        Some(client) => beside::with(server, session, sending, grace(session, client)).await,
+        Some(client) => {
+            notification_stream::with(server, session, sending, grace(session, client)).await
+        }
         None => sending.await,
     };
     if !sent.as_ref().is_ok_and(|sent| sent.status.is_success()) {
@@ -214,7 +218,7 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
                     session,
                     messages: server.lists.noting(received.messages),
                     asked: None,
-                    what: What::Answer(asking),
+                    what: WorkKind::Answer(asking),
                 });
             }
             Err(fault) if is_last || !fault.is_unsent() => return Err(fault),
@@ -229,7 +233,7 @@ async fn begin(server: &Server, ask: &Ask) -> Result<Work, Fault> {
 /// How long an answer to this client waits for what the server said before it.
 fn grace(session: &Session, client: &Client) -> Duration {
     if hears_log(session, client) {
-        beside::LOG_WITHIN
+        notification_stream::LOG_WITHIN
     } else {
         Duration::ZERO
     }
@@ -279,14 +283,14 @@ async fn answered(
 }
 
 /// Gives the server what it wanted to know, and lets it go on.
-async fn go_on(server: &Server, ask: &Ask, word: &str) -> Result<Work, Fault> {
+async fn resume_with_input(server: &Server, ask: &Ask, word: &str) -> Result<Work, Fault> {
     let gone = || {
         Fault::params("`requestState` is unknown, expired, or belongs to another caller or request")
     };
-    let about = About::of(&ask.method, &ask.params);
+    let about = RequestSubject::of(&ask.method, &ask.params);
     let work = server.sessions.resume(&ask.client, word, &about);
     let mut work = work.ok_or_else(gone)?;
-    if let What::Answer(asking) = &mut work.what {
+    if let WorkKind::Answer(asking) = &mut work.what {
         asking.token = ask.meta().remove("progressToken");
     }
     let responses = ask.params.object("inputResponses");
@@ -356,7 +360,7 @@ async fn listen(server: &Server, ask: &Ask) -> Result<Work, Fault> {
         session,
         messages: stream::iter([Ok(acknowledged)]).chain(told).boxed(),
         asked: None,
-        what: What::Changes(wanted),
+        what: WorkKind::Changes(wanted),
     })
 }
 
@@ -368,8 +372,8 @@ async fn stream_of(server: &Server, client: &Client) -> Result<(Arc<Session>, Me
             false => begun(server, client).await?,
         };
         let opened = match client.hears_in_calls && client.is_legacy && session.is_named() {
-            true => beside::updates(server, &session).await,
-            false => beside::whole(server, &session).await,
+            true => notification_stream::updates(server, &session).await,
+            false => notification_stream::whole(server, &session).await,
         };
         match opened {
             Ok((status, told)) if is_last || !session.is_gone(status) => {

@@ -1,18 +1,17 @@
-//! A server elsewhere, as a [`Service`]: whichever era it speaks, who asks here speaks the
-//! newest. What a server of an earlier revision wants to know from the client in the midst of
-//! its work is given back as a result that asks for it; the work waits until the request
-//! comes again with the answers.
+//! An MCP client that presents a remote server of any revision as a [`Service`]. When a legacy
+//! server sends a request to the client, it is returned as an input-required result, and the
+//! call is suspended until it is repeated with the answers.
 //!
-//! Reading order: this file, `wire` (messages over HTTP), `modern`, `legacy`, `work` (what
-//! comes of one request there), `beside` (what it says besides), `lists`, `session`.
+//! Reading order: this file, `http_transport`, `modern`, `legacy`, `pending_request`,
+//! `notification_stream`, `list_changes`, `session`.
 
-mod beside;
+mod http_transport;
 mod legacy;
-mod lists;
+mod list_changes;
 mod modern;
+mod notification_stream;
+mod pending_request;
 mod session;
-mod wire;
-mod work;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,12 +28,12 @@ use crate::fault::{self, Fault};
 use crate::message::{Id, Message};
 use crate::object::Object;
 
-pub use wire::{Http, HttpWire, Sending};
+pub use http_transport::{Http, HttpWire, Sending};
 
 /// How long a server may take to say what it speaks, and to take what wants no answer.
 pub const PROBE: Duration = Duration::from_secs(10);
 /// How long one that is used no more may take to hear that its sessions have ended.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Carries messages to one server.
 pub trait Wire: Send + Sync {
@@ -97,15 +96,15 @@ struct Server {
     wire: Arc<dyn Wire>,
     /// Found out with the first request.
     era: Mutex<Option<Era>>,
-    /// How often it did not say that within `patience`.
+    /// How often it did not say that within `timeout`.
     silences: AtomicU64,
     /// Whether a program's era was assumed since it did not say it in time.
     is_slow: AtomicBool,
-    patience: Duration,
+    timeout: Duration,
     sessions: session::Sessions,
     /// Held while a session begins, so that nobody begins a second one for a client.
     beginning: Mutex<()>,
-    lists: lists::Lists,
+    lists: list_changes::ListChanges,
     next: AtomicU64,
 }
 
@@ -113,19 +112,19 @@ impl Remote {
     /// A server that `wire` leads to.
     #[must_use]
     pub fn new(wire: Arc<dyn Wire>) -> Self {
-        Self::patient(wire, PROBE)
+        Self::with_timeout(wire, PROBE)
     }
 
-    fn patient(wire: Arc<dyn Wire>, patience: Duration) -> Self {
+    fn with_timeout(wire: Arc<dyn Wire>, timeout: Duration) -> Self {
         Self(Arc::new(Server {
             wire,
             era: Mutex::default(),
             silences: AtomicU64::new(0),
             is_slow: AtomicBool::new(false),
-            patience,
+            timeout,
             sessions: session::Sessions::default(),
             beginning: Mutex::default(),
-            lists: lists::Lists::default(),
+            lists: list_changes::ListChanges::default(),
             next: AtomicU64::new(1),
         }))
     }
@@ -141,7 +140,7 @@ impl Remote {
     pub fn close(&self) -> BoxFuture<'static, ()> {
         let (sessions, server) = (self.0.sessions.close(), self.0.wire.close());
         Box::pin(async move {
-            let told = tokio::time::timeout(FAREWELL, sessions);
+            let told = tokio::time::timeout(CLOSE_TIMEOUT, sessions);
             let _ = join(told, server).await;
         })
     }
@@ -205,7 +204,7 @@ impl Server {
         if self.silences.load(Ordering::SeqCst) != silences {
             return Err(silent());
         }
-        let era = match tokio::time::timeout(self.patience, modern::spoken(self)).await {
+        let era = match tokio::time::timeout(self.timeout, modern::detect_era(self)).await {
             Ok(era) => era?,
             // Over standard streams some say nothing to what they do not know.
             Err(_) if self.wire.is_shared() => {
@@ -225,7 +224,7 @@ impl Server {
     /// them do not say so.
     async fn has_sessions(&self, known: &OnceCell<bool>, client: &Client) -> bool {
         let trying = async {
-            let tried = tokio::time::timeout(self.patience, legacy::is_spoken(self, client));
+            let tried = tokio::time::timeout(self.timeout, legacy::supports_sessions(self, client));
             tried.await.unwrap_or(Ok(false))
         };
         let has = known.get_or_try_init(|| trying).await;
@@ -253,7 +252,7 @@ impl Server {
 }
 
 /// Sends what nobody waits for. The session that is `held` does not end before.
-fn send_off(wire: &Arc<dyn Wire>, out: Outgoing, held: Option<Arc<session::Session>>) {
+fn send_detached(wire: &Arc<dyn Wire>, out: Outgoing, held: Option<Arc<session::Session>>) {
     // Where nothing runs any more, the mesh has ended, and its connections with it.
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         let sending = wire.send(out);
@@ -304,8 +303,8 @@ mod tests {
     #[tokio::test]
     async fn nobody_waits_long_for_a_server_that_says_nothing() {
         let wire = Arc::new(Silent::default());
-        let patience = Duration::from_millis(1);
-        let remote = Remote::patient(Arc::clone(&wire) as Arc<dyn Wire>, patience);
+        let timeout = Duration::from_millis(1);
+        let remote = Remote::with_timeout(Arc::clone(&wire) as Arc<dyn Wire>, timeout);
         let ask = || async { remote.answer(Ask::default()).next().await };
         for ended in futures_util::future::join_all([ask(), ask(), ask()]).await {
             let Some(Event::End(Err(fault))) = ended else {

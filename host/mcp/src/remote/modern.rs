@@ -1,4 +1,4 @@
-//! A server of revision 2026-07-28.
+//! The client for revision 2026-07-28.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::ask::{
     SUBSCRIPTION_ID, once,
 };
 use crate::fault::{self, Fault};
+use crate::header_params;
 use crate::message::{self, Id, Message};
-use crate::mirror;
 use crate::object::Object;
 use crate::version;
 
@@ -22,7 +22,7 @@ use crate::version;
 const MODERN_CODES: [i64; 2] = [fault::HEADER_MISMATCH, fault::MISSING_CAPABILITY];
 
 /// Which era the server speaks, by what it says of itself.
-pub(super) async fn spoken(server: &Server) -> Result<Era, Fault> {
+pub(super) async fn detect_era(server: &Server) -> Result<Era, Fault> {
     let ask = Ask {
         method: "server/discover".to_owned(),
         ..Ask::default()
@@ -79,7 +79,7 @@ fn outgoing(id: Id, ask: Ask) -> Outgoing {
         meta.set(LOG_LEVEL, level);
     }
     params.set(META, &meta);
-    let headers = mirror::of(&method, &params)
+    let headers = header_params::of(&method, &params)
         .into_iter()
         .map(|(name, value)| (name.to_owned(), value));
     let headers = headers.chain(mirrored).filter_map(|(name, value)| {
@@ -108,7 +108,7 @@ async fn send(server: &Server, ask: Ask) -> Result<Received, Fault> {
 pub(super) async fn answer(server: Arc<Server>, ask: Ask) -> Events {
     let is_introduction = ask.method == "server/discover";
     let mut sent = send(&server, ask.clone()).await;
-    if sent.as_ref().is_err_and(Fault::is_unsent) && spoken(&server).await.is_ok() {
+    if sent.as_ref().is_err_and(Fault::is_unsent) && detect_era(&server).await.is_ok() {
         sent = send(&server, ask).await;
     }
     let received = match sent {

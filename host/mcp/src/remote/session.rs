@@ -1,7 +1,7 @@
-//! Sessions with a server of an earlier revision: one for each client here, so that what a
-//! server keeps for one is never another's; and work that waits for a client's answers. A server
-//! does not say which request it is about what it says beside its answers. So a client that has no
-//! session here has one there for each request, and the next gets it only once that is answered.
+//! The session pool for a legacy server, and the calls that wait for client input. Each client
+//! gets its own upstream session, so server-side state is never shared. Notifications do not
+//! name their request, so a client without a session gets an upstream session per request,
+//! which is reused only after the response.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::beside::Beside;
-use super::work::{About, Work};
+use super::notification_stream::NotificationStream;
+use super::pending_request::{RequestSubject, Work};
 use super::{Outgoing, Wire};
 use crate::ask::Client;
+use crate::header_params;
 use crate::legacy::SESSION;
-use crate::mirror;
 use crate::object::Object;
 
 /// How long a session is kept that nobody uses.
@@ -42,7 +42,7 @@ pub(super) struct Session {
     /// The level of its log that it was told, to tell it once.
     pub level: tokio::sync::Mutex<Option<String>>,
     /// What the server says beside its answers.
-    pub beside: Beside,
+    pub beside: NotificationStream,
     begun: Instant,
     has_ended: AtomicBool,
 }
@@ -57,7 +57,7 @@ impl Session {
             version: HeaderValue::try_from(version).unwrap_or(newest),
             introduced,
             level: tokio::sync::Mutex::default(),
-            beside: Beside::default(),
+            beside: NotificationStream::default(),
             begun: Instant::now(),
             has_ended: AtomicBool::new(false),
         }
@@ -71,7 +71,7 @@ impl Session {
     /// What each request in it has over HTTP.
     pub fn headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        headers.insert(mirror::VERSION, self.version.clone());
+        headers.insert(header_params::VERSION, self.version.clone());
         if let Some(id) = &self.id {
             headers.insert(SESSION, id.clone());
         }
@@ -105,7 +105,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         if let Some(end) = self.end() {
-            super::send_off(&self.wire, end, None);
+            super::send_detached(&self.wire, end, None);
         }
     }
 }
@@ -246,7 +246,7 @@ impl Sessions {
     }
 
     /// Work that waits for this client under that word, if it is about this.
-    pub fn resume(&self, client: &Client, word: &str, about: &About) -> Option<Work> {
+    pub fn resume(&self, client: &Client, word: &str, about: &RequestSubject) -> Option<Work> {
         let mut waiting = self.waiting.lock();
         let is_theirs = waiting
             .get(word)
@@ -260,7 +260,7 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
-    use super::super::work::What;
+    use super::super::pending_request::WorkKind;
     use super::super::{Fault, Received};
     use super::*;
     use futures_util::stream::{self, StreamExt};
@@ -299,9 +299,9 @@ mod tests {
     #[test]
     fn the_oldest_session_is_kept_for_the_next_request_and_none_of_an_anonymous_client() {
         let sessions = Sessions::default();
-        let (older, newer) = (session(), session());
+        let (older, to_modern_fault) = (session(), session());
         let ada = client("user/ada/");
-        for given in [&newer, &older, &newer] {
+        for given in [&to_modern_fault, &older, &to_modern_fault] {
             sessions.give_back(&ada, given);
         }
         let kept = sessions.take(&key(&ada)).unwrap();
@@ -321,7 +321,7 @@ mod tests {
                 session: session(),
                 messages: stream::pending().boxed(),
                 asked: None,
-                what: What::Changes(Object::default()),
+                what: WorkKind::Changes(Object::default()),
             };
             sessions.park(&client, work).is_some()
         };

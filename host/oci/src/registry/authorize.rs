@@ -1,4 +1,4 @@
-//! Credentials: what a registry asks for, and what it is shown.
+//! Answers a registry's authentication challenge with Basic credentials or a bearer token.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -124,13 +124,13 @@ impl Registry {
 /// The token in the answer of a token service.
 fn token_of(body: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct TokenResponse {
         #[serde(default)]
         token: String,
         #[serde(default)]
         access_token: String,
     }
-    let answer: Answer = serde_json::from_slice(body).ok()?;
+    let answer: TokenResponse = serde_json::from_slice(body).ok()?;
     [answer.token, answer.access_token]
         .into_iter()
         .find(|token| !token.is_empty())
@@ -159,8 +159,8 @@ mod tests {
             name: "ada".to_owned(),
             secret: "secret".to_owned(),
         };
-        let times = crate::settings::Times::default();
-        let registry = Registry::new(&reference, Access::Pull, false, login, times).unwrap();
+        let timeouts = crate::settings::Timeouts::default();
+        let registry = Registry::new(&reference, Access::Pull, false, login, timeouts).unwrap();
         for (realm, why) in [
             ("http://auth.example/token", "does not use TLS"),
             ("auth.example", "URL is invalid"),

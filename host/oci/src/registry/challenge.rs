@@ -1,5 +1,4 @@
-//! What a registry that wants credentials says: `WWW-Authenticate`, and what is
-//! asked of the token service it names. Pure.
+//! Parses `WWW-Authenticate` challenges. Pure.
 
 /// How a registry wants to be asked.
 #[derive(Clone, Debug, PartialEq, Eq)]

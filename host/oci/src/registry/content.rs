@@ -1,4 +1,4 @@
-//! Manifests and blobs: fetched and proven, stored unless they are there.
+//! Downloads and verifies manifests and blobs, and uploads those that the registry lacks.
 
 use std::str::FromStr;
 
@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::{Call, Registry};
 use crate::error::OciError;
-use crate::layout::{MANIFEST, MANIFESTS_TOLD};
+use crate::layout::{ACCEPTED_MANIFESTS, MANIFEST};
 use crate::reference::Reference;
 
 /// Largest manifest; what registries must take, by the specification.
@@ -20,7 +20,7 @@ const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const CONTENT_DIGEST: &str = "docker-content-digest";
 
 /// A manifest as it came, proven.
-pub(crate) struct Fetched {
+pub(crate) struct FetchedManifest {
     /// The bytes.
     pub(crate) bytes: Bytes,
     /// Their digest.
@@ -31,23 +31,26 @@ pub(crate) struct Fetched {
 
 impl Registry {
     /// The manifest that `reference` names.
-    pub(crate) async fn manifest(&self, reference: &Reference) -> Result<Fetched, OciError> {
+    pub(crate) async fn manifest(
+        &self,
+        reference: &Reference,
+    ) -> Result<FetchedManifest, OciError> {
         let what = format!("the manifest of `{reference}`");
         let url = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
         let mut call = Call::new(Method::GET, url);
-        call.accept = Some(MANIFESTS_TOLD);
+        call.accept = Some(ACCEPTED_MANIFESTS);
         let response = self.send(&what, call).await?;
         let response = self.accepted(&what, response, &[StatusCode::OK]).await?;
-        let told = told_digest(response.headers());
+        let reported = reported_digest(response.headers());
         let media_type = media_type(&response);
         let bytes = self
             .read(&what, response, MANIFEST_BYTES_MAX, |_| {})
             .await?;
         let digest = Digest::of(&bytes);
-        for expected in [reference.digest(), told].into_iter().flatten() {
+        for expected in [reference.digest(), reported].into_iter().flatten() {
             check_digest(&what, expected, digest)?;
         }
-        Ok(Fetched {
+        Ok(FetchedManifest {
             bytes,
             digest,
             media_type,
@@ -114,7 +117,7 @@ impl Registry {
         let response = self
             .accepted(what, response, &[StatusCode::CREATED])
             .await?;
-        self.check_told(what, response.headers(), digest)
+        self.check_reported_digest(what, response.headers(), digest)
     }
 
     /// Store the manifest, last of all: with it the artefact is there.
@@ -133,13 +136,18 @@ impl Registry {
         let response = self
             .accepted(&what, response, &[StatusCode::CREATED])
             .await?;
-        self.check_told(&what, response.headers(), digest)
+        self.check_reported_digest(&what, response.headers(), digest)
     }
 
     /// What the registry says it has stored must be what was sent.
-    fn check_told(&self, what: &str, headers: &HeaderMap, sent: Digest) -> Result<(), OciError> {
-        match told_digest(headers) {
-            Some(told) => check_digest(what, sent, told),
+    fn check_reported_digest(
+        &self,
+        what: &str,
+        headers: &HeaderMap,
+        sent: Digest,
+    ) -> Result<(), OciError> {
+        match reported_digest(headers) {
+            Some(reported) => check_digest(what, sent, reported),
             None => Ok(()),
         }
     }
@@ -157,9 +165,9 @@ fn check_digest(what: &str, expected: Digest, found: Digest) -> Result<(), OciEr
 }
 
 /// The SHA-256 that the answer names; other algorithms prove nothing here.
-fn told_digest(headers: &HeaderMap) -> Option<Digest> {
-    let told = headers.get(CONTENT_DIGEST)?.to_str().ok()?;
-    Digest::from_str(told.trim()).ok()
+fn reported_digest(headers: &HeaderMap) -> Option<Digest> {
+    let reported = headers.get(CONTENT_DIGEST)?.to_str().ok()?;
+    Digest::from_str(reported.trim()).ok()
 }
 
 fn media_type(response: &Response) -> String {

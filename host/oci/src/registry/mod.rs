@@ -1,12 +1,7 @@
-//! One repository of one registry, over HTTP: the OCI distribution protocol, as
-//! far as an application needs it.
+//! An OCI distribution client for one repository. Every response is limited in size and time.
 //!
-//! Its own client, on the HTTP and TLS that the mesh has: every answer is bounded
-//! in size and time, and nothing a registry says can stop this process.
-//!
-//! Reading order: `upload`, `challenge` (pure), this file (what a registry is),
-//! `request` (one answer, wherever it leads), `authorize` (credentials), `content`
-//! (manifests and blobs).
+//! Reading order: `upload`, `challenge` (pure), this file, `request` (redirects, retries and
+//! limits), `authorize` (credentials), `content` (manifests and blobs).
 
 mod authorize;
 mod challenge;
@@ -24,7 +19,7 @@ use tokio::sync::Mutex;
 use crate::credentials::Login;
 use crate::error::OciError;
 use crate::reference::Reference;
-use crate::settings::Times;
+use crate::settings::Timeouts;
 use request::Call;
 
 /// How long a connection without a request is kept.
@@ -52,7 +47,7 @@ pub(crate) struct Registry {
     login: Login,
     /// What is shown on each request, once the registry has asked for it.
     authorization: Mutex<Option<HeaderValue>>,
-    times: Times,
+    timeouts: Timeouts,
 }
 
 impl Registry {
@@ -65,18 +60,18 @@ impl Registry {
         access: Access,
         plain: bool,
         login: Login,
-        times: Times,
+        timeouts: Timeouts,
     ) -> Result<Self, OciError> {
         let scheme = if plain { "http" } else { "https" };
         Ok(Self {
-            client: client(plain, times.connect).map_err(OciError::Roots)?,
+            client: client(plain, timeouts.connect).map_err(OciError::Roots)?,
             origin: format!("{scheme}://{}", reference.host()),
             name: reference.registry().to_owned(),
             repository: reference.repository().to_owned(),
             access,
             login,
             authorization: Mutex::new(None),
-            times,
+            timeouts,
         })
     }
 
@@ -104,11 +99,11 @@ impl Registry {
         }
     }
 
-    fn silent(&self, registry: String, what: &str) -> OciError {
+    fn timed_out(&self, registry: String, what: &str) -> OciError {
         OciError::Silent {
             registry,
             what: what.to_owned(),
-            seconds: self.times.idle.as_secs(),
+            seconds: self.timeouts.idle.as_secs(),
         }
     }
 }

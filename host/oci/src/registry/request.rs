@@ -1,4 +1,5 @@
-//! One request and its answer, wherever it leads, bounded in size and time.
+//! Sends one request: follows redirects, retries after 429, and enforces size limits and
+//! timeouts.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl Registry {
         let mut redirects = 0;
         loop {
             // Credentials are for the registry alone, whatever it leads to.
-            let ours = self.is_ours(&call.url);
+            let ours = self.is_registry_origin(&call.url);
             let shown = if ours {
                 self.authorization.lock().await.clone()
             } else {
@@ -128,7 +129,7 @@ impl Registry {
         }
         let host = call.url.authority().to_owned();
         let answering = self.client.execute(request);
-        match self.unless_silent(&sent, answering).await {
+        match self.with_idle_timeout(&sent, answering).await {
             Some(Ok(response)) => Ok(response),
             Some(Err(error)) if answers_without_tls(&error) => Err(self.protocol(
                 what,
@@ -140,12 +141,12 @@ impl Registry {
                 // The URL may be a presigned one, which is a secret.
                 source: error.without_url().into(),
             }),
-            None => Err(self.silent(host, what)),
+            None => Err(self.timed_out(host, what)),
         }
     }
 
     /// Wait for `answer` as long as something moves; `None` when nothing has.
-    async fn unless_silent<T>(
+    async fn with_idle_timeout<T>(
         &self,
         sent: &AtomicU64,
         answer: impl Future<Output = T>,
@@ -153,7 +154,7 @@ impl Registry {
         let mut answer = std::pin::pin!(answer);
         let mut before = None;
         loop {
-            let waited = tokio::time::timeout(self.times.idle, &mut answer).await;
+            let waited = tokio::time::timeout(self.timeouts.idle, &mut answer).await;
             if let Ok(answer) = waited {
                 return Some(answer);
             }
@@ -184,8 +185,8 @@ impl Registry {
         }
         let mut bytes = Vec::new();
         loop {
-            let chunk = tokio::time::timeout(self.times.idle, response.chunk()).await;
-            let chunk = chunk.map_err(|_| self.silent(self.name.clone(), what))?;
+            let chunk = tokio::time::timeout(self.timeouts.idle, response.chunk()).await;
+            let chunk = chunk.map_err(|_| self.timed_out(self.name.clone(), what))?;
             let chunk = chunk.map_err(|error| OciError::Unreachable {
                 registry: self.name.clone(),
                 what: what.to_owned(),
@@ -255,7 +256,7 @@ impl Registry {
         Ok(to)
     }
 
-    fn is_ours(&self, url: &Url) -> bool {
+    fn is_registry_origin(&self, url: &Url) -> bool {
         Url::parse(&self.origin).is_ok_and(|ours| ours.origin() == url.origin())
     }
 }
@@ -268,20 +269,20 @@ pub(super) fn is_http(url: &Url) -> bool {
 /// What a refusal says, after `: `; empty if it is in no form that is known.
 fn message(body: &[u8]) -> String {
     #[derive(Deserialize)]
-    struct Refusal {
+    struct ErrorResponse {
         #[serde(default)]
-        errors: Vec<Said>,
+        errors: Vec<ErrorEntry>,
         /// Token services say it like this.
         details: Option<String>,
     }
     #[derive(Deserialize)]
-    struct Said {
+    struct ErrorEntry {
         #[serde(default)]
         code: String,
         #[serde(default)]
         message: String,
     }
-    let Ok(refusal) = serde_json::from_slice::<Refusal>(body) else {
+    let Ok(refusal) = serde_json::from_slice::<ErrorResponse>(body) else {
         return String::new();
     };
     let said = match (refusal.errors.first(), refusal.details) {
@@ -314,7 +315,7 @@ mod tests {
     use super::*;
     use crate::credentials::Login;
     use crate::registry::Access;
-    use crate::settings::Times;
+    use crate::settings::Timeouts;
 
     fn registry(reference: &str, plain: bool) -> Registry {
         let reference = reference.parse().unwrap();
@@ -322,7 +323,7 @@ mod tests {
             name: "ada".to_owned(),
             secret: "secret".to_owned(),
         };
-        Registry::new(&reference, Access::Pull, plain, login, Times::default()).unwrap()
+        Registry::new(&reference, Access::Pull, plain, login, Timeouts::default()).unwrap()
     }
 
     fn leads(from: &str, location: &str) -> Result<String, String> {
@@ -368,7 +369,11 @@ mod tests {
             ("https://registry.example:8443/v2/", false),
             ("https://store.example/v2/", false),
         ] {
-            assert_eq!(registry.is_ours(&url.parse().unwrap()), ours, "{url}");
+            assert_eq!(
+                registry.is_registry_origin(&url.parse().unwrap()),
+                ours,
+                "{url}"
+            );
         }
     }
 

@@ -1,5 +1,4 @@
-//! A request's body that says how far it has been sent, so that a slow upload
-//! can be told from one that hangs.
+//! A request body that counts the bytes sent, to tell a slow upload from a stalled one.
 
 use std::convert::Infallible;
 use std::pin::Pin;

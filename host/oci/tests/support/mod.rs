@@ -1,5 +1,4 @@
-//! An application to push, and a registry in this process that does what it is
-//! told.
+//! A sample application, and an in-process registry with fault injection.
 
 #![allow(
     dead_code,
@@ -26,7 +25,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use kgents_app::{Digest, LockedApp, Packed};
-use kgents_oci::{Credentials, Reference, Settings, Times};
+use kgents_oci::{Credentials, Reference, Settings, Timeouts};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -83,9 +82,9 @@ pub fn as_pulled(packed: &Packed) -> LockedApp {
 /// Settings that soon give up on who is silent.
 pub fn hasty() -> Settings {
     Settings {
-        times: Times {
+        timeouts: Timeouts {
             idle: Duration::from_millis(500),
-            ..Times::default()
+            ..Timeouts::default()
         },
         ..Settings::default()
     }

@@ -1,6 +1,5 @@
-//! Instances that served a request and may serve another, where the manifest
-//! asks for that (`reuse`): one request after the other, never two at once, never
-//! after a trap or a time-out.
+//! A pool of idle instances, for components that set `reuse`. An instance serves one request at
+//! a time, and is never reused after a trap or a timeout.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,19 +7,19 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::Live;
+use super::Instance;
 
 /// How long an instance is kept for a next request.
-pub(crate) const REST_MAX: Duration = Duration::from_secs(30);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// The instances of one component that rest; the one that came last goes first,
 /// so that the others grow old and are dropped.
-pub(crate) struct Resting {
+pub(crate) struct InstancePool {
     wanted: bool,
-    instances: Mutex<Vec<(Live, Instant)>>,
+    instances: Mutex<Vec<(Instance, Instant)>>,
 }
 
-impl Resting {
+impl InstancePool {
     /// For a component whose instances may serve several requests, if `wanted`.
     pub(crate) fn new(wanted: bool) -> Self {
         Self {
@@ -34,7 +33,7 @@ impl Resting {
         self.wanted
     }
 
-    pub(crate) fn take(&self) -> Option<Live> {
+    pub(crate) fn take(&self) -> Option<Instance> {
         if !self.wanted {
             return None;
         }
@@ -42,7 +41,7 @@ impl Resting {
     }
 
     /// Keep an instance, if there is room for one more among all that rest.
-    pub(crate) fn put(&self, mut live: Live, room: &Arc<Semaphore>) {
+    pub(crate) fn put(&self, mut live: Instance, room: &Arc<Semaphore>) {
         if let Ok(place) = Arc::clone(room).try_acquire_owned() {
             live.place = place;
             self.instances.lock().push((live, Instant::now()));

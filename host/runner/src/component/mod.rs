@@ -1,5 +1,4 @@
-//! One component of an application, loaded: an instance for each request, and
-//! the way from a request to an answer.
+//! Runs a request in a loaded component, with one instance per request.
 
 mod instance_pool;
 
@@ -15,15 +14,15 @@ use wasmtime_wasi_http::p2::bindings::{Proxy, ProxyPre};
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::{WasiBody, WasiHttpView as _};
 
-use crate::body::{Flow, RunnerBody};
+use crate::body::{RunnerBody, StreamProgress};
 use crate::engine::Engine;
-use crate::lane::{Pace, Paced};
+use crate::guest_stdio::LogDecision;
+use crate::low_priority_pool::{CpuUsage, Demotable};
 use crate::outbound::{Dispatch, Outbound};
-use crate::permissions::Permits;
-use crate::speech::Verdict;
+use crate::permissions::Permissions;
 use crate::state::Guest;
 
-pub(crate) use instance_pool::{REST_MAX, Resting};
+pub(crate) use instance_pool::{IDLE_MAX, InstancePool};
 
 /// Why a component gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,7 +32,7 @@ pub(crate) enum Failure {
     Busy,
     /// The component took longer than it may.
     #[error("no response within {} ms", .0.as_millis())]
-    Late(Duration),
+    TimedOut(Duration),
     /// The runner is being closed.
     #[error("the runner is shutting down")]
     Closing,
@@ -43,7 +42,7 @@ pub(crate) enum Failure {
 }
 
 /// An instance, with all that belongs to it.
-pub(crate) struct Live {
+pub(crate) struct Instance {
     store: Store<Guest>,
     proxy: Proxy,
     /// Requests it has served.
@@ -53,10 +52,10 @@ pub(crate) struct Live {
 }
 
 /// A request on its way, and what came of it.
-type Work = Paced<Done>;
+type Work = Demotable<Done>;
 
 struct Done {
-    live: Option<Live>,
+    live: Option<Instance>,
     result: wasmtime::Result<()>,
     /// Whether it asked for more memory than it may hold.
     memory_refused: bool,
@@ -88,18 +87,18 @@ pub(crate) struct Call {
 }
 
 /// A component that was loaded.
-pub(crate) struct Loaded {
-    pub(crate) permits: Arc<Permits>,
+pub(crate) struct LoadedComponent {
+    pub(crate) permissions: Arc<Permissions>,
     pub(crate) pre: ProxyPre<Guest>,
     pub(crate) engine: Engine,
-    pub(crate) pace: Arc<Pace>,
-    pub(crate) resting: Resting,
+    pub(crate) cpu_usage: Arc<CpuUsage>,
+    pub(crate) idle: InstancePool,
     /// One permit for each instance of this component that may run: who has many
     /// requests leaves room for its neighbours.
     pub(crate) share: Arc<Semaphore>,
 }
 
-impl Loaded {
+impl LoadedComponent {
     /// Have the component answer a request.
     ///
     /// # Errors
@@ -111,7 +110,7 @@ impl Loaded {
         mut call: Call,
         mut stop: watch::Receiver<bool>,
     ) -> Result<Response<RunnerBody>, Failure> {
-        let timeout = self.permits.limits.timeout;
+        let timeout = self.permissions.limits.timeout;
         if call.depth == 0 {
             let waiting = Arc::clone(&self.share).acquire_owned();
             let waited = tokio::time::timeout(timeout, waiting).await;
@@ -121,32 +120,32 @@ impl Loaded {
         let (sender, mut head) = oneshot::channel();
         let outbound = Outbound {
             runner: runner.clone(),
-            permits: Arc::clone(&self.permits),
+            permissions: Arc::clone(&self.permissions),
             depth: call.depth,
             bodies: 0,
         };
         let work = Box::pin(work(Arc::clone(self), place, outbound, call, sender));
-        let mut work: Work = Paced::new(work, &self.pace);
+        let mut work: Work = Demotable::new(work, &self.cpu_usage);
         let sent = tokio::select! {
             // The component first: most have finished when they first wait.
             biased;
             done = &mut work => return self.finished(Done::of(done), head.try_recv().ok()),
             sent = &mut head => sent,
-            () = tokio::time::sleep(timeout) => return Err(Failure::Late(timeout)),
+            () = tokio::time::sleep(timeout) => return Err(Failure::TimedOut(timeout)),
             _ = stop.wait_for(|stop| *stop) => return Err(Failure::Closing),
         };
         let response = match sent {
             Ok(Ok(response)) => response,
-            Ok(Err(code)) => return Err(gave_up(&code)),
+            Ok(Err(code)) => return Err(error_response_failure(&code)),
             Err(_) => {
                 return Err(Failure::Failed(
                     "it dropped the request without a response".to_owned(),
                 ));
             }
         };
-        let flow = Flow::new();
+        let flow = StreamProgress::new();
         let left = content_length(response.headers());
-        let rest = Arc::clone(self).rest(work, Arc::clone(&flow), stop);
+        let rest = Arc::clone(self).finish_response(work, Arc::clone(&flow), stop);
         let task = tokio::spawn(rest).abort_handle();
         Ok(response.map(|body| RunnerBody::written(body, left, flow, task)))
     }
@@ -159,7 +158,7 @@ impl Loaded {
             // could wait for each other.
             return places.try_acquire_owned().map_err(|_| Failure::Busy);
         }
-        let waiting = tokio::time::timeout(self.permits.limits.timeout, places.acquire_owned());
+        let waiting = tokio::time::timeout(self.permissions.limits.timeout, places.acquire_owned());
         match waiting.await {
             Ok(Ok(place)) => Ok(place),
             Ok(Err(_)) | Err(_) => Err(Failure::Busy),
@@ -177,7 +176,7 @@ impl Loaded {
         let response = match (sent, &trapped) {
             (Some(Ok(response)), _) => response,
             (_, Some(failure)) => return Err(failure.clone()),
-            (Some(Err(code)), None) => return Err(gave_up(&code)),
+            (Some(Err(code)), None) => return Err(error_response_failure(&code)),
             (None, None) => {
                 return Err(Failure::Failed("it returned without a response".to_owned()));
             }
@@ -186,10 +185,10 @@ impl Loaded {
         let (mut body, ended) = RunnerBody::taken(&mut written);
         match (trapped, ended) {
             (Some(failure), false) => return Err(failure),
-            (Some(failure), true) => self.tell(&failure, "after its response"),
+            (Some(failure), true) => self.log_failure(&failure, "after its response"),
             (None, true) => {
                 if let Some(live) = live {
-                    self.rest_for_next(live);
+                    self.return_to_pool(live);
                 }
             }
             (None, false) => {
@@ -204,75 +203,75 @@ impl Loaded {
     }
 
     /// Run a component on whose answer has begun to leave.
-    async fn rest(
+    async fn finish_response(
         self: Arc<Self>,
         mut work: Work,
-        flow: Arc<Flow>,
+        flow: Arc<StreamProgress>,
         mut stop: watch::Receiver<bool>,
     ) {
-        let timeout = self.permits.limits.timeout;
+        let timeout = self.permissions.limits.timeout;
         let done = tokio::select! {
             biased;
             done = &mut work => Done::of(done),
             () = flow.stalled(timeout) => {
                 // INVARIANT: said before `work` is dropped, and the instance with it.
-                flow.break_off();
-                return self.tell(&Failure::Late(timeout), "during its response");
+                flow.abort();
+                return self.log_failure(&Failure::TimedOut(timeout), "during its response");
             }
-            _ = stop.wait_for(|stop| *stop) => return flow.break_off(),
+            _ = stop.wait_for(|stop| *stop) => return flow.abort(),
         };
         if let Err(error) = &done.result {
-            flow.break_off();
+            flow.abort();
             let failure = trapped(error, done.memory_refused);
-            return self.tell(&failure, "during its response");
+            return self.log_failure(&failure, "during its response");
         }
-        let Some(live) = done.live.filter(|_| self.resting.wanted()) else {
+        let Some(live) = done.live.filter(|_| self.idle.wanted()) else {
             return;
         };
         tokio::select! {
-            () = flow.done() => self.rest_for_next(live),
+            () = flow.done() => self.return_to_pool(live),
             () = flow.stalled(timeout) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }
 
-    fn rest_for_next(&self, live: Live) {
-        if live.served < self.permits.limits.reuse.unwrap_or(0) {
-            self.resting.put(live, self.engine.resting());
+    fn return_to_pool(&self, live: Instance) {
+        if live.served < self.permissions.limits.reuse.unwrap_or(0) {
+            self.idle.put(live, self.engine.idle());
         }
     }
 
     /// Say in the log what became of a request.
-    pub(crate) fn tell(&self, failure: &Failure, when: &str) {
-        let speaker = &self.permits.speaker;
+    pub(crate) fn log_failure(&self, failure: &Failure, when: &str) {
+        let logger = &self.permissions.logger;
         let what = format!("a component failed {when}: {failure}");
         // Anybody who can send requests can make this happen, so it is bounded
         // with what the component says itself.
-        if speaker.allowance.take(what.len(), Instant::now()) == Verdict::Write {
-            let (app, component) = (&*speaker.app, &*speaker.component);
+        if logger.budget.take(what.len(), Instant::now()) == LogDecision::Write {
+            let (app, component) = (&*logger.app, &*logger.component);
             tracing::warn!(app, component, "{what}");
         }
     }
 
-    async fn live(
+    async fn instantiate(
         &self,
         place: OwnedSemaphorePermit,
         outbound: Outbound,
-    ) -> wasmtime::Result<Live> {
-        if let Some(mut live) = self.resting.take() {
+    ) -> wasmtime::Result<Instance> {
+        if let Some(mut live) = self.idle.take() {
             live.place = place;
             live.store.data_mut().outbound = outbound;
             live.store.set_epoch_deadline(1);
             return Ok(live);
         }
-        let guest = Guest::new(&self.permits, outbound)?;
+        let guest = Guest::new(&self.permissions, outbound)?;
         let mut store = Store::new(self.engine.wasmtime(), guest);
-        store.limiter(|guest| &mut guest.bound);
+        store.limiter(|guest| &mut guest.limiter);
         store.set_epoch_deadline(1);
         // Whoever computes gives way at each tick: to others, and to its own end.
         store.epoch_deadline_async_yield_and_update(1);
         let proxy = self.pre.instantiate_async(&mut store).await?;
-        Ok(Live {
+        Ok(Instance {
             store,
             proxy,
             served: 0,
@@ -283,7 +282,7 @@ impl Loaded {
 
 /// All that a component does for one request.
 async fn work(
-    loaded: Arc<Loaded>,
+    loaded: Arc<LoadedComponent>,
     place: OwnedSemaphorePermit,
     outbound: Outbound,
     call: Call,
@@ -291,7 +290,7 @@ async fn work(
 ) -> Done {
     // Held until the component has finished.
     let (_running, _share) = (call.running, call.share);
-    let mut live = match loaded.live(place, outbound).await {
+    let mut live = match loaded.instantiate(place, outbound).await {
         Ok(live) => live,
         Err(error) => {
             return Done {
@@ -304,14 +303,14 @@ async fn work(
     live.served = live.served.saturating_add(1);
     let result = handle(&mut live, call.request, head).await;
     Done {
-        memory_refused: live.store.data().bound.refused(),
+        memory_refused: live.store.data().limiter.refused(),
         live: Some(live),
         result,
     }
 }
 
 async fn handle(
-    live: &mut Live,
+    live: &mut Instance,
     request: Request<WasiBody>,
     head: oneshot::Sender<Head>,
 ) -> wasmtime::Result<()> {
@@ -340,7 +339,7 @@ fn trapped(error: &wasmtime::Error, memory_refused: bool) -> Failure {
     })
 }
 
-fn gave_up(code: &ErrorCode) -> Failure {
+fn error_response_failure(code: &ErrorCode) -> Failure {
     Failure::Failed(format!("it returned an error: {code}"))
 }
 

@@ -1,5 +1,5 @@
-//! The HTTP client behind guests: pooled connections, TLS, and the three
-//! time-outs that a guest may set.
+//! The HTTP client for guests: connection pool, TLS, and the three timeouts that a guest may
+//! set.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -50,7 +50,7 @@ tokio::task_local! {
 /// Sends requests over HTTP/1.1, and HTTP/2 where TLS agrees on it.
 #[derive(Clone)]
 pub(crate) struct Client {
-    inner: legacy::Client<Hasty<HttpsConnector<HttpConnector<Resolver>>>, WasiBody>,
+    inner: legacy::Client<ConnectTimeout<HttpsConnector<HttpConnector<Resolver>>>, WasiBody>,
 }
 
 impl Client {
@@ -78,7 +78,7 @@ impl Client {
             .http1_max_buf_size(HEAD_BYTES_MAX)
             .http1_max_headers(HEADERS_MAX)
             .http2_max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
-            .build(Hasty(https));
+            .build(ConnectTimeout(https));
         Ok(Self { inner })
     }
 
@@ -95,7 +95,7 @@ impl Client {
         let answering = CONNECT.scope(connect, self.inner.request(request));
         let response: Response<Incoming> = first_byte(options, answering)
             .await?
-            .map_err(|error| told(&error))?;
+            .map_err(|error| to_wasi_error(&error))?;
         Ok(response.map(|body| between_bytes(options, body.map_err(Error::Hyper))))
     }
 }
@@ -108,8 +108,8 @@ pub(super) async fn first_byte<T>(
     options: RequestOptions,
     answering: impl Future<Output = T>,
 ) -> Result<T, Error> {
-    let patience = options.first_byte_timeout.unwrap_or(TIMEOUT);
-    tokio::time::timeout(patience, answering)
+    let timeout = options.first_byte_timeout.unwrap_or(TIMEOUT);
+    tokio::time::timeout(timeout, answering)
         .await
         .map_err(|_| Error::ConnectionReadTimeout)
 }
@@ -120,24 +120,24 @@ pub(super) fn between_bytes(
     options: RequestOptions,
     body: impl Body<Data = Bytes, Error = Error> + Send + 'static,
 ) -> WasiBody {
-    let patience = options.between_bytes_timeout.unwrap_or(TIMEOUT);
-    Patient {
+    let timeout = options.between_bytes_timeout.unwrap_or(TIMEOUT);
+    IdleTimeoutBody {
         body: Some(Box::pin(body)),
-        patience,
+        timeout,
         waiting: None,
     }
     .boxed_unsync()
 }
 
-struct Patient<B> {
+struct IdleTimeoutBody<B> {
     /// Gone when time is up, and its connection with it.
     body: Option<Pin<Box<B>>>,
-    patience: Duration,
+    timeout: Duration,
     /// Set while a piece is waited for.
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
-impl<B: Body<Data = Bytes, Error = Error>> Body for Patient<B> {
+impl<B: Body<Data = Bytes, Error = Error>> Body for IdleTimeoutBody<B> {
     type Data = Bytes;
     type Error = Error;
 
@@ -153,10 +153,10 @@ impl<B: Body<Data = Bytes, Error = Error>> Body for Patient<B> {
             this.waiting = None;
             return Poll::Ready(frame);
         }
-        let patience = this.patience;
+        let timeout = this.timeout;
         let waiting = this
             .waiting
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep(patience)));
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
         ready!(waiting.as_mut().poll(cx));
         this.body = None;
         Poll::Ready(Some(Err(Error::ConnectionReadTimeout)))
@@ -175,9 +175,9 @@ impl<B: Body<Data = Bytes, Error = Error>> Body for Patient<B> {
 
 /// A connector that gives up when the request in hand would.
 #[derive(Clone)]
-struct Hasty<C>(C);
+struct ConnectTimeout<C>(C);
 
-impl<C> Service<Uri> for Hasty<C>
+impl<C> Service<Uri> for ConnectTimeout<C>
 where
     C: Service<Uri>,
     C::Future: Send + 'static,
@@ -194,12 +194,12 @@ where
     fn call(&mut self, uri: Uri) -> Self::Future {
         // Read now: the connection may be finished outside of the request, for
         // the next one, when this one was served by another meanwhile.
-        let patience = CONNECT.try_with(|connect| *connect).unwrap_or(TIMEOUT);
+        let timeout = CONNECT.try_with(|connect| *connect).unwrap_or(TIMEOUT);
         let connecting = self.0.call(uri);
         Box::pin(async move {
-            match tokio::time::timeout(patience, connecting).await {
+            match tokio::time::timeout(timeout, connecting).await {
                 Ok(connected) => connected.map_err(Into::into),
-                Err(_) => Err(Late.into()),
+                Err(_) => Err(ConnectTimedOut.into()),
             }
         })
     }
@@ -211,56 +211,56 @@ struct Resolver(GaiResolver);
 
 impl Service<Name> for Resolver {
     type Response = <GaiResolver as Service<Name>>::Response;
-    type Error = Nameless;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Nameless>> + Send>>;
+    type Error = DnsFailure;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, DnsFailure>> + Send>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Nameless>> {
-        self.0.poll_ready(cx).map_err(Nameless)
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), DnsFailure>> {
+        self.0.poll_ready(cx).map_err(DnsFailure)
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
         let resolving = self.0.call(name);
-        Box::pin(async move { resolving.await.map_err(Nameless) })
+        Box::pin(async move { resolving.await.map_err(DnsFailure) })
     }
 }
 
 /// There was no connection in time.
 #[derive(Debug)]
-struct Late;
+struct ConnectTimedOut;
 
-impl fmt::Display for Late {
+impl fmt::Display for ConnectTimedOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("connection timed out")
     }
 }
 
-impl StdError for Late {}
+impl StdError for ConnectTimedOut {}
 
 /// A name has no address.
 #[derive(Debug)]
-struct Nameless(io::Error);
+struct DnsFailure(io::Error);
 
-impl fmt::Display for Nameless {
+impl fmt::Display for DnsFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("cannot resolve the host name")
     }
 }
 
-impl StdError for Nameless {
+impl StdError for DnsFailure {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         Some(&self.0)
     }
 }
 
 /// What a guest is told about a request that failed.
-fn told(error: &legacy::Error) -> Error {
+fn to_wasi_error(error: &legacy::Error) -> Error {
     tracing::debug!(error = ?error, "a guest's outbound request failed");
     let mut cause: Option<&(dyn StdError + 'static)> = Some(error);
     while let Some(error) = cause {
-        if error.is::<Late>() {
+        if error.is::<ConnectTimedOut>() {
             return Error::ConnectionTimeout;
         }
-        if error.is::<Nameless>() {
+        if error.is::<DnsFailure>() {
             return Error::DnsError {
                 rcode: Some("address not available".to_owned()),
                 info_code: Some(0),
@@ -304,7 +304,7 @@ mod tests {
         Request::get(url).body(body).unwrap()
     }
 
-    fn patience(each: Duration) -> RequestOptions {
+    fn timeout(each: Duration) -> RequestOptions {
         RequestOptions {
             connect_timeout: Some(each),
             first_byte_timeout: Some(each),
@@ -332,7 +332,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         let client = Client::new(false).unwrap();
-        let sent = client.send(request(&url), patience(Duration::from_millis(50)));
+        let sent = client.send(request(&url), timeout(Duration::from_millis(50)));
         let error = sent.await.map(|_| ()).unwrap_err();
         assert!(matches!(error, Error::ConnectionReadTimeout), "{error:?}");
     }
@@ -340,7 +340,7 @@ mod tests {
     #[tokio::test]
     async fn a_body_that_stops_breaks_off_when_patience_ends() {
         let pieces = stuck_after(vec![Bytes::from_static(b"one")]);
-        let mut body = between_bytes(patience(Duration::from_millis(50)), pieces);
+        let mut body = between_bytes(timeout(Duration::from_millis(50)), pieces);
         assert!(body.frame().await.unwrap().is_ok());
         let error = body.frame().await.unwrap().unwrap_err();
         assert!(matches!(error, Error::ConnectionReadTimeout), "{error:?}");

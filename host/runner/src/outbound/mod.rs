@@ -1,7 +1,5 @@
-//! Requests that guests send: judged by `allowed_outbound_hosts`, then answered
-//! by a component of the same application without a socket, or sent over HTTP.
-//!
-//! Reading order: this file (where to, and may it), `client` (how).
+//! Outbound requests of guests. Each is checked against `allowed_outbound_hosts`, then handled
+//! in-process by a component of the same application, or sent over HTTP by `client`.
 
 mod client;
 
@@ -21,8 +19,8 @@ use wasmtime_wasi_http::{
 pub(crate) use client::Client;
 
 use crate::body::RunnerBody;
-use crate::permissions::Permits;
-use crate::speech::Verdict;
+use crate::guest_stdio::LogDecision;
+use crate::permissions::Permissions;
 
 /// Host that means the application itself; `self` is taken as well.
 pub(crate) const SELF_HOST: &str = "self.alt";
@@ -73,7 +71,7 @@ pub(crate) struct Outbound {
     /// Not held: instances that wait to be used again belong to the runner.
     pub(crate) runner: Weak<dyn Dispatch>,
     /// What its component may do.
-    pub(crate) permits: Arc<Permits>,
+    pub(crate) permissions: Arc<Permissions>,
     /// How many components called each other until this one was called.
     pub(crate) depth: u8,
     /// Bodies that it has begun to write.
@@ -105,7 +103,7 @@ impl Target {
 
 /// Whether a `Host` header has the name of a component, which only components may
 /// use.
-pub(crate) fn names_neighbour(host: &[u8]) -> bool {
+pub(crate) fn is_chained_host(host: &[u8]) -> bool {
     let end = host.iter().position(|byte| *byte == b':');
     let name = host.split_at_checked(end.unwrap_or(host.len()));
     name.is_some_and(|(name, _)| name.to_ascii_lowercase().ends_with(CHAIN_SUFFIX.as_bytes()))
@@ -133,11 +131,11 @@ impl WasiHttpHooks for Outbound {
         _ended: Ended,
     ) -> Box<dyn Future<Output = Result<(Response<WasiBody>, Ended), Error>> + Send> {
         let runner = self.runner.upgrade();
-        let permits = Arc::clone(&self.permits);
+        let permissions = Arc::clone(&self.permissions);
         let depth = self.depth;
         Box::new(async move {
             let runner = runner.ok_or(Error::ConnectionTerminated)?;
-            let response = send(runner, &permits, depth, request, options).await?;
+            let response = send(runner, &permissions, depth, request, options).await?;
             let ended: Ended = Box::new(std::future::ready(Ok(())));
             Ok((response, ended))
         })
@@ -146,12 +144,12 @@ impl WasiHttpHooks for Outbound {
 
 async fn send(
     runner: Arc<dyn Dispatch>,
-    permits: &Permits,
+    permissions: &Permissions,
     depth: u8,
     mut request: Request<WasiBody>,
     options: Option<RequestOptions>,
 ) -> Result<Response<WasiBody>, Error> {
-    let target = judge(permits, request.uri())?;
+    let target = authorize(permissions, request.uri())?;
     let options = options.unwrap_or_default();
     // Whom a request is for is in its address; HTTP/2 wants it nowhere else.
     request.headers_mut().remove(header::HOST);
@@ -160,8 +158,8 @@ async fn send(
     }
     let depth = depth + 1;
     if depth > DEPTH_MAX {
-        note(
-            permits,
+        log_denial(
+            permissions,
             request.uri(),
             "components call each other in a loop",
         );
@@ -184,7 +182,7 @@ async fn send(
 }
 
 /// Where a request goes, if it may go there.
-fn judge(permits: &Permits, uri: &Uri) -> Result<Target, Error> {
+fn authorize(permissions: &Permissions, uri: &Uri) -> Result<Target, Error> {
     let host = uri.host().ok_or(Error::HttpRequestUriInvalid)?;
     let scheme = uri.scheme_str().unwrap_or("https");
     if names_user(uri) {
@@ -193,14 +191,14 @@ fn judge(permits: &Permits, uri: &Uri) -> Result<Target, Error> {
     }
     let target = Target::of(host);
     let allowed = match target {
-        Target::Itself => permits.hosts.allows_self(scheme),
+        Target::Itself => permissions.hosts.allows_self(scheme),
         Target::Chained(_) | Target::Elsewhere => {
-            permits.hosts.allows(scheme, host, uri.port_u16())
+            permissions.hosts.allows(scheme, host, uri.port_u16())
         }
     };
     if !allowed {
-        note(
-            permits,
+        log_denial(
+            permissions,
             uri,
             "denied a request to a host that is not in `allowed_outbound_hosts`",
         );
@@ -216,14 +214,14 @@ fn names_user(uri: &Uri) -> bool {
 
 /// Say in the log what was refused. A guest can make this happen as often as it
 /// likes, so it counts as what it writes itself.
-fn note(permits: &Permits, uri: &Uri, what: &str) {
-    let speaker = &permits.speaker;
+fn log_denial(permissions: &Permissions, uri: &Uri, what: &str) {
+    let logger = &permissions.logger;
     let host = uri.host().unwrap_or_default();
     let bytes = what.len().saturating_add(host.len());
-    if speaker.allowance.take(bytes, Instant::now()) == Verdict::Write {
+    if logger.budget.take(bytes, Instant::now()) == LogDecision::Write {
         tracing::warn!(
-            app = &*speaker.app,
-            component = &*speaker.component,
+            app = &*logger.app,
+            component = &*logger.component,
             scheme = uri.scheme_str(),
             host,
             port = uri.port_u16(),
@@ -254,10 +252,10 @@ mod tests {
     #[test]
     fn names_of_neighbours_are_seen_in_any_spelling() {
         for host in ["b.spin.internal", "B.Spin.Internal", "b.spin.internal:80"] {
-            assert!(names_neighbour(host.as_bytes()), "{host}");
+            assert!(is_chained_host(host.as_bytes()), "{host}");
         }
         for host in ["", ":", "b.spin.internal.example", "internal"] {
-            assert!(!names_neighbour(host.as_bytes()), "{host}");
+            assert!(!is_chained_host(host.as_bytes()), "{host}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! From an application to one that runs.
+//! Compiles and links an application's components and resolves their permissions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -10,18 +10,18 @@ use tokio::sync::{Semaphore, watch};
 use wasmtime::component::Linker;
 use wasmtime_wasi_http::p2::bindings::ProxyPre;
 
-use super::{Answers, Inner};
+use super::{Handler, Inner};
 use crate::check;
-use crate::component::{Loaded, Resting};
+use crate::component::{InstancePool, LoadedComponent};
 use crate::engine::Engine;
 use crate::error::RunError;
 use crate::files;
-use crate::lane::Pace;
+use crate::guest_stdio::{GuestLogger, LogBudget};
 use crate::link;
+use crate::low_priority_pool::CpuUsage;
 use crate::outbound::Client;
-use crate::permissions::Permits;
+use crate::permissions::Permissions;
 use crate::settings::RunnerSettings;
-use crate::speech::{Allowance, Speaker};
 use crate::state::Guest;
 use crate::store::Stores;
 
@@ -41,7 +41,7 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
         environment(name)
     })?;
     let router = Router::new(&app.triggers)?;
-    let mut permits = Permitting {
+    let mut permissions = PermissionResolver {
         app: app.name.as_str().into(),
         ids: app.components.iter().map(|one| one.id.clone()).collect(),
         variables,
@@ -52,13 +52,13 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
     let share = engine.share(app.components.len());
     for component in &app.components {
         // What is quickly found out comes before what takes seconds.
-        let permitted = permits.of(component)?;
+        let permitted = permissions.of(component)?;
         let pre = compiled(&engine, component).await?;
-        let loaded = Loaded {
-            resting: Resting::new(permitted.limits.reuse.is_some()),
-            permits: Arc::new(permitted),
+        let loaded = LoadedComponent {
+            idle: InstancePool::new(permitted.limits.reuse.is_some()),
+            permissions: Arc::new(permitted),
             pre,
-            pace: Arc::new(Pace::new(Arc::clone(engine.lane()))),
+            cpu_usage: Arc::new(CpuUsage::new(Arc::clone(engine.low_priority_pool()))),
             engine: engine.clone(),
             share: Arc::new(Semaphore::new(share)),
         };
@@ -69,11 +69,11 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
         .iter()
         .map(|trigger| answers(trigger, &components))
         .collect::<Result<_, _>>()?;
-    let files = permits.files;
+    let files = permissions.files;
     // Before that no component could send such a request.
     let tls = components
         .values()
-        .any(|component| component.permits.hosts.allows_scheme("https"));
+        .any(|component| component.permissions.hosts.allows_scheme("https"));
     let client = Client::new(tls)?;
     Ok(Arc::new_cyclic(|this: &Weak<Inner>| Inner {
         name: app.name,
@@ -92,13 +92,13 @@ pub(crate) async fn load(app: App, settings: RunnerSettings) -> Result<Arc<Inner
 
 fn answers(
     trigger: &HttpTrigger,
-    components: &BTreeMap<String, Arc<Loaded>>,
-) -> Result<Answers, RunError> {
+    components: &BTreeMap<String, Arc<LoadedComponent>>,
+) -> Result<Handler, RunError> {
     match &trigger.target {
-        Target::Static(response) => Ok(Answers::Static(response.clone())),
+        Target::Static(response) => Ok(Handler::Static(response.clone())),
         Target::Component(id) => components
             .get(id)
-            .map(|component| Answers::Component(Arc::clone(component)))
+            .map(|component| Handler::Component(Arc::clone(component)))
             .ok_or_else(|| RunError::Target {
                 trigger: trigger.id.clone(),
                 component: id.clone(),
@@ -107,7 +107,7 @@ fn answers(
 }
 
 /// What it takes to tell what components may do.
-struct Permitting<'a> {
+struct PermissionResolver<'a> {
     app: Arc<str>,
     ids: Vec<String>,
     variables: Variables,
@@ -115,8 +115,8 @@ struct Permitting<'a> {
     files: Vec<TempDir>,
 }
 
-impl Permitting<'_> {
-    fn of(&mut self, component: &Component) -> Result<Permits, RunError> {
+impl PermissionResolver<'_> {
+    fn of(&mut self, component: &Component) -> Result<Permissions, RunError> {
         let id = &component.id;
         let place = |key: &str| format!("component.{id}.{key}");
         let hosts = AllowedHosts::resolve(
@@ -138,19 +138,20 @@ impl Permitting<'_> {
         let folder = if component.files.is_empty() {
             None
         } else {
-            let folder = files::lay_out(&component.files).map_err(|source| RunError::Files {
-                component: id.clone(),
-                source,
-            })?;
+            let folder =
+                files::write_files(&component.files).map_err(|source| RunError::Files {
+                    component: id.clone(),
+                    source,
+                })?;
             let path = folder.path().to_owned();
             self.files.push(folder);
             Some(path)
         };
-        Ok(Permits {
-            speaker: Speaker {
+        Ok(Permissions {
+            logger: GuestLogger {
                 app: Arc::clone(&self.app),
                 component: id.as_str().into(),
-                allowance: Arc::new(Allowance::new(Instant::now())),
+                budget: Arc::new(LogBudget::new(Instant::now())),
             },
             environment: component
                 .environment

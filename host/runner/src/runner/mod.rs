@@ -1,5 +1,4 @@
-//! An application that runs: from a request to the trigger that is for it, and
-//! its answer.
+//! A running application: routes each request to its trigger and returns the response.
 
 mod load;
 
@@ -21,7 +20,7 @@ use tokio::sync::{Semaphore, watch};
 use wasmtime_wasi_http::{Error as WasiError, WasiBody};
 
 use crate::body::RunnerBody;
-use crate::component::{Call, Failure, Loaded, REST_MAX};
+use crate::component::{Call, Failure, IDLE_MAX, LoadedComponent};
 use crate::error::RunError;
 use crate::headers::{self, Routed};
 use crate::outbound::{self, CHAINED_CLIENT, Client, Dispatch};
@@ -50,8 +49,8 @@ pub struct Runner {
 }
 
 /// What answers a trigger.
-pub(crate) enum Answers {
-    Component(Arc<Loaded>),
+pub(crate) enum Handler {
+    Component(Arc<LoadedComponent>),
     Static(StaticResponse),
 }
 
@@ -60,9 +59,9 @@ pub(crate) struct Inner {
     pub(crate) version: String,
     pub(crate) router: Router,
     /// By the trigger's place in the application.
-    pub(crate) answers: Vec<Answers>,
+    pub(crate) answers: Vec<Handler>,
     /// By their ids.
-    pub(crate) components: BTreeMap<String, Arc<Loaded>>,
+    pub(crate) components: BTreeMap<String, Arc<LoadedComponent>>,
     pub(crate) client: Client,
     pub(crate) origin: Option<String>,
     pub(crate) running: Arc<Semaphore>,
@@ -124,7 +123,7 @@ impl Runner {
         let closed = tokio::time::timeout(grace, running.acquire_many(RUNNING_MAX)).await;
         let stopped = match closed {
             Ok(_) => 0,
-            Err(_) => RUNNING_MAX.saturating_sub(permits(running)),
+            Err(_) => RUNNING_MAX.saturating_sub(available_permits(running)),
         };
         running.close();
         self.inner.stop.send_replace(true);
@@ -133,16 +132,16 @@ impl Runner {
     }
 }
 
-fn permits(semaphore: &Semaphore) -> u32 {
+fn available_permits(semaphore: &Semaphore) -> u32 {
     u32::try_from(semaphore.available_permits()).unwrap_or(u32::MAX)
 }
 
 /// Drop instances that nobody asks for any more, until the runner is gone.
 async fn prune(inner: Weak<Inner>) {
     loop {
-        tokio::time::sleep(REST_MAX / 2).await;
+        tokio::time::sleep(IDLE_MAX / 2).await;
         match inner.upgrade() {
-            Some(inner) => inner.prune(REST_MAX),
+            Some(inner) => inner.prune(IDLE_MAX),
             None => return,
         }
     }
@@ -156,7 +155,7 @@ impl Inner {
 
     fn prune(&self, age: Duration) {
         for component in self.components.values() {
-            component.resting.prune(age);
+            component.idle.prune(age);
         }
     }
 
@@ -168,7 +167,7 @@ impl Inner {
     ) -> Response<RunnerBody> {
         // That name is for neighbours only; nobody outside may take it.
         let host = request.headers().get(header::HOST);
-        if host.is_some_and(|host| outbound::names_neighbour(host.as_bytes())) {
+        if host.is_some_and(|host| outbound::is_chained_host(host.as_bytes())) {
             request.headers_mut().remove(header::HOST);
         }
         let path = request.uri().path().to_owned();
@@ -179,8 +178,8 @@ impl Inner {
             return plain(StatusCode::NOT_FOUND, "");
         };
         match self.answers.get(found.trigger) {
-            Some(Answers::Static(response)) => fixed(response),
-            Some(Answers::Component(component)) => {
+            Some(Handler::Static(response)) => fixed(response),
+            Some(Handler::Component(component)) => {
                 let routed = Routed::matched(found);
                 self.run(component, request, &routed, client, depth).await
             }
@@ -190,7 +189,7 @@ impl Inner {
 
     async fn run(
         &self,
-        component: &Arc<Loaded>,
+        component: &Arc<LoadedComponent>,
         mut request: Request<WasiBody>,
         routed: &Routed<'_>,
         client: SocketAddr,
@@ -219,7 +218,7 @@ impl Inner {
         match component.answer(&self.this, call, stop).await {
             Ok(response) => response,
             Err(failure) => {
-                component.tell(&failure, "before its response");
+                component.log_failure(&failure, "before its response");
                 refused(&failure)
             }
         }
@@ -271,7 +270,7 @@ impl Dispatch for Inner {
         request: Request<WasiBody>,
         depth: u8,
     ) -> BoxFuture<'a, Result<Response<RunnerBody>, WasiError>> {
-        let named = |(name, _): &(&String, &Arc<Loaded>)| name.eq_ignore_ascii_case(id);
+        let named = |(name, _): &(&String, &Arc<LoadedComponent>)| name.eq_ignore_ascii_case(id);
         let component = self.components.iter().find(named);
         Box::pin(async move {
             let (_, component) = component.ok_or(WasiError::DestinationNotFound)?;
@@ -323,7 +322,7 @@ fn refused(failure: &Failure) -> Response<RunnerBody> {
     match failure {
         Failure::Busy => plain(StatusCode::SERVICE_UNAVAILABLE, "busy: try again later\n"),
         Failure::Closing => plain(StatusCode::SERVICE_UNAVAILABLE, "closing\n"),
-        Failure::Late(_) => plain(StatusCode::GATEWAY_TIMEOUT, "response timed out\n"),
+        Failure::TimedOut(_) => plain(StatusCode::GATEWAY_TIMEOUT, "response timed out\n"),
         // As in Spin: what went wrong is for the log.
         Failure::Failed(_) => plain(StatusCode::INTERNAL_SERVER_ERROR, ""),
     }

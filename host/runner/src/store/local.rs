@@ -1,4 +1,4 @@
-//! A store in a file of this machine (redb), or in memory.
+//! A key-value store in a local file (redb), or in memory.
 //!
 //! A `set` that returned is on disk: it survives kill -9 and power loss. Writes
 //! that come at the same time share one commit, so many callers wait for one

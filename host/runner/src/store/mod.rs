@@ -1,5 +1,4 @@
-//! Key-value stores: Spin's `key-value` for guests, over a file of this machine
-//! (`local`) or a Redis server (`remote`).
+//! Key-value store backends: a local file (`local`) or a Redis server (`remote`).
 //!
 //! Each application and label has a space of its own, in one file or on one
 //! server too. Real Spin puts all labels and applications of one Redis URL into

@@ -1,4 +1,4 @@
-//! A runner that is closed.
+//! Graceful shutdown of a runner.
 
 use std::time::Duration;
 

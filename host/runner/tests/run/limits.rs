@@ -1,5 +1,5 @@
-//! What a guest cannot do, whatever it does: its own request fails with a clear
-//! status, and its neighbours are answered.
+//! Resource limits: a guest that exceeds one fails with a clear status, and other guests keep
+//! serving.
 
 use std::io;
 use std::sync::{Arc, Mutex};

@@ -1,9 +1,4 @@
-//! Guests as built, run as an application: what good ones get and what bad ones
-//! cannot do.
-//!
-//! In reading order: this file (an application of one guest, and how it is
-//! asked), `answers`, `limits` (what a guest cannot do), `outbound`, `stores`,
-//! `reuse`, `refused` (what does not even load), `closing`.
+//! Runs the built test guests as applications. This file has the shared fixture.
 
 #![allow(
     clippy::unwrap_used,
@@ -13,11 +8,11 @@
     reason = "a test that cannot go on should stop where it stands"
 )]
 
-mod answers;
 mod closing;
 mod limits;
 mod outbound;
 mod refused;
+mod responses;
 mod reuse;
 mod stores;
 

@@ -1,5 +1,4 @@
-//! Requests that guests send: to neighbours and themselves without a socket, to
-//! others over HTTP, and to nobody whom their manifest does not name.
+//! Outbound requests: service chaining, HTTP, and the egress allowlist.
 
 use std::convert::Infallible;
 use std::time::Duration;

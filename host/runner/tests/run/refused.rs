@@ -1,4 +1,4 @@
-//! What does not even load, and is named.
+//! Applications that are rejected at load time.
 
 use http::StatusCode;
 use kgents_app::{App, Component};

@@ -1,9 +1,8 @@
-//! Where guests go on that compute for long.
+//! Moves CPU-bound guests to a pool of low-priority threads.
 //!
-//! A guest that computes gives way at each tick, but to be given way to every
-//! 10 ms is slow for a neighbour that needs 50 microseconds. So who did not wait
-//! for anything for a while goes on in threads of its own, of low priority: the
-//! operating system lets everybody else run first, at any moment.
+//! A busy guest yields at each 10 ms tick, which is too slow for a neighbour that needs 50
+//! microseconds. A guest that runs for a while without waiting therefore continues on a
+//! low-priority thread, which the operating system preempts for all other work.
 
 use std::future::Future;
 use std::io;
@@ -33,18 +32,18 @@ const REMEMBERED: Duration = Duration::from_secs(10);
 const NICENESS: i32 = 10;
 
 /// The threads.
-pub(crate) struct Lane {
+pub(crate) struct LowPriorityPool {
     runtime: Option<Runtime>,
 }
 
-impl Lane {
+impl LowPriorityPool {
     /// # Errors
     /// When there are no more threads to be had.
     pub(crate) fn new() -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(available_parallelism().map_or(1, usize::from))
             .thread_name("kgents-compute")
-            .on_thread_start(stand_back)
+            .on_thread_start(lower_priority)
             // Guests go on waiting for time and sockets there.
             .enable_all()
             .build()?;
@@ -61,7 +60,7 @@ impl Lane {
     }
 }
 
-impl Drop for Lane {
+impl Drop for LowPriorityPool {
     fn drop(&mut self) {
         // It may be dropped where nothing may block, and even by one of its own
         // threads.
@@ -71,7 +70,7 @@ impl Drop for Lane {
     }
 }
 
-fn stand_back() {
+fn lower_priority() {
     // Of this thread alone, on Linux; elsewhere it would be the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
@@ -80,18 +79,18 @@ fn stand_back() {
 }
 
 /// How one component computes.
-pub(crate) struct Pace {
-    lane: Arc<Lane>,
+pub(crate) struct CpuUsage {
+    pool: Arc<LowPriorityPool>,
     began: Instant,
     /// When it last computed for long, in milliseconds since `began`, and one more;
     /// 0: never.
     long_ms: AtomicU64,
 }
 
-impl Pace {
-    pub(crate) fn new(lane: Arc<Lane>) -> Self {
+impl CpuUsage {
+    pub(crate) fn new(pool: Arc<LowPriorityPool>) -> Self {
         Self {
-            lane,
+            pool,
             began: Instant::now(),
             long_ms: AtomicU64::new(0),
         }
@@ -117,56 +116,59 @@ impl Pace {
 }
 
 /// Work that goes to the lane once it computes for long. Dropping it stops it.
-pub(crate) struct Paced<T> {
-    pace: Arc<Pace>,
-    place: Place<T>,
+pub(crate) struct Demotable<T> {
+    cpu_usage: Arc<CpuUsage>,
+    place: Placement<T>,
     /// It was long at work without a wait; whether it computed or the machine had
     /// other things to do is measured the next time.
     suspect: bool,
 }
 
-enum Place<T> {
-    Here(Pin<Box<dyn Future<Output = T> + Send>>),
-    There(JoinHandle<T>),
+enum Placement<T> {
+    Inline(Pin<Box<dyn Future<Output = T> + Send>>),
+    Demoted(JoinHandle<T>),
     /// It was finished.
-    Nowhere,
+    Finished,
 }
 
-impl<T: Send + 'static> Paced<T> {
-    pub(crate) fn new(work: Pin<Box<dyn Future<Output = T> + Send>>, pace: &Arc<Pace>) -> Self {
+impl<T: Send + 'static> Demotable<T> {
+    pub(crate) fn new(
+        work: Pin<Box<dyn Future<Output = T> + Send>>,
+        cpu_usage: &Arc<CpuUsage>,
+    ) -> Self {
         let mut paced = Self {
-            pace: Arc::clone(pace),
-            place: Place::Here(work),
+            cpu_usage: Arc::clone(cpu_usage),
+            place: Placement::Inline(work),
             suspect: false,
         };
-        if pace.remembered() {
-            paced.depart();
+        if cpu_usage.remembered() {
+            paced.demote();
         }
         paced
     }
 
-    fn depart(&mut self) {
-        if let Place::Here(work) = std::mem::replace(&mut self.place, Place::Nowhere) {
-            let pace = Arc::clone(&self.pace);
-            let work = Watched { pace, work };
-            if let Some(handle) = self.pace.lane.spawn(work) {
-                self.place = Place::There(handle);
+    fn demote(&mut self) {
+        if let Placement::Inline(work) = std::mem::replace(&mut self.place, Placement::Finished) {
+            let cpu_usage = Arc::clone(&self.cpu_usage);
+            let work = Metered { cpu_usage, work };
+            if let Some(handle) = self.cpu_usage.pool.spawn(work) {
+                self.place = Placement::Demoted(handle);
             }
         }
     }
 }
 
-impl<T: Send + 'static> Future for Paced<T> {
+impl<T: Send + 'static> Future for Demotable<T> {
     /// An error when the work panicked or the lane was closed.
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        if let Place::Here(work) = &mut this.place {
+        if let Placement::Inline(work) = &mut this.place {
             let began = Instant::now();
             let before = this.suspect.then(computed);
             if let Poll::Ready(done) = work.as_mut().poll(cx) {
-                this.place = Place::Nowhere;
+                this.place = Placement::Finished;
                 return Poll::Ready(Ok(done));
             }
             if began.elapsed() < LONG {
@@ -178,19 +180,19 @@ impl<T: Send + 'static> Future for Paced<T> {
             if !long {
                 return Poll::Pending;
             }
-            this.pace.remember();
-            this.depart();
+            this.cpu_usage.remember();
+            this.demote();
         }
         match &mut this.place {
-            Place::There(handle) => Pin::new(handle).poll(cx),
-            Place::Here(_) | Place::Nowhere => Poll::Pending,
+            Placement::Demoted(handle) => Pin::new(handle).poll(cx),
+            Placement::Inline(_) | Placement::Finished => Poll::Pending,
         }
     }
 }
 
-impl<T> Drop for Paced<T> {
+impl<T> Drop for Demotable<T> {
     fn drop(&mut self) {
-        if let Place::There(handle) = &self.place {
+        if let Placement::Demoted(handle) = &self.place {
             handle.abort();
         }
     }
@@ -198,19 +200,19 @@ impl<T> Drop for Paced<T> {
 
 /// Work in the lane: while it goes on computing for long, its component is
 /// remembered for it.
-struct Watched<T> {
-    pace: Arc<Pace>,
+struct Metered<T> {
+    cpu_usage: Arc<CpuUsage>,
     work: Pin<Box<dyn Future<Output = T> + Send>>,
 }
 
-impl<T> Future for Watched<T> {
+impl<T> Future for Metered<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let before = computed();
         let polled = self.work.as_mut().poll(cx);
         if computed().saturating_sub(before) >= LONG {
-            self.pace.remember();
+            self.cpu_usage.remember();
         }
         polled
     }
@@ -243,8 +245,8 @@ mod tests {
         }
     }
 
-    fn pace() -> Arc<Pace> {
-        Arc::new(Pace::new(Arc::new(Lane::new().unwrap())))
+    fn cpu_usage() -> Arc<CpuUsage> {
+        Arc::new(CpuUsage::new(Arc::new(LowPriorityPool::new().unwrap())))
     }
 
     fn work(time: Duration) -> Pin<Box<dyn Future<Output = String> + Send>> {
@@ -259,29 +261,35 @@ mod tests {
 
     #[tokio::test]
     async fn only_who_computes_for_long_goes_elsewhere() {
-        let pace = pace();
-        let short = Paced::new(work(Duration::ZERO), &pace).await.unwrap();
+        let cpu_usage = cpu_usage();
+        let short = Demotable::new(work(Duration::ZERO), &cpu_usage)
+            .await
+            .unwrap();
         assert_ne!(short, "kgents-compute");
-        assert!(!pace.remembered());
-        let long = Paced::new(work(LONG * 2), &pace).await.unwrap();
+        assert!(!cpu_usage.remembered());
+        let long = Demotable::new(work(LONG * 2), &cpu_usage).await.unwrap();
         assert_eq!(long, "kgents-compute");
     }
 
     #[tokio::test]
     async fn a_component_that_computed_for_long_is_remembered_for_a_while() {
-        let pace = pace();
-        pace.remember();
-        assert!(pace.remembered());
-        let next = Paced::new(work(Duration::ZERO), &pace).await.unwrap();
+        let cpu_usage = cpu_usage();
+        cpu_usage.remember();
+        assert!(cpu_usage.remembered());
+        let next = Demotable::new(work(Duration::ZERO), &cpu_usage)
+            .await
+            .unwrap();
         assert_eq!(next, "kgents-compute");
         // What is short there does not keep the memory alive.
-        let at = pace.long_ms.load(Ordering::Relaxed);
-        let next = Paced::new(work(Duration::ZERO), &pace).await.unwrap();
+        let at = cpu_usage.long_ms.load(Ordering::Relaxed);
+        let next = Demotable::new(work(Duration::ZERO), &cpu_usage)
+            .await
+            .unwrap();
         assert_eq!(next, "kgents-compute");
-        assert_eq!(pace.long_ms.load(Ordering::Relaxed), at);
-        let later = Pace {
-            began: pace.began.checked_sub(REMEMBERED).unwrap(),
-            lane: Arc::clone(&pace.lane),
+        assert_eq!(cpu_usage.long_ms.load(Ordering::Relaxed), at);
+        let later = CpuUsage {
+            began: cpu_usage.began.checked_sub(REMEMBERED).unwrap(),
+            pool: Arc::clone(&cpu_usage.pool),
             long_ms: AtomicU64::new(1),
         };
         assert!(!later.remembered());
@@ -300,7 +308,7 @@ mod tests {
             let _ = told.send(name());
             std::future::pending::<()>().await;
         });
-        let paced = Paced::new(work, &pace());
+        let paced = Demotable::new(work, &cpu_usage());
         tokio::select! {
             _ = paced => panic!("it never ends"),
             there = there => assert_eq!(there.unwrap(), "kgents-compute"),

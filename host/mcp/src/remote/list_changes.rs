@@ -1,6 +1,5 @@
-//! That a server of an earlier revision has other tools, prompts or resources now. It may say so
-//! in one session alone, that of the call which changed them; a client of 2026-07-28 listens in
-//! another, and is told of it from here.
+//! Broadcasts a legacy server's `list_changed` notifications. The server may send one only in
+//! the session that caused the change, while a 2026-07-28 client listens in another.
 
 use std::time::Duration;
 
@@ -36,9 +35,9 @@ pub(super) fn flag(method: &str) -> Option<&'static str> {
 
 /// How often a server has said of each list, in whatever session, that it has changed.
 #[derive(Clone, Default)]
-pub(super) struct Lists(watch::Sender<[u64; LISTS.len()]>);
+pub(super) struct ListChanges(watch::Sender<[u64; LISTS.len()]>);
 
-impl Lists {
+impl ListChanges {
     /// Takes note of a message that says so; false for any other.
     pub fn note(&self, message: &Message) -> bool {
         let Message::Notification { method, .. } = message else {

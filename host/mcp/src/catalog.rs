@@ -1,5 +1,5 @@
-//! What a server offers, read whole, and its card: to the mesh it is an agent whose skills
-//! are its tools, so that questions in plain words find them.
+//! Fetches all that a server lists and builds its agent card. Tools become skills, so
+//! natural-language requests can be routed to them.
 
 use std::collections::HashSet;
 
@@ -11,8 +11,8 @@ use serde_json::json;
 
 use crate::ask::{Ask, Client, Event, META, SERVER_INFO, Service};
 use crate::fault::{self, Fault};
+use crate::header_params;
 use crate::item;
-use crate::mirror;
 use crate::object::{Object, Raw};
 use crate::version;
 
@@ -80,7 +80,7 @@ impl Offer {
     #[must_use]
     pub fn mirrored(offer: &Payload, ask: &Ask) -> Vec<(String, String)> {
         let schema = Self::marked(offer, ask).unwrap_or_default();
-        mirror::arguments(&schema, &ask.params.object("arguments"))
+        header_params::arguments(&schema, &ask.params.object("arguments"))
     }
 
     /// Checks that the headers of a request say what the arguments are that a tool wants
@@ -90,7 +90,7 @@ impl Offer {
     /// `HeaderMismatch`: one is missing, or says something else.
     pub fn check(offer: &Payload, ask: &Ask) -> Result<(), Fault> {
         let schema = Self::marked(offer, ask).unwrap_or_default();
-        mirror::check_arguments(&schema, &ask.params.object("arguments"), &ask.mirrored)
+        header_params::check_arguments(&schema, &ask.params.object("arguments"), &ask.mirrored)
     }
 
     /// The schema of the tool that a request calls; none where no tool wants anything mirrored.
@@ -100,7 +100,7 @@ impl Offer {
         }
         let text = std::str::from_utf8(offer.as_bytes()).ok()?;
         // Few tools want any, and reading all of them takes its time.
-        if !text.contains(mirror::MARK) {
+        if !text.contains(header_params::MARK) {
             return None;
         }
         let offer: Self = serde_json::from_str(text).ok()?;

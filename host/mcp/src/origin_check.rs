@@ -1,7 +1,6 @@
-//! Against web pages that have a browser call a mesh on the reader's own machine: their
-//! name resolves to it (DNS rebinding), or they just try. A browser always tells the page
-//! in `Origin`, and the name it called in `Host`; programs send no `Origin`.
-//! Source: MCP 2026-07-28, "Security & Endpoint".
+//! Checks `Origin` and `Host` to block cross-site requests and DNS rebinding against a local
+//! mesh. Browsers always send both headers; other clients send no `Origin`. Source: MCP
+//! 2026-07-28, "Security & Endpoint".
 
 use std::net::IpAddr;
 

@@ -1,6 +1,5 @@
-//! Resources of one server behind the mesh that somebody watches. A server that is started anew,
-//! or whose stream something in between has closed, is listened to again; so is one that refused,
-//! once something has changed here.
+//! Keeps a resource subscription to one upstream server alive. It resubscribes after a restart
+//! or a closed stream, and after a denial once the mesh's state has changed.
 
 use std::time::Duration;
 
@@ -44,11 +43,11 @@ pub(super) async fn changes(
     };
     let found = passed.found();
     let mut events = passed.answer(ask.clone()).fuse().boxed();
-    let first = timeout(AGREES_WITHIN, first_word(&mut events)).await;
+    let first = timeout(AGREES_WITHIN, first_event(&mut events)).await;
     let first = first.ok().flatten();
     let agreed = agreed(&uris, first.as_ref()).into_iter();
     let agreed = agreed.map(|own| servers::uri(&agent, own)).collect();
-    let watched = Watched {
+    let watched = ResourceWatch {
         found,
         // It is heard again, since it may be the last.
         events: stream::iter(first).chain(events).boxed(),
@@ -67,7 +66,7 @@ pub(super) async fn changes(
 }
 
 /// What a server says first, but for that it will say something.
-async fn first_word(events: &mut Events) -> Option<Event> {
+async fn first_event(events: &mut Events) -> Option<Event> {
     loop {
         match events.next().await {
             Some(Event::Opened) => {}
@@ -91,7 +90,7 @@ fn agreed<'a>(uris: &'a [String], first: Option<&Event>) -> Vec<&'a str> {
         .collect()
 }
 
-struct Watched {
+struct ResourceWatch {
     passed: Passed,
     agent: String,
     /// The resources, as the server calls them.
@@ -105,7 +104,7 @@ struct Watched {
     backoff: Backoff,
 }
 
-impl Watched {
+impl ResourceWatch {
     /// The next change.
     async fn next(&mut self) -> Event {
         loop {
@@ -163,7 +162,7 @@ fn is_refusal(fault: &Fault) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::carried;
+    use crate::exchange_adapter;
     use crate::mesh::{Answered, Exchange, Known, Replied, Revision};
     use futures_util::FutureExt;
     use futures_util::future::{BoxFuture, join_all};
@@ -196,7 +195,7 @@ mod tests {
                         params: Object::of(&json!({ "uri": "file:///x" })),
                     };
                     let broken = Event::End(Err(Fault::unsent("it was started anew")));
-                    let events = [Event::Opened, changed, broken].map(carried::piece);
+                    let events = [Event::Opened, changed, broken].map(exchange_adapter::piece);
                     Answered::Events(stream::iter(events).boxed())
                 }
             };

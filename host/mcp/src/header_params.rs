@@ -1,5 +1,5 @@
-//! Headers that say again what stands in the body, so that who is in between can go by
-//! them. They have to say the same. Source: MCP 2026-07-28, "Request Metadata".
+//! Headers that repeat body fields so that proxies can route on them. They must match the body.
+//! Source: MCP 2026-07-28, "Request Metadata".
 
 use std::collections::BTreeMap;
 

@@ -1,20 +1,20 @@
-//! How much memory the instances of one request may hold.
+//! Limits the memory that the instances of one request may hold.
 
 use wasmtime::{ResourceLimiter, Result};
 
 use crate::engine::TABLE_ELEMENTS_MAX;
 
 /// The memory bound of one guest. A growth beyond it fails, as WebAssembly has
-/// it: a guest may cope; most end themselves, and [`Bound::refused`] then tells
+/// it: a guest may cope; most end themselves, and [`MemoryLimiter::refused`] then tells
 /// why.
 #[derive(Debug)]
-pub(crate) struct Bound {
+pub(crate) struct MemoryLimiter {
     memory_bytes_max: usize,
     memory_bytes: usize,
     refused: bool,
 }
 
-impl Bound {
+impl MemoryLimiter {
     pub(crate) fn new(memory_bytes_max: u64) -> Self {
         Self {
             memory_bytes_max: usize::try_from(memory_bytes_max).unwrap_or(usize::MAX),
@@ -29,7 +29,7 @@ impl Bound {
     }
 }
 
-impl ResourceLimiter for Bound {
+impl ResourceLimiter for MemoryLimiter {
     fn memory_growing(
         &mut self,
         current: usize,
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn the_bound_is_on_the_sum_of_all_memories() {
-        let mut bound = Bound::new(100);
+        let mut bound = MemoryLimiter::new(100);
         assert!(bound.memory_growing(0, 60, None).unwrap());
         assert!(bound.memory_growing(60, 70, None).unwrap());
         assert!(!bound.refused());
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_table_storm_is_refused() {
-        let mut bound = Bound::new(100);
+        let mut bound = MemoryLimiter::new(100);
         assert!(!bound.table_growing(0, 100_001, None).unwrap());
     }
 }

@@ -1,6 +1,5 @@
-//! Messages over HTTP: a POST for each; what comes is one document or a stream of events. A
-//! stream that a server of an earlier revision ends before the answer is taken up again
-//! where it says that it can be.
+//! The Streamable HTTP transport: one POST per message, answered by JSON or an event stream. If
+//! a legacy server ends a resumable stream before the response, the stream is resumed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -83,7 +82,7 @@ impl Wire for HttpWire {
             let session = session.map(str::to_owned);
             let streams = status.is_success() && is_stream(&answer.headers);
             let messages = if streams {
-                let reading = Reading {
+                let reading = EventReader {
                     http,
                     headers,
                     id: out.id,
@@ -161,7 +160,7 @@ fn read(message: &[u8], own: Option<&Id>) -> Result<Message, Fault> {
 }
 
 /// A stream of events that is read.
-struct Reading {
+struct EventReader {
     http: Arc<dyn Http>,
     headers: HeaderMap,
     /// The request whose answer is the end; none where there is no end.
@@ -174,7 +173,9 @@ struct Reading {
     resumed: usize,
 }
 
-async fn next(reading: Option<Reading>) -> Option<(Result<Message, Fault>, Option<Reading>)> {
+async fn next(
+    reading: Option<EventReader>,
+) -> Option<(Result<Message, Fault>, Option<EventReader>)> {
     let mut reading = reading?;
     loop {
         if let Some(event) = reading.ready.pop_front() {
@@ -187,7 +188,7 @@ async fn next(reading: Option<Reading>) -> Option<(Result<Message, Fault>, Optio
                 (Err(_), _) => true,
             };
             if is_end {
-                reading.let_go();
+                reading.drain();
                 return Some((message, None));
             }
             return Some((message, Some(reading)));
@@ -211,7 +212,7 @@ async fn next(reading: Option<Reading>) -> Option<(Result<Message, Fault>, Optio
     }
 }
 
-impl Reading {
+impl EventReader {
     /// The same stream from where it broke off, if the server says that there is a place.
     async fn resume(mut self) -> Option<Self> {
         let resume = self.decoder.resume().clone();
@@ -241,7 +242,7 @@ impl Reading {
 
     /// Reads the end of the body, which comes right after the answer: only then the
     /// connection can be used again.
-    fn let_go(mut self) {
+    fn drain(mut self) {
         tokio::spawn(async move {
             let ending = async { while let Some(Ok(_)) = self.body.next().await {} };
             let _ = tokio::time::timeout(END_WITHIN, ending).await;

@@ -1,14 +1,14 @@
-//! What comes of one request to a server of an earlier revision: notifications, questions to
-//! the client, and the answer.
+//! One in-flight request to a legacy server: its notifications, its requests to the client, and
+//! its response.
 
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 
 use super::legacy::tell;
-use super::lists::flag;
+use super::list_changes::flag;
 use super::session::{PATIENCE, Session};
-use super::{Outgoing, Server, Wire, broke_off, send_off};
+use super::{Outgoing, Server, Wire, broke_off, send_detached};
 use crate::ask::{Client, Event, Events, INPUT_REQUIRED, RESULT_TYPE, name_member};
 use crate::fault::{self, Fault};
 use crate::message::{self, Id, Message};
@@ -23,21 +23,21 @@ pub(super) struct Work {
     pub messages: BoxStream<'static, Result<Message, Fault>>,
     /// What the server has asked and not been told, and under which id.
     pub asked: Option<(Id, Object)>,
-    pub what: What,
+    pub what: WorkKind,
 }
 
 /// What a client wants of a server.
-pub(super) enum What {
+pub(super) enum WorkKind {
     /// An answer.
-    Answer(Asking),
+    Answer(PendingRequest),
     /// To be told of this: a filter as `subscriptions/listen` has it.
     Changes(Object),
 }
 
 /// A request without an answer yet. Dropping it cancels it.
-pub(super) struct Asking {
+pub(super) struct PendingRequest {
     /// What it is about, as whoever gives answers for it has to say again.
-    pub about: About,
+    pub about: RequestSubject,
     pub wire: Arc<dyn Wire>,
     pub session: Arc<Session>,
     /// None once it is answered.
@@ -49,13 +49,13 @@ pub(super) struct Asking {
 
 /// What a request is about. The server goes on with that, so who gives answers for it may not
 /// have anything else judged and recorded.
-pub(super) struct About {
+pub(super) struct RequestSubject {
     method: String,
     name: Option<String>,
     arguments: Object,
 }
 
-impl About {
+impl RequestSubject {
     pub fn of(method: &str, params: &Object) -> Self {
         Self {
             method: method.to_owned(),
@@ -73,7 +73,7 @@ impl About {
     }
 }
 
-impl Drop for Asking {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
         // Over standard streams the wire itself does it.
         let Some(id) = self.id.take().filter(|_| !self.wire.is_shared()) else {
@@ -87,13 +87,13 @@ impl Drop for Asking {
             ..Outgoing::default()
         };
         // Else the server may not know any more what is cancelled.
-        send_off(&self.wire, cancelled, Some(Arc::clone(&self.session)));
+        send_detached(&self.wire, cancelled, Some(Arc::clone(&self.session)));
     }
 }
 
-impl What {
+impl WorkKind {
     /// Whether answers to a question about this may come with it.
-    pub fn is_of(&self, about: &About) -> bool {
+    pub fn is_of(&self, about: &RequestSubject) -> bool {
         match self {
             Self::Answer(asking) => asking.about.is(about),
             Self::Changes(_) => true,
@@ -138,11 +138,11 @@ pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events 
         let (server, client, mut work) = state?;
         loop {
             if work.asked.is_some() {
-                return Some((Event::End(ask_back(&server, &client, work)), None));
+                return Some((Event::End(input_required(&server, &client, work)), None));
             }
             match work.messages.next().await {
                 Some(Ok(Message::Response { mut outcome, .. })) => {
-                    if let What::Answer(asking) = &mut work.what {
+                    if let WorkKind::Answer(asking) = &mut work.what {
                         asking.id = None;
                         if asking.about.method == "tools/list" {
                             outcome = outcome.map(callable);
@@ -151,7 +151,7 @@ pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events 
                             server.sessions.give_back(&client, &work.session);
                         }
                     }
-                    return Some((Event::End(outcome.map_err(newer)), None));
+                    return Some((Event::End(outcome.map_err(to_modern_fault)), None));
                 }
                 Some(Ok(Message::Notification { method, params })) => {
                     if let Some(params) = work.what.told(&client, &method, params) {
@@ -161,7 +161,7 @@ pub(super) fn events(server: Arc<Server>, client: Client, work: Work) -> Events 
                 }
                 Some(Ok(Message::Request { id, method, params })) => {
                     // Whoever only listens is asked nothing, since 2026-07-28.
-                    let can_be_asked = matches!(work.what, What::Answer(_)) || client.is_legacy;
+                    let can_be_asked = matches!(work.what, WorkKind::Answer(_)) || client.is_legacy;
                     match asked(&client, can_be_asked, &method, params) {
                         Ok(request) => work.asked = Some((id, request)),
                         Err(outcome) => {
@@ -204,7 +204,7 @@ pub(super) fn asked(
 }
 
 /// The result that asks the client. Until it answers, the server waits.
-fn ask_back(server: &Arc<Server>, client: &Client, work: Work) -> Result<Object, Fault> {
+fn input_required(server: &Arc<Server>, client: &Client, work: Work) -> Result<Object, Fault> {
     let request = work.asked.as_ref().map(|(_, request)| request.clone());
     let crowded = || {
         Fault::new(
@@ -243,7 +243,7 @@ fn callable(mut listed: Object) -> Object {
 }
 
 /// The code that a resource that is not there has now.
-fn newer(mut fault: Fault) -> Fault {
+fn to_modern_fault(mut fault: Fault) -> Fault {
     if fault.code == fault::RESOURCE_NOT_FOUND {
         fault.code = fault::INVALID_PARAMS;
     }

@@ -1,5 +1,5 @@
-//! What good guests get: requests as Spin gives them, variables, files, and their
-//! answers sent as they wrote them.
+//! Well-behaved guests get requests, variables and files as in Spin, and their responses arrive
+//! unchanged.
 
 use std::sync::Arc;
 

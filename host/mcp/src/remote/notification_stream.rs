@@ -1,7 +1,7 @@
-//! What a server of an earlier revision says in a session beside its answers. Over HTTP that has
-//! a stream of its own, which stays open from the first call on that wants to hear it: a server
-//! may not notice at once that one has ended, and takes no second one until then. It is read
-//! between calls too, so that none hears what was said before.
+//! The standalone notification stream of a legacy session. Over HTTP it stays open from the
+//! first call that needs it, because a server may be slow to notice a closed stream and accepts
+//! no second one until then. It is also drained between calls, so that no call receives stale
+//! notifications.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::lists::Lists;
+use super::list_changes::ListChanges;
+use super::pending_request::asked;
 use super::session::Session;
-use super::work::asked;
-use super::{Outgoing, Received, Server, Wire, send_off};
+use super::{Outgoing, Received, Server, Wire, send_detached};
 use crate::ask::Client;
 use crate::fault::Fault;
 use crate::message::{self, Message};
@@ -41,7 +41,7 @@ type Calls = Mutex<Vec<mpsc::Sender<Message>>>;
 
 /// That stream, and who hears it.
 #[derive(Default)]
-pub(super) struct Beside {
+pub(super) struct NotificationStream {
     /// What reads it; ends with it, and with the session.
     reading: tokio::sync::Mutex<JoinSet<()>>,
     calls: Arc<Calls>,
@@ -157,7 +157,7 @@ async fn open(server: &Server, session: &Session) {
         Err(_) => later(opening),
     };
     let (wire, headers) = (Arc::clone(&server.wire), session.headers());
-    let Beside {
+    let NotificationStream {
         calls, watchers, ..
     } = &session.beside;
     let to = (
@@ -180,7 +180,7 @@ fn later(sending: Sending) -> Messages {
 /// Hands on what concerns who calls, and that a list has changed, until the stream ends.
 async fn read(
     mut said: Messages,
-    (calls, watchers, lists): (Arc<Calls>, Arc<Calls>, Lists),
+    (calls, watchers, lists): (Arc<Calls>, Arc<Calls>, ListChanges),
     wire: Arc<dyn Wire>,
     headers: HeaderMap,
 ) {
@@ -237,6 +237,6 @@ fn refuse(wire: &Arc<dyn Wire>, headers: &HeaderMap, message: Message) {
             headers: headers.clone(),
             ..Outgoing::default()
         };
-        send_off(wire, refusal, None);
+        send_detached(wire, refusal, None);
     }
 }

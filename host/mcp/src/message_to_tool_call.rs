@@ -1,19 +1,19 @@
-//! A server as an agent that is talked to: a message becomes the call of a tool, and its
-//! result a message. Nobody here understands words: a tool that wants more than one text gets
-//! its arguments as data, and whoever sends none is told which. A routed question runs
-//! only a tool that is marked read-only.
+//! Turns an A2A message into a tool call, and the result into a message. Text is not
+//! interpreted: a tool that needs more than one string takes its arguments as data, and the
+//! error for missing data lists them. A routed question runs only a tool that is marked
+//! read-only.
 
 use futures_util::stream::StreamExt;
 use kgents_gateway::call::{Failure, FailureKind, Message, Payload};
 use serde_json::json;
 
 use crate::ask::{Ask, Client, Event, INPUT_REQUIRED, RESULT_TYPE, Service};
-use crate::carried;
+use crate::catalog::Offer;
+use crate::exchange_adapter;
 use crate::fault::{self, Fault};
-use crate::mirror;
+use crate::header_params;
 use crate::object::{Object, Raw};
-use crate::offer::Offer;
-use crate::parameter::Takes;
+use crate::parameter::ParameterKind;
 
 /// Tools that are named to who has to choose.
 const NAMED_MAX: usize = 32;
@@ -62,14 +62,14 @@ pub async fn answer(
             session: context.session,
             ..Client::default()
         },
-        mirrored: mirror::arguments(&tool.object("inputSchema"), &arguments),
+        mirrored: header_params::arguments(&tool.object("inputSchema"), &arguments),
     });
     while let Some(event) = events.next().await {
         if let Event::End(outcome) = event {
-            return said(&outcome.map_err(carried::failure)?, message);
+            return said(&outcome.map_err(exchange_adapter::failure)?, message);
         }
     }
-    Err(carried::failure(Fault::new(
+    Err(exchange_adapter::failure(Fault::new(
         fault::INTERNAL,
         "the response ended unexpectedly",
     )))
@@ -154,10 +154,10 @@ fn arguments(
     };
     let name = wanted.ok_or("needs arguments other than a single string")?;
     let is_sentence = message.text.trim().contains(char::is_whitespace);
-    let fits = match Takes::of(name, &properties.object(name)) {
-        Takes::FreeText => true,
-        Takes::Unknown => !is_routed,
-        Takes::Identifier => !is_routed && !is_sentence,
+    let fits = match ParameterKind::of(name, &properties.object(name)) {
+        ParameterKind::FreeText => true,
+        ParameterKind::Unknown => !is_routed,
+        ParameterKind::Identifier => !is_routed && !is_sentence,
     };
     if !fits {
         return Err(format!("needs a value for `{name}`, not a sentence"));
@@ -171,7 +171,7 @@ fn arguments(
 fn said(result: &Object, to: &Message) -> Result<Payload, Failure> {
     if result.text(RESULT_TYPE).as_deref() == Some(INPUT_REQUIRED) {
         let what = "the tool requires more input, which a message cannot provide";
-        return Err(carried::failure(Fault::new(fault::INTERNAL, what)));
+        return Err(exchange_adapter::failure(Fault::new(fault::INTERNAL, what)));
     }
     let blocks: Vec<Object> = result.read("content").unwrap_or_default();
     if result.read("isError") == Some(true) {
@@ -179,7 +179,7 @@ fn said(result: &Object, to: &Message) -> Result<Payload, Failure> {
             .iter()
             .filter_map(|block| block.text("text"))
             .collect();
-        return Err(carried::failure(Fault::new(
+        return Err(exchange_adapter::failure(Fault::new(
             fault::INTERNAL,
             texts.join("\n"),
         )));
@@ -255,12 +255,12 @@ mod tests {
     }
 
     fn message(text: &str, data: Option<serde_json::Value>) -> Message {
-        let words = crate::mesh::Words {
+        let words = crate::mesh::AgentMessage {
             text: text.to_owned(),
             data: data.map(|data| serde_json::value::to_raw_value(&data).unwrap()),
-            ..crate::mesh::Words::default()
+            ..crate::mesh::AgentMessage::default()
         };
-        match crate::mesh::say(words) {
+        match crate::mesh::send_message(words) {
             Operation::SendMessage(message) => message,
             other => panic!("{other:?}"),
         }

@@ -1,4 +1,4 @@
-//! One request of a session, from question to answer.
+//! Handles one request of a session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use http::StatusCode;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::session::{Heard, Session, Watched};
+use super::session::{Session, Subscription, Subscriptions};
 use crate::ask::{self, Ask, Event, INPUT_REQUIRED, RESULT_TYPE, Service};
 use crate::backoff::Backoff;
 use crate::fault::{self, Fault};
@@ -150,7 +150,7 @@ async fn work(
                         .await;
                 }
                 Some(Event::End(outcome)) => {
-                    break outcome.map_err(|fault| older(&ask.method, fault))?;
+                    break outcome.map_err(|fault| to_legacy_fault(&ask.method, fault))?;
                 }
                 None => {
                     return Err(Fault::new(
@@ -268,7 +268,7 @@ async fn answer_of(
 }
 
 /// The code that a resource that is not there had in earlier revisions.
-fn older(method: &str, mut fault: Fault) -> Fault {
+fn to_legacy_fault(method: &str, mut fault: Fault) -> Fault {
     let is_about_uri = fault
         .data
         .as_ref()
@@ -308,7 +308,7 @@ async fn listen(session: &Session, to: &mpsc::Sender<Piece>) {
     let mut backoff = Backoff::new();
     loop {
         session.heard.send_replace(None);
-        let Watched { uris, changes } = watched.borrow_and_update().clone();
+        let Subscriptions { uris, changes } = watched.borrow_and_update().clone();
         let wanted = serde_json::json!({
             "toolsListChanged": true,
             "promptsListChanged": true,
@@ -349,7 +349,11 @@ async fn listen(session: &Session, to: &mpsc::Sender<Piece>) {
 /// Tells the client what the service tells, and asks it what that asks. False when the mesh does
 /// not know the caller any more by what it has shown.
 async fn follow(session: &Session, mut ask: Ask, changes: u64, to: &mpsc::Sender<Piece>) -> bool {
-    let heard = |agreed| session.heard.send_replace(Some(Heard { changes, agreed }));
+    let heard = |agreed| {
+        session
+            .heard
+            .send_replace(Some(Subscription { changes, agreed }))
+    };
     'anew: loop {
         let service = session.service();
         let mut events = service.answer(ask.clone());

@@ -1,4 +1,4 @@
-//! Between the messages of agents (A2A) and the contents of tools.
+//! Converts between A2A messages and MCP tool content.
 
 use futures_util::StreamExt;
 use kgents_gateway::call::{Failure, FailureKind, Message, Operation, Payload, ReplyHead};
@@ -19,7 +19,7 @@ const REPLY: &str = "io.kgents/reply";
 
 /// What is said to an agent.
 #[derive(Debug, Default)]
-pub(crate) struct Words {
+pub(crate) struct AgentMessage {
     /// In plain words; may be empty where there is data.
     pub text: String,
     /// A JSON object.
@@ -32,7 +32,7 @@ pub(crate) struct Words {
     pub skill: Option<String>,
 }
 
-impl From<CallAgent> for Words {
+impl From<CallAgent> for AgentMessage {
     fn from(wanted: CallAgent) -> Self {
         Self {
             text: wanted.message,
@@ -45,7 +45,7 @@ impl From<CallAgent> for Words {
 }
 
 /// A message with these words.
-pub(crate) fn say(words: Words) -> Operation {
+pub(crate) fn send_message(words: AgentMessage) -> Operation {
     let mut random = [0; 16];
     let _ = getrandom::fill(&mut random);
     let message_id = hex::encode(random);
@@ -131,11 +131,11 @@ fn about(head: &ReplyHead) -> serde_json::Value {
 }
 
 fn failed(failure: &Failure) -> Object {
-    mistaken(&told(failure))
+    tool_error(&told(failure))
 }
 
 /// A result that tells a model what it did wrong.
-pub(super) fn mistaken(text: &str) -> Object {
+pub(super) fn tool_error(text: &str) -> Object {
     Object::of(&json!({
         "content": [{ "type": "text", "text": text }],
         "isError": true,
@@ -147,14 +147,14 @@ pub(super) fn mistaken(text: &str) -> Object {
 #[serde(rename_all = "camelCase", default)]
 struct Answer<'a> {
     #[serde(borrow)]
-    message: Option<Spoken<'a>>,
+    message: Option<MessageView<'a>>,
     #[serde(borrow)]
     task: Option<Task<'a>>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Spoken<'a> {
+struct MessageView<'a> {
     #[serde(borrow)]
     parts: Vec<Part<'a>>,
 }
@@ -163,7 +163,7 @@ struct Spoken<'a> {
 #[serde(default)]
 struct Task<'a> {
     #[serde(borrow)]
-    artifacts: Vec<Spoken<'a>>,
+    artifacts: Vec<MessageView<'a>>,
     #[serde(borrow)]
     status: Status<'a>,
 }
@@ -172,7 +172,7 @@ struct Task<'a> {
 #[serde(default)]
 struct Status<'a> {
     #[serde(borrow)]
-    message: Option<Spoken<'a>>,
+    message: Option<MessageView<'a>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -199,7 +199,7 @@ pub(super) fn answered(payload: &Payload) -> Object {
         .task
         .iter()
         .filter_map(|task| task.status.message.as_ref());
-    let spoken: Vec<&Spoken<'_>> = answer
+    let spoken: Vec<&MessageView<'_>> = answer
         .message
         .iter()
         .chain(artifacts)
@@ -217,7 +217,7 @@ pub(super) fn answered(payload: &Payload) -> Object {
         structured = document.filter(|document| document.get().starts_with('{'));
         content.push(json!({ "type": "text", "text": text }));
     }
-    content.extend(left(&facts));
+    content.extend(next_step(&facts));
     let mut result = Object::of(&json!({
         "content": content,
         "isError": matches!(facts.state, Some(TaskState::Failed | TaskState::Rejected)),
@@ -229,7 +229,7 @@ pub(super) fn answered(payload: &Payload) -> Object {
 }
 
 /// What is left to do for whoever asked, which is not in the agent's own words.
-fn left(facts: &ResultFacts) -> Option<serde_json::Value> {
+fn next_step(facts: &ResultFacts) -> Option<serde_json::Value> {
     let state = facts.state?;
     let task = facts.task_id.as_deref()?;
     let what = if state.is_interrupted() {

@@ -1,6 +1,5 @@
-//! Answers that outlive their connection: each is a line of numbered events, so that a client
-//! that was cut off takes it up where it was. Source: MCP 2025-11-25, "Resumability and
-//! Redelivery".
+//! Resumable response streams. Events are numbered, so a disconnected client can continue where
+//! it stopped. Source: MCP 2025-11-25, "Resumability and Redelivery".
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,12 +29,12 @@ const RETRY_MS: u32 = 1_000;
 
 /// The latest answers of a session.
 #[derive(Default)]
-pub(super) struct Lines {
-    kept: Mutex<VecDeque<Arc<Line>>>,
+pub(super) struct ResumableStreams {
+    kept: Mutex<VecDeque<Arc<ResumableStream>>>,
     next: AtomicU64,
 }
 
-struct Line {
+struct ResumableStream {
     number: u64,
     state: tokio::sync::Mutex<State>,
 }
@@ -50,7 +49,7 @@ struct State {
     bytes: usize,
 }
 
-impl Lines {
+impl ResumableStreams {
     /// Whether clients of this revision are given such answers.
     pub fn are_for(version: &str) -> bool {
         version >= SINCE
@@ -78,7 +77,7 @@ impl Lines {
             sent: VecDeque::new(),
             bytes: 0,
         };
-        let line = Arc::new(Line {
+        let line = Arc::new(ResumableStream {
             number,
             state: tokio::sync::Mutex::new(state),
         });
@@ -101,7 +100,7 @@ impl Lines {
     }
 }
 
-impl Line {
+impl ResumableStream {
     fn after(self: Arc<Self>, last: u64) -> BoxStream<'static, Bytes> {
         let reader = Reader(self);
         stream::unfold((reader, last), |(reader, last)| async move {
@@ -145,7 +144,7 @@ impl State {
 
 /// A connection that reads a line. Where it is cut off the work goes on, and what comes of it
 /// waits for the client.
-struct Reader(Arc<Line>);
+struct Reader(Arc<ResumableStream>);
 
 impl Drop for Reader {
     fn drop(&mut self) {
@@ -178,7 +177,7 @@ mod tests {
             let piece = from.recv().await?;
             Some((piece, from))
         });
-        let lines = Lines::default();
+        let lines = ResumableStreams::default();
         let mut events = lines.begin(pieces.boxed());
         assert_eq!(
             text(events.next().await),
@@ -212,14 +211,16 @@ mod tests {
             (vec![answer(1)], false),
             (vec![more, large], false),
         ] {
-            let reply = Lines::default().reply(stream::iter(pieces).boxed()).await;
+            let reply = ResumableStreams::default()
+                .reply(stream::iter(pieces).boxed())
+                .await;
             assert_eq!(matches!(reply.body, Body::Whole(_)), is_document);
         }
     }
 
     #[tokio::test]
     async fn no_more_is_kept_than_a_session_may_cost() {
-        let lines = Lines::default();
+        let lines = ResumableStreams::default();
         for _ in 0..=LINES_MAX {
             let large = "x".repeat(BYTES_MAX + 1);
             let pieces = stream::iter([Piece::Last(StatusCode::OK, large.into())]);

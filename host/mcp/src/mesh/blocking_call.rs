@@ -1,7 +1,7 @@
-//! A call of an agent for a client that waits for the result. A2A cancels by a task's id, which
-//! a whole answer tells only at the end; so an agent that streams is asked for a stream. Its first
-//! event names the task, which is cancelled if the client gives up, and the others add up to the
-//! answer. Source: A2A 1.0.1 §3.1.2, §4.2.
+//! Calls an agent for a client that waits for the result. A2A cancels by task id, which a unary
+//! response reveals only at the end, so a streaming agent is asked for a stream. The first
+//! event names the task, which is cancelled if the client gives up; the other events are merged
+//! into the result. Source: A2A 1.0.1 §3.1.2, §4.2.
 
 use std::collections::HashMap;
 
@@ -30,7 +30,7 @@ impl Mesh {
         let Replied { head, mut body } = self.exchange.run(call(target, operation)).await;
         if let Answered::Events(events) = body {
             let at = head.agent.clone().map_or(Target::Mesh, Target::Agent);
-            let mut waiting = Waiting {
+            let mut waiting = CancelOnDrop {
                 mesh: self,
                 at,
                 task: None,
@@ -52,13 +52,13 @@ impl Mesh {
 }
 
 /// Cancels a task when it is dropped, in the caller's name.
-struct Waiting<'a> {
+struct CancelOnDrop<'a> {
     mesh: &'a Mesh,
     at: Target,
     task: Option<String>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(task_id) = self.task.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -76,7 +76,7 @@ async fn whole(
     mut events: BoxStream<'static, Result<Payload, Failure>>,
     task: &mut Option<String>,
 ) -> Result<Payload, Failure> {
-    let (mut sum, mut bytes) = (Sum::default(), 0);
+    let (mut sum, mut bytes) = (TaskSummary::default(), 0);
     while let Some(event) = events.next().await.transpose()? {
         let facts = ResultFacts::of(&event);
         let told: Object = serde_json::from_slice(event.as_bytes()).unwrap_or_default();
@@ -107,7 +107,7 @@ async fn whole(
 
 /// What a result shows of a task.
 #[derive(Default)]
-struct Sum {
+struct TaskSummary {
     status: Object,
     /// Each one's parts.
     artifacts: Vec<Vec<Raw>>,
@@ -115,7 +115,7 @@ struct Sum {
     places: HashMap<String, usize>,
 }
 
-impl Sum {
+impl TaskSummary {
     fn add(&mut self, event: &Object) {
         for (kind, _) in event.iter() {
             let told = event.object(kind);
@@ -163,7 +163,7 @@ impl Sum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mesh::{Exchange, Known, Revision, Words, say, speech};
+    use crate::mesh::{AgentMessage, Exchange, Known, Revision, a2a_content, send_message};
     use futures_util::future::{BoxFuture, FutureExt};
     use futures_util::stream;
     use kgents_gateway::call::{Call, ReplyHead};
@@ -197,7 +197,7 @@ mod tests {
         let agent = Arc::new(Agent(events, Mutex::default()));
         let mesh = Mesh::new(Arc::clone(&agent) as Arc<dyn Exchange>);
         let replied = mesh
-            .followed(Target::Mesh, say(Words::default()))
+            .followed(Target::Mesh, send_message(AgentMessage::default()))
             .now_or_never();
         (replied, agent.1.lock().clone())
     }
@@ -228,7 +228,7 @@ mod tests {
             status("TASK_STATE_AUTH_REQUIRED"),
         ]);
         assert_eq!(asked, ["SendStreamingMessage"]);
-        let result = speech::result(replied.unwrap()).await.unwrap();
+        let result = a2a_content::result(replied.unwrap()).await.unwrap();
         let content: Vec<Object> = result.read("content").unwrap();
         let texts: Vec<String> = content.iter().filter_map(|one| one.text("text")).collect();
         assert_eq!(texts[..3], ["one", "two", "three"]);

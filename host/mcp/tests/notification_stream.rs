@@ -1,4 +1,4 @@
-//! What a server of an earlier revision says on its session's own stream, while it is called.
+//! Notifications that a legacy server sends on its session's standalone stream during a call.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Requests and answers as they pass through the exchange, which knows calls, payloads and
-//! failures and no protocol.
+//! Converts MCP requests and responses to and from the exchange's protocol-neutral calls,
+//! payloads and failures.
 
 use bytes::Bytes;
 use http::StatusCode;

@@ -1,5 +1,5 @@
-//! How a tool's schema may mark arguments that headers mirror. Clients leave out a tool that
-//! does it otherwise. Source: MCP 2026-07-28, "Schema Extension".
+//! Validates the `x-mcp-header` annotations in a tool's schema. Clients drop a tool with an
+//! invalid one. Source: MCP 2026-07-28, "Schema Extension".
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use http::HeaderName;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::mirror::MARK;
+use crate::header_params::MARK;
 use crate::object::{Object, Raw};
 
 /// Types of arguments that headers can say.
@@ -44,7 +44,7 @@ pub fn admitted(mut result: Object) -> Object {
     let is_marked = |tools: &RawValue| tools.get().contains(MARK);
     if result.get("tools").is_some_and(is_marked) {
         let mut tools: Vec<Raw> = result.read("tools").unwrap_or_default();
-        tools.retain(|tool| flaw(tool).is_none());
+        tools.retain(|tool| first_error(tool).is_none());
         result.set("tools", &tools);
     }
     result
@@ -52,7 +52,7 @@ pub fn admitted(mut result: Object) -> Object {
 
 /// Which tool it is and what is wrong with its marks, if anything is.
 #[must_use]
-pub fn flaw(tool: &RawValue) -> Option<String> {
+pub fn first_error(tool: &RawValue) -> Option<String> {
     if !tool.get().contains(MARK) {
         return None;
     }
@@ -167,7 +167,7 @@ mod tests {
             argument[MARK] = "A".into();
             let schema = json!({ "properties": { "a": argument } });
             let tool = RawValue::from_string(json!({ "inputSchema": schema }).to_string());
-            assert!(flaw(&tool.unwrap()).is_some(), "{schema}");
+            assert!(first_error(&tool.unwrap()).is_some(), "{schema}");
         }
     }
 }

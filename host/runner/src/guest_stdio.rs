@@ -1,6 +1,5 @@
-//! What guests write to stdout and stderr goes to the log, line by line, with the
-//! component's name, stderr as a warning; so much per request and per second, and
-//! no more.
+//! Forwards guest stdout and stderr to the log, line by line, with the component's name; stderr
+//! as warnings. Output is limited per request and per second.
 
 use std::future::Future;
 use std::io;
@@ -31,59 +30,59 @@ const WRITE_BYTES_MAX: usize = 64 * 1024;
 
 /// What a component may still write in this second.
 #[derive(Debug)]
-pub(crate) struct Allowance {
-    state: Mutex<Second>,
+pub(crate) struct LogBudget {
+    state: Mutex<Window>,
 }
 
 #[derive(Debug)]
-struct Second {
+struct Window {
     began: Instant,
     bytes: usize,
-    told: bool,
+    warned: bool,
 }
 
 /// What is to become of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum LogDecision {
     /// Write it.
     Write,
     /// Write that from here on something is missing.
-    WriteThatDropped,
+    WarnDropped,
     /// Drop it.
     Drop,
 }
 
-impl Allowance {
+impl LogBudget {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            state: Mutex::new(Second {
+            state: Mutex::new(Window {
                 began: now,
                 bytes: 0,
-                told: false,
+                warned: false,
             }),
         }
     }
 
     /// Take `bytes` from what is left of the second that `now` is in.
-    pub(crate) fn take(&self, bytes: usize, now: Instant) -> Verdict {
+    pub(crate) fn take(&self, bytes: usize, now: Instant) -> LogDecision {
         let mut state = self.state.lock();
         if now.saturating_duration_since(state.began) >= Duration::from_secs(1) {
-            *state = Second {
+            *state = Window {
                 began: now,
                 bytes: 0,
-                told: false,
+                warned: false,
             };
         }
         let sum = state.bytes.saturating_add(bytes);
         if sum <= SECOND_BYTES_MAX {
             state.bytes = sum;
-            return Verdict::Write;
+            return LogDecision::Write;
         }
-        if state.told {
-            return Verdict::Drop;
+        if state.warned {
+            return LogDecision::Drop;
         }
-        state.told = true;
-        Verdict::WriteThatDropped
+        state.warned = true;
+        LogDecision::WarnDropped
     }
 }
 
@@ -107,52 +106,52 @@ impl Channel {
 
 /// Who speaks, for the log.
 #[derive(Clone, Debug)]
-pub(crate) struct Speaker {
+pub(crate) struct GuestLogger {
     /// Name of the application.
     pub(crate) app: Arc<str>,
     /// Id of the component.
     pub(crate) component: Arc<str>,
     /// What the component may still write.
-    pub(crate) allowance: Arc<Allowance>,
+    pub(crate) budget: Arc<LogBudget>,
 }
 
-impl Speaker {
-    fn say(&self, channel: Channel, line: &str, now: Instant) {
+impl GuestLogger {
+    fn log(&self, channel: Channel, line: &str, now: Instant) {
         let (app, component) = (&*self.app, &*self.component);
         let stream = channel.name();
-        match self.allowance.take(line.len(), now) {
-            Verdict::Write if channel == Channel::Stderr => {
+        match self.budget.take(line.len(), now) {
+            LogDecision::Write if channel == Channel::Stderr => {
                 tracing::warn!(target: "kgents::guest", app, component, stream, "{line}");
             }
-            Verdict::Write => {
+            LogDecision::Write => {
                 tracing::info!(target: "kgents::guest", app, component, stream, "{line}");
             }
-            Verdict::WriteThatDropped => tracing::warn!(
+            LogDecision::WarnDropped => tracing::warn!(
                 target: "kgents::guest", app, component, stream,
                 "output rate limit exceeded; dropping output for the rest of this second",
             ),
-            Verdict::Drop => {}
+            LogDecision::Drop => {}
         }
     }
 }
 
 /// One of the two streams of one request.
 #[derive(Clone)]
-pub(crate) struct Speech {
-    speaker: Speaker,
+pub(crate) struct GuestOutput {
+    logger: GuestLogger,
     channel: Channel,
     // A guest may hold several handles of the one stream.
-    lines: Arc<Mutex<Lines>>,
+    lines: Arc<Mutex<LineBuffer>>,
 }
 
 /// Bytes on their way to being lines.
 #[derive(Debug, Default)]
-struct Lines {
+struct LineBuffer {
     begun: Vec<u8>,
     bytes: usize,
 }
 
-impl Lines {
+impl LineBuffer {
     /// Take what was written and hand on what has become whole lines.
     fn write(&mut self, bytes: &[u8], mut line: impl FnMut(&str)) {
         let left = REQUEST_BYTES_MAX.saturating_sub(self.bytes);
@@ -205,40 +204,40 @@ fn readable(bytes: &[u8]) -> String {
     safe
 }
 
-impl Speech {
-    pub(crate) fn new(speaker: &Speaker, channel: Channel) -> Self {
+impl GuestOutput {
+    pub(crate) fn new(logger: &GuestLogger, channel: Channel) -> Self {
         Self {
-            speaker: speaker.clone(),
+            logger: logger.clone(),
             channel,
             lines: Arc::default(),
         }
     }
 
-    fn hear(&self, bytes: &[u8]) {
+    fn log_bytes(&self, bytes: &[u8]) {
         let now = Instant::now();
-        let say = |line: &str| self.speaker.say(self.channel, line, now);
+        let say = |line: &str| self.logger.log(self.channel, line, now);
         self.lines.lock().write(bytes, say);
     }
 }
 
-impl Drop for Speech {
+impl Drop for GuestOutput {
     fn drop(&mut self) {
         // The last handle: what was begun is all there will be.
         if Arc::strong_count(&self.lines) == 1 {
             let now = Instant::now();
-            let say = |line: &str| self.speaker.say(self.channel, line, now);
+            let say = |line: &str| self.logger.log(self.channel, line, now);
             self.lines.lock().finish(say);
         }
     }
 }
 
-impl IsTerminal for Speech {
+impl IsTerminal for GuestOutput {
     fn is_terminal(&self) -> bool {
         false
     }
 }
 
-impl StdoutStream for Speech {
+impl StdoutStream for GuestOutput {
     fn async_stream(&self) -> Box<dyn AsyncWrite + Send + Sync> {
         Box::new(self.clone())
     }
@@ -248,13 +247,13 @@ impl StdoutStream for Speech {
     }
 }
 
-impl AsyncWrite for Speech {
+impl AsyncWrite for GuestOutput {
     fn poll_write(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.hear(bytes);
+        self.log_bytes(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 
@@ -267,9 +266,9 @@ impl AsyncWrite for Speech {
     }
 }
 
-impl OutputStream for Speech {
+impl OutputStream for GuestOutput {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
-        self.hear(&bytes);
+        self.log_bytes(&bytes);
         Ok(())
     }
 
@@ -282,7 +281,7 @@ impl OutputStream for Speech {
     }
 }
 
-impl Pollable for Speech {
+impl Pollable for GuestOutput {
     // Written out as the trait's macro would: it is always ready.
     fn ready<'a, 'b>(&'a mut self) -> Pin<Box<dyn Future<Output = ()> + Send + 'b>>
     where
@@ -298,8 +297,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn said(writes: &[&[u8]]) -> Vec<String> {
-        let mut lines = Lines::default();
+    fn logged(writes: &[&[u8]]) -> Vec<String> {
+        let mut lines = LineBuffer::default();
         let mut said = Vec::new();
         for write in writes {
             lines.write(write, |line| said.push(line.to_owned()));
@@ -311,7 +310,7 @@ mod tests {
     #[test]
     fn lines_are_told_whole_however_they_are_written() {
         assert_eq!(
-            said(&[b"one\ntw", b"o\r\n", b"\n", b"three"]),
+            logged(&[b"one\ntw", b"o\r\n", b"\n", b"three"]),
             ["one", "two", "three"]
         );
     }
@@ -319,7 +318,7 @@ mod tests {
     #[test]
     fn what_a_terminal_would_obey_is_told_in_letters() {
         assert_eq!(
-            said(&[b"a\x1b[2Jb\tc\n"]),
+            logged(&[b"a\x1b[2Jb\tc\n"]),
             [String::from("a\\u{1b}[2Jb\tc")]
         );
     }
@@ -328,22 +327,22 @@ mod tests {
     fn a_request_is_told_once_that_it_wrote_too_much() {
         let line = [b'x'; 1000];
         let flood: Vec<&[u8]> = (0..1000).map(|_| &line[..]).collect();
-        let said = said(&flood);
+        let said = logged(&flood);
         let bytes: usize = said.iter().map(String::len).sum();
         assert!(bytes < REQUEST_BYTES_MAX + 100, "{bytes}");
-        let told = said.iter().filter(|line| line.starts_with("too much"));
-        assert_eq!(told.count(), 1);
+        let warned = said.iter().filter(|line| line.starts_with("too much"));
+        assert_eq!(warned.count(), 1);
     }
 
     #[test]
     fn a_component_that_floods_is_heard_again_in_the_next_second() {
         let now = Instant::now();
-        let allowance = Allowance::new(now);
-        assert_eq!(allowance.take(SECOND_BYTES_MAX, now), Verdict::Write);
-        assert_eq!(allowance.take(1, now), Verdict::WriteThatDropped);
-        assert_eq!(allowance.take(1, now), Verdict::Drop);
+        let budget = LogBudget::new(now);
+        assert_eq!(budget.take(SECOND_BYTES_MAX, now), LogDecision::Write);
+        assert_eq!(budget.take(1, now), LogDecision::WarnDropped);
+        assert_eq!(budget.take(1, now), LogDecision::Drop);
         let later = now + Duration::from_secs(1);
-        assert_eq!(allowance.take(1, later), Verdict::Write);
+        assert_eq!(budget.take(1, later), LogDecision::Write);
     }
 
     proptest! {
@@ -352,7 +351,7 @@ mod tests {
             writes in prop::collection::vec("[a-z\n]{0,6000}", 0..8),
         ) {
             let bytes: Vec<&[u8]> = writes.iter().map(String::as_bytes).collect();
-            let said = said(&bytes);
+            let said = logged(&bytes);
             let written: String = writes.concat().replace('\n', "");
             prop_assert!(said.iter().all(|line| line.len() <= LINE_BYTES_MAX));
             prop_assert_eq!(said.concat(), written);

@@ -1,5 +1,5 @@
-//! One server behind the mesh, by itself: its tools, resources and prompts under their own
-//! names. Everything passes as it is, each request as a call of its own.
+//! Proxies one upstream server, with its tools, resources and prompts under their own names.
+//! Each request passes unchanged, as a separate call.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use kgents_gateway::call::{Operation, Target};
 
-use super::{Exchange, Replied, agent_part, call, speech, tasks};
+use super::{Exchange, Replied, a2a_content, agent_part, call, tasks};
 use crate::ask::{self, Ask, Event, Events, Service};
-use crate::carried;
-use crate::marks;
+use crate::exchange_adapter;
+use crate::header_annotations;
 use crate::modern::ACKNOWLEDGED;
 use crate::object::Object;
 
@@ -43,7 +43,7 @@ impl Passed {
     /// Takes a request through the exchange.
     pub(super) fn run(&self, ask: Ask) -> BoxFuture<'static, Replied> {
         let traceparent = ask.meta().text("traceparent");
-        let operation = Operation::Mcp(carried::call(ask));
+        let operation = Operation::Mcp(exchange_adapter::call(ask));
         let mut call = call(Target::Agent(self.agent.clone()), operation);
         call.traceparent = traceparent;
         self.exchange.run(call)
@@ -72,7 +72,7 @@ impl Passed {
 impl Service for Passed {
     fn answer(&self, ask: Ask) -> Events {
         // Whose a task is, is looked at before the server sees the request.
-        if ask.method.starts_with("tasks/") && !tasks::is_spoken(&ask.client) {
+        if ask.method.starts_with("tasks/") && !tasks::client_supports_tasks(&ask.client) {
             return ask::once(Err(tasks::missing()));
         }
         let lists = ask.method == "tools/list";
@@ -80,9 +80,9 @@ impl Service for Passed {
         let answered = async move { running.await.body.pieces() };
         let pieces = stream::once(answered).flatten();
         let passed = self.clone();
-        let event = move |piece| match carried::event(piece) {
-            Event::End(Ok(result)) if lists => Event::End(Ok(marks::admitted(result))),
-            Event::End(Ok(result)) => Event::End(Ok(speech::unsigned(result))),
+        let event = move |piece| match exchange_adapter::event(piece) {
+            Event::End(Ok(result)) if lists => Event::End(Ok(header_annotations::admitted(result))),
+            Event::End(Ok(result)) => Event::End(Ok(a2a_content::unsigned(result))),
             Event::Notification { method, params } if method == ACKNOWLEDGED => {
                 let params = passed.declared(params);
                 Event::Notification { method, params }
@@ -115,7 +115,7 @@ mod tests {
                 method: ACKNOWLEDGED.to_owned(),
                 params: Object::of(&json!({ "notifications": agreed })),
             };
-            let body = Answered::Once(carried::piece(acknowledged));
+            let body = Answered::Once(exchange_adapter::piece(acknowledged));
             let head = ReplyHead::default();
             Box::pin(async { Replied { head, body } })
         }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn a_server_cannot_say_in_the_name_of_the_mesh_who_answered() {
         let forged = json!({ "_meta": { "io.kgents/reply": { "agent": "b-gent" }, "x": 1 } });
-        let passed = speech::unsigned(Object::of(&forged));
+        let passed = a2a_content::unsigned(Object::of(&forged));
         assert_eq!(passed.read("_meta"), Some(json!({ "x": 1 })));
     }
 }
