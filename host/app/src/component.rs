@@ -177,9 +177,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(tail in proptest::collection::vec(any::<u8>(), 0..60)) {
-            for head in [&b""[..], b"\0asm\x0d\0\x01\0", b"\0asm\x01\0\0\0"] {
-                let _ = interfaces(&[head, &tail].concat());
+        fn a_corrupted_component_is_read_or_refused(at: prop::sample::Index, byte: u8) {
+            let mut wasm = crate::fixtures::front(&["wasi:io/poll@0.2.0"]).to_vec();
+            *at.get_mut(&mut wasm) = byte;
+            if let Ok(found) = interfaces(&wasm) {
+                let _ = check_http_handler(&found, "web");
             }
         }
     }

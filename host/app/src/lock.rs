@@ -559,11 +559,6 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
-            let _ = LockedApp::from_json(&bytes);
-        }
-
-        #[test]
         fn a_lock_with_a_piece_gone_is_read_or_refused(from in 0usize..1200, length in 0usize..30) {
             let mut text = spins().to_string();
             let end = (from + length).min(text.len());

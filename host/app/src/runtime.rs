@@ -428,8 +428,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "\\PC{0,60}") {
-            let _ = RuntimeConfig::parse(&text);
+        fn any_table_is_read_or_refused_without_showing_a_value(
+            head in r"\[key_value_store\.[a-c_]{1,3}\]|\[\[(variables|config)_provider\]\]",
+            kind in "spin|redis|env|static|other",
+            fields in prop::collection::btree_map(
+                "path|url|prefix|values|dotenv_path|x",
+                r"'hush'|'redis://hush'|1|\['hush'\]|\{ [aA_] = ('hush'|1) \}",
+                0..3,
+            ),
+        ) {
+            let mut text = format!("{head}\ntype = '{kind}'\n");
+            for (key, value) in fields {
+                text += &format!("{key} = {value}\n");
+            }
+            if let Err(error) = RuntimeConfig::parse(&text) {
+                prop_assert!(!error.to_string().contains("hush"), "{}", error);
+            }
         }
     }
 }

@@ -458,11 +458,6 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_makes_the_parser_panic(text in "\\PC{0,200}") {
-            let _ = Node::parse(&text);
-        }
-
-        #[test]
         fn no_yaml_like_text_makes_the_parser_panic(text in "[a-c:\\-\\[\\]{}&*!|>'\"#%@ \n,?0-9~<.]{0,120}") {
             if let Ok(node) = Node::parse(&text) {
                 let _ = node.to_json();

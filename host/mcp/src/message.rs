@@ -336,8 +336,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_reader_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = Message::read(&bytes);
+        fn any_envelope_is_read_or_refused(
+            fields in prop::collection::btree_map(
+                "id|method|params|result|error",
+                r#"null|1|-1\.5|"ping"|\[\]|\{\}|\{"code":1,"message":"m"\}"#,
+                0..5,
+            ),
+        ) {
+            let mut text = r#"{"jsonrpc":"2.0""#.to_owned();
+            for (key, value) in fields {
+                text += &format!(r#","{key}":{value}"#);
+            }
+            text.push('}');
+            if let Err(unread) = Message::read(text.as_bytes()) {
+                prop_assert_ne!(unread.fault.code, fault::PARSE, "{}", text);
+            }
+            let _ = Message::read_all(format!("[{text}]").as_bytes());
         }
     }
 }

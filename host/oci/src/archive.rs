@@ -240,9 +240,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_archive_does_harm(bytes in proptest::collection::vec(any::<u8>(), 0..1500)) {
-            let _ = read("a", &bytes, 1 << 16);
-            let _ = read("a", &gzip(&bytes), 1 << 16);
+        fn any_entry_is_read_or_refused(
+            path in "[a/.]{0,8}",
+            kind in "[0-7gxLK]",
+            content in prop::collection::vec(any::<u8>(), 0..200),
+        ) {
+            let archive = hostile(path.as_bytes(), EntryType::new(kind.as_bytes()[0]), &content);
+            if let Ok(found) = read("a", &archive, 1 << 16) {
+                prop_assert!(found.iter().all(|(digest, bytes)| *digest == Digest::of(bytes)));
+            }
         }
     }
 }

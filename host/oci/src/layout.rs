@@ -394,9 +394,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_manifest_does_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = Manifest::read(&reference(), MANIFEST, &bytes);
-            let _ = check_image("c", &bytes, Digest::of(b""));
+        fn a_manifest_with_any_value_replaced_is_read_or_refused(
+            at in "/schemaVersion|/mediaType|/layers|/(config|layers/[01])(/mediaType|/digest|/size)?",
+            value in prop_oneof![
+                any::<i64>().prop_map(Value::from),
+                "(sha256:)?\\PC{0,70}".prop_map(Value::from),
+                prop::sample::select(vec![json!(null), json!([]), json!(APPLICATION), layer(WASM)]),
+            ],
+        ) {
+            if let Ok(read) = manifest(|manifest| *manifest.pointer_mut(&at).unwrap() = value) {
+                let _ = read.application(&reference());
+            }
         }
     }
 }

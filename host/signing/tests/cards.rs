@@ -303,16 +303,19 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_verifier_or_the_reader_of_keys_panic(
-        bytes in prop_oneof![
-            prop::collection::vec(any::<u8>(), 0..200),
-            "(\\{\"(signatures|keys|kty|protected)\":\\[?)?(\\{|\\[|\"[a-zA-Z0-9_-]{0,20}\"|[,:0-9]|\\}|\\])*".prop_map(String::into_bytes),
-            "-----BEGIN (PUBLIC|RSA PUBLIC) KEY-----\n[A-Za-z0-9+/]{0,80}={0,2}\n-----END (PUBLIC|RSA PUBLIC) KEY-----".prop_map(String::into_bytes),
-        ],
-    ) {
-        let _ = verify(&bytes, &ours()).map_err(|error: Unverified| error.to_string());
-        let _ = KeySet::read(&bytes).map_err(|error| error.to_string());
-        let _ = PrivateKey::of_pem(&String::from_utf8_lossy(&bytes)).err().map(|error| error.to_string());
-        let _ = PrivateKey::of_pkcs8(&bytes).err();
+    fn a_corrupted_card_or_key_causes_no_panic(at: prop::sample::Index, byte in 0x20u8..0x7f) {
+        let corrupt = |mut bytes: Vec<u8>| {
+            *at.get_mut(&mut bytes) = byte;
+            bytes
+        };
+        for card in ["plain.json", "ed25519.json", "rsa.json"] {
+            let _ = verify(&corrupt(file(card)), &acme()).map_err(|error: Unverified| error.to_string());
+        }
+        for key in ["es256.jwks.json", "ed25519.pem", "rsa.pem"] {
+            let key = corrupt(file(key));
+            let _ = KeySet::read(&key).map_err(|error| error.to_string());
+            prop_assert!(PrivateKey::of_pem(&String::from_utf8_lossy(&key)).is_err());
+        }
+        let _ = PrivateKey::of_pkcs8(&corrupt(PrivateKey::generate().unwrap()));
     }
 }

@@ -435,11 +435,19 @@ fn what_a_line_holds_is_not_in_the_error_about_it() {
 
 proptest! {
     #[test]
-    fn any_text_is_read_or_refused(text in "\\PC{0,80}", line in "[a-z.\\[\\]{}=\"', 0-9\n]{0,60}") {
-        let _ = parse(&text);
-        let _ = parse(&web(&text));
-        let _ = parse(&web(&line));
-        let _ = parse(&format!("{HEAD}{line}"));
+    fn any_component_setting_is_read_or_refused(
+        key in "files|exclude_files|allowed_outbound_hosts|key_value_stores|variables|environment\
+                |dependencies|tool\\.kgents",
+        text in "[a-c:/*.@{} 0-9é-]{0,12}",
+    ) {
+        for value in [
+            format!("['{text}']"),
+            format!("{{ a = '{text}' }}"),
+            format!("{{ memory = '{text}' }}"),
+            format!("{{ '{text}' = {{ path = '{text}' }} }}"),
+        ] {
+            let _ = parse(&web(&format!("{key} = {value}")));
+        }
     }
 
     #[test]
