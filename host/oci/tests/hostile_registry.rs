@@ -447,10 +447,12 @@ async fn refusals_are_passed_on() {
 #[tokio::test]
 async fn answers_that_no_registry_gives_are_told() {
     let to = |location: &str| vec![("location", location.to_owned())];
+    let other = Fake::start().await;
+    let ftp = format!("ftp://{}/x", other.host);
     for (status, headers, why) in [
         (307, vec![], "`Location` header is missing"),
         (307, to("::"), "not a valid URL"),
-        (307, to("ftp://127.0.0.1/x"), "not a valid URL"),
+        (307, to(&ftp), "not a valid URL"),
         (307, to("/v2/again"), "too many redirects"),
     ] {
         let registry = Fake::with(move |_, _, _| Fault::Say(status, headers.clone(), vec![])).await;

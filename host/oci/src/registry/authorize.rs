@@ -161,10 +161,12 @@ mod tests {
         };
         let timeouts = crate::settings::Timeouts::default();
         let registry = Registry::new(&reference, Access::Pull, false, login, timeouts).unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let plain = format!("http://{}/token", listener.local_addr().unwrap());
         for (realm, why) in [
-            ("http://auth.example/token", "does not use TLS"),
+            (plain.as_str(), "does not use TLS"),
             ("auth.example", "URL is invalid"),
-            ("file:///etc/passwd", "URL is invalid"),
+            ("file:///token", "URL is invalid"),
             ("", "URL is invalid"),
         ] {
             let error = registry.token("x", realm, None).await.unwrap_err();

@@ -63,7 +63,7 @@ async fn an_allowed_host_is_reached_and_no_other() {
     for url in [
         format!("http://{other}/"),
         format!("https://{address}/"),
-        "http://example.com/".to_owned(),
+        format!("http://localhost:{}/", address.port()),
         "http://hostile.spin.internal/count".to_owned(),
         "http://self.alt/hostile/count".to_owned(),
         "/hostile/count".to_owned(),
@@ -94,7 +94,7 @@ async fn nobody_there_is_an_error_for_the_guest_alone() {
     let runner = run(vec![allowing(&["*://*:*"])], settings()).await;
     let told = outbound(&runner, &format!("http://127.0.0.1:{port}/")).await;
     assert_eq!(told, "error: ErrorCode::ConnectionRefused\n");
-    let told = outbound(&runner, "ftp://example.com/").await;
+    let told = outbound(&runner, &format!("ftp://127.0.0.1:{port}/")).await;
     assert!(told.starts_with("error: "), "{told}");
 }
 
