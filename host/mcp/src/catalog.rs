@@ -290,7 +290,7 @@ mod tests {
         let offer = Offer::read(&Boaster).await.unwrap();
         assert_eq!(offer.tools.len(), 1);
         let left_out = [
-            "tools[0]: it is no object",
+            "tools[0]: it is not an object",
             "tools[2]: `buy`: `x-mcp-header: Price` is on a type that cannot be sent in a header",
             "tools[3]: an earlier item has the same `name`",
             "tools[4]: `odd`: `/description` does not match the MCP schema",

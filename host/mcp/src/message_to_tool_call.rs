@@ -319,7 +319,7 @@ mod tests {
         check(
             both,
             message("", Some(json!({ "tool": "sub" }))),
-            Err("no tool `sub`"),
+            Err("unknown tool `sub`"),
         )
         .await;
     }

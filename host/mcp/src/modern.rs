@@ -209,8 +209,14 @@ mod tests {
     fn what_is_wrong_with_the_remarks_of_a_request_is_told() {
         let version = format!(r#""{PROTOCOL_VERSION}":"2026-07-28""#);
         for (meta, expected) in [
-            (String::new(), format!("lacks `{PROTOCOL_VERSION}`")),
-            (version.clone(), format!("lacks `{CLIENT_CAPABILITIES}`")),
+            (
+                String::new(),
+                format!("missing the required field `{PROTOCOL_VERSION}`"),
+            ),
+            (
+                version.clone(),
+                format!("missing the required field `{CLIENT_CAPABILITIES}`"),
+            ),
             (
                 format!("{version},{version}"),
                 format!("duplicate key `{PROTOCOL_VERSION}`"),

@@ -341,7 +341,7 @@ mod tests {
                 m["layers"][0]["digest"] = json!("md5:1")
             }),
             ("layer 1", |m| m["layers"][0]["size"] = json!(u64::MAX)),
-            ("at most 1000", |m| {
+            ("limit 1000", |m| {
                 m["layers"] = json!(vec![layer(DATA); LAYERS_MAX + 1])
             }),
         ];

@@ -341,7 +341,7 @@ mod tests {
             ("ghcr.io/a___b", "not a valid name segment"),
             ("ghcr.io/acme/shop:", "not a valid tag"),
             ("ghcr.io/acme/shop:.x", "not a valid tag"),
-            ("ghcr.io:70000/acme/shop", "no port"),
+            ("ghcr.io:70000/acme/shop", "invalid port"),
             ("ghcr..io/acme/shop", "not a valid host"),
             ("../apps/shop", "not a valid host"),
             ("[::zz]:1/shop", "not a valid host"),

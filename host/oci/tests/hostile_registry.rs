@@ -220,7 +220,7 @@ async fn a_blob_of_another_length_is_found() {
     let part = registry.manifest("1")["layers"][0].clone();
     let name = part["digest"].as_str().unwrap().to_owned();
     for (bytes, why) in [
-        ("\0asm", "4 bytes came"),
+        ("\0asm", "received 4 bytes"),
         ("\0asm web and more", "received more than"),
     ] {
         let lie = Bytes::from_static(bytes.as_bytes());
@@ -253,10 +253,13 @@ async fn missing_layers_are_named() {
     );
     // The manifest does not name it.
     for (index, why) in [
-        (0, "component `web`: source: no layer of the artefact holds"),
+        (
+            0,
+            "component `web`: source: no layer of the artefact contains",
+        ),
         (
             2,
-            "component `web`: file `img/logo.svg`: no layer of the artefact holds",
+            "component `web`: file `img/logo.svg`: no layer of the artefact contains",
         ),
         (3, "no layer is a Spin application"),
     ] {
@@ -279,17 +282,17 @@ async fn wrong_media_types_are_named() {
         .unwrap();
     let manifest = registry.manifest("1");
     for (index, kind, why) in [
-        (0, DATA, "component `web`: source needs it as"),
+        (0, DATA, "component `web`: source requires"),
         (
             0,
             "application/octet-stream",
-            "component `web`: source needs it as",
+            "component `web`: source requires",
         ),
-        (2, WASM, "component `web`: file `img/logo.svg` needs it as"),
+        (2, WASM, "component `web`: file `img/logo.svg` requires"),
         (
             2,
             "text/plain",
-            "component `web`: file `img/logo.svg` needs it as",
+            "component `web`: file `img/logo.svg` requires",
         ),
     ] {
         let mut wrong = manifest.clone();

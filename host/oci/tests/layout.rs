@@ -175,7 +175,7 @@ async fn an_archive_that_lacks_a_file_or_leads_out_is_told() {
     for (archive, why) in [
         (
             empty,
-            "component `web`: file `img/logo.svg`: no layer of the artefact holds",
+            "component `web`: file `img/logo.svg`: no layer of the artefact contains",
         ),
         (
             hostile,

@@ -330,7 +330,7 @@ mod tests {
         let said = logged(&flood);
         let bytes: usize = said.iter().map(String::len).sum();
         assert!(bytes < REQUEST_BYTES_MAX + 100, "{bytes}");
-        let warned = said.iter().filter(|line| line.starts_with("too much"));
+        let warned = said.iter().filter(|line| line.starts_with("output limit"));
         assert_eq!(warned.count(), 1);
     }
 

@@ -258,9 +258,9 @@ mod tests {
     fn what_is_no_public_key_is_refused_with_what_it_is() {
         let long = "AAAA".repeat(100);
         for (text, why) in [
-            ("", "neither"),
-            ("ssh-rsa AAAA", "neither"),
-            ("{", "not JSON"),
+            ("", "unrecognised key format"),
+            ("ssh-rsa AAAA", "unrecognised key format"),
+            ("{", "invalid JSON"),
             (r#"{"kty":"EC","kty":"EC"}"#, "duplicate key"),
             (r#"{"keys":[]}"#, "has no key for"),
             (r#"{"keys":[{"kty":"oct","k":"AAAA"}]}"#, "has no key for"),

@@ -361,7 +361,7 @@ fn dependencies_have_one_source_and_are_one_level_deep() {
         ("{ \"a b\" = { path = \"x\" } }", "`a b`"),
         (
             "{ \"a:b@one\" = { path = \"x\" } }",
-            "`one` is not a version",
+            "invalid version `one`",
         ),
         (
             "{ \"a:b\" = { path = \"x\", inherit_configuration = [\"all\"] } }",

@@ -281,7 +281,7 @@ fn components_are_chosen_with_their_triggers() {
     let error = App::open(&packed, &["other".to_owned()])
         .unwrap_err()
         .to_string();
-    assert!(error.contains("`web` is not among the chosen"), "{error}");
+    assert!(error.contains("`web` is not selected"), "{error}");
     let error = App::open(&packed, &["nobody".to_owned()])
         .unwrap_err()
         .to_string();

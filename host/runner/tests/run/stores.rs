@@ -45,12 +45,12 @@ async fn keys_and_values_have_bounds_that_guests_are_told() {
     assert!(told.contains("get: Ok(Some(1000000))"), "{told}");
     let told = asked(&runner, "key=1025").await;
     assert!(
-        told.contains("set: Err(Error::Other(\"the key has 1025 bytes"),
+        told.contains("set: Err(Error::Other(\"the key is too long (1025 bytes"),
         "{told}"
     );
     let told = asked(&runner, "n=9000000").await;
     assert!(
-        told.contains("set: Err(Error::Other(\"the value has 9000000 bytes"),
+        told.contains("set: Err(Error::Other(\"the value is too large (9000000 bytes"),
         "{told}"
     );
 }
