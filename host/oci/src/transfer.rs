@@ -110,7 +110,7 @@ async fn open(
 }
 
 async fn store(registry: &Registry, blob: Blob) -> Result<(), OciError> {
-    let what = format!("storing {}", blob.what);
+    let what = format!("the upload of {}", blob.what);
     registry.store(&what, blob.digest, blob.bytes).await
 }
 

@@ -73,11 +73,11 @@ async fn a_registry_that_hangs_ends_in_an_error() {
 #[tokio::test]
 async fn a_registry_that_takes_no_upload_ends_in_an_error() {
     for (method, what) in [
-        ("HEAD", "storing component `web`"),
-        ("POST", "storing component `web`"),
+        ("HEAD", "the upload of component `web`"),
+        ("POST", "the upload of component `web`"),
         (
             "PUT",
-            "storing component `web` (application/vnd.wasm.content.layer.v1+wasm, sha256:",
+            "the upload of component `web` (application/vnd.wasm.content.layer.v1+wasm, sha256:",
         ),
     ] {
         let registry = Fake::with(move |asked, _, _| {
@@ -443,7 +443,7 @@ async fn refusals_are_passed_on() {
         let error = push(&shop(), &reference, &Settings::default())
             .await
             .unwrap_err();
-        check(&error, code, &["storing component `web`"]);
+        check(&error, code, &["the upload of component `web`"]);
     }
 }
 
@@ -476,7 +476,7 @@ async fn answers_that_no_registry_gives_are_told() {
         let error = push(&shop(), &registry.reference("shop:1"), &Settings::default())
             .await
             .unwrap_err();
-        check(&error, "protocol", &["storing component `web`"]);
+        check(&error, "protocol", &["the upload of component `web`"]);
     }
 }
 
@@ -627,7 +627,11 @@ async fn what_was_stored_must_be_what_was_sent() {
     let error = push(&shop(), &registry.reference("shop:1"), &Settings::default())
         .await
         .unwrap_err();
-    check(&error, "digest-mismatch", &["storing component `web`"]);
+    check(
+        &error,
+        "digest-mismatch",
+        &["the upload of component `web`"],
+    );
 }
 
 #[tokio::test]

@@ -281,7 +281,7 @@ mod tests {
             ),
             (
                 "-----BEGIN PUBLIC KEY-----\n!\n-----END PUBLIC KEY-----",
-                "broken",
+                "invalid PEM",
             ),
             (
                 "-----BEGIN PRIVATE KEY-----\nMAA=\n-----END PRIVATE KEY-----\n",
