@@ -1,9 +1,10 @@
-//! What WebAssembly is from outside: a component at all, and with which imports and exports.
+//! Inspects WebAssembly: checks that it is a component and lists its imports and exports.
 
 use wasmparser::{Encoding, Parser, Payload};
 
+use crate::error::AppError;
 use crate::names::quoted;
-use crate::{AppError, Problem};
+use crate::problem::Problem;
 
 /// A component larger than this is refused; interpreters of scripting languages take 40 MiB.
 pub(crate) const BYTES_MAX: u64 = 128 << 20;
@@ -25,11 +26,12 @@ pub fn interfaces(wasm: &[u8]) -> Result<Interfaces, Problem> {
     let mut depth = 0usize;
     if !wasm.starts_with(b"\0asm") {
         return Err(Problem::new(
-            "is not WebAssembly; build the component, and name its `.wasm`",
+            "is not WebAssembly; build the component and point to its `.wasm` file",
         ));
     }
-    let damaged =
-        |error: wasmparser::BinaryReaderError| Problem::new(format!("is damaged ({error})"));
+    let damaged = |error: wasmparser::BinaryReaderError| {
+        Problem::new(format!("is not valid WebAssembly ({error})"))
+    };
     for payload in Parser::new(0).parse_all(wasm) {
         match payload.map_err(damaged)? {
             Payload::Version {
@@ -67,8 +69,8 @@ pub fn interfaces(wasm: &[u8]) -> Result<Interfaces, Problem> {
 /// Checks that a component answers HTTP requests in the one way that is run here.
 pub(crate) fn check_http_handler(interfaces: &Interfaces, at: &str) -> Result<(), AppError> {
     const HANDLER: &str = "wasi:http/incoming-handler@0.2.";
-    let rebuild = "build it with spin-sdk 5.2, or anything that exports \
-                   `wasi:http/incoming-handler@0.2`";
+    let rebuild = "build it with spin-sdk 5.2 or another toolchain that exports \
+         `wasi:http/incoming-handler@0.2`";
     let exports = |prefix: &str| {
         interfaces
             .exports
@@ -105,7 +107,7 @@ pub(crate) fn check_http_handler(interfaces: &Interfaces, at: &str) -> Result<()
     };
     Err(AppError::invalid(
         at,
-        format!("does not answer HTTP requests: it exports {found}; {rebuild}"),
+        format!("has no HTTP handler: it exports {found}; {rebuild}"),
     ))
 }
 
@@ -175,9 +177,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(tail in proptest::collection::vec(any::<u8>(), 0..60)) {
-            for head in [&b""[..], b"\0asm\x0d\0\x01\0", b"\0asm\x01\0\0\0"] {
-                let _ = interfaces(&[head, &tail].concat());
+        fn a_corrupted_component_is_read_or_refused(at: prop::sample::Index, byte: u8) {
+            let mut wasm = crate::fixtures::front(&["wasi:io/poll@0.2.0"]).to_vec();
+            *at.get_mut(&mut wasm) = byte;
+            if let Ok(found) = interfaces(&wasm) {
+                let _ = check_http_handler(&found, "web");
             }
         }
     }

@@ -1,21 +1,11 @@
-//! What can be wrong with an application, told so that its author can mend it.
+//! The errors of loading and validating an application.
 
 use std::path::{Path, PathBuf};
 
-use crate::Digest;
-
-/// What is wrong with one value, without its place: parsers of single values return it, and
-/// whoever knows the place makes an [`AppError`] of it.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Problem(String);
+use crate::digest::Digest;
+use crate::problem::Problem;
 
 impl Problem {
-    /// A problem in words, with the fix where there is one; starts small, ends without a stop.
-    pub fn new(words: impl Into<String>) -> Problem {
-        Problem(words.into())
-    }
-
     /// The same problem at its place, such as `component.web.variables.token`.
     pub fn at(self, place: impl AsRef<str>) -> AppError {
         AppError::invalid(place, self.0)
@@ -63,7 +53,7 @@ pub enum AppError {
         hint: String,
     },
     /// Content, or a sum of contents, is over its bound.
-    #[error("{at}: {bytes} bytes, {bytes_max} are allowed")]
+    #[error("{at}: too large ({bytes} bytes, limit {bytes_max})")]
     TooLarge {
         /// The field, as a path from the document's root.
         at: String,
@@ -74,7 +64,8 @@ pub enum AppError {
     },
     /// Content is not what its digest says.
     #[error(
-        "{at}: the content has digest {found}, {expected} was expected; it was changed or damaged on the way: get it again"
+        "{at}: digest mismatch (found {found}, expected {expected}); the content was modified \
+         or corrupted, so fetch it again"
     )]
     Digest {
         /// The field, as a path from the document's root.
@@ -85,7 +76,7 @@ pub enum AppError {
         found: Digest,
     },
     /// Content that is referred to is not there.
-    #[error("{at}: no content with digest {digest} comes with the application")]
+    #[error("{at}: the application has no content with digest {digest}")]
     Missing {
         /// The field, as a path from the document's root.
         at: String,
@@ -172,4 +163,17 @@ fn printable(words: &str) -> String {
         }
     }
     line
+}
+
+/// The complaint and its line, without the text of the line: it may hold a secret.
+pub(crate) fn document_error(document: &str, text: &str, error: &toml::de::Error) -> AppError {
+    let line = error
+        .span()
+        .and_then(|span| text.get(..span.start))
+        .map(|before| {
+            let number = before.matches('\n').count() + 1;
+            format!("line {number}: ")
+        });
+    let line = line.unwrap_or_default();
+    AppError::document(document, &format!("{line}{}", error.message()))
 }

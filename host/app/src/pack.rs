@@ -1,4 +1,4 @@
-//! From a folder to an application with everything it needs, by digest.
+//! Packs an application directory into a lock and content-addressed blobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::app::{App, no_such_component};
+use crate::app::{App, Packed};
+use crate::component;
 use crate::compose::{Dependency, compose};
+use crate::digest::Digest;
+use crate::error::AppError;
 use crate::files::{collect, read, read_document};
 use crate::hosts::AllowedHosts;
 use crate::lock::{
@@ -16,8 +19,8 @@ use crate::lock::{
 };
 use crate::manifest::{self, Manifest, ManifestComponent, Source};
 use crate::names::quoted;
+use crate::open::no_such_component;
 use crate::template::Template;
-use crate::{AppError, Digest, component};
 
 /// The name of a manifest in a folder.
 const MANIFEST: &str = "spin.toml";
@@ -31,15 +34,6 @@ pub struct PackOptions {
     pub component_ids: Vec<String>,
     /// The profile whose overrides apply.
     pub profile: Option<String>,
-}
-
-/// An application with everything it needs: what is pushed to a registry and pulled from it.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Packed {
-    /// The application; every source in it is a digest, and components are composed.
-    pub lock: LockedApp,
-    /// The content by its digest.
-    pub blobs: BTreeMap<Digest, Bytes>,
 }
 
 impl Packed {
@@ -64,7 +58,7 @@ impl Packed {
             Some(folder) if folder != Path::new("") => folder.to_owned(),
             _ => PathBuf::from("."),
         };
-        let packed = Packing {
+        let packed = Packer {
             folder,
             blobs: BTreeMap::new(),
         }
@@ -75,12 +69,12 @@ impl Packed {
 }
 
 /// An application on its way into blobs.
-struct Packing {
+struct Packer {
     folder: PathBuf,
     blobs: BTreeMap<Digest, Bytes>,
 }
 
-impl Packing {
+impl Packer {
     fn pack(mut self, manifest: Manifest, options: &PackOptions) -> Result<Packed, AppError> {
         let chosen = &options.component_ids;
         for id in chosen {
@@ -112,7 +106,7 @@ impl Packing {
                 lock.components.push(self.component(id, component)?);
             }
         }
-        lock.settle();
+        lock.normalize();
         Ok(Packed {
             lock,
             blobs: self.blobs,

@@ -1,12 +1,12 @@
-//! Values with variables in them: `https://{{ host }}/`.
+//! String templates with variables: `https://{{ host }}/`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Problem;
 use crate::names::variable_name;
+use crate::problem::Problem;
 
 /// A text with `{{ name }}` where the value of a variable of the application goes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ impl Template {
         match unknown {
             None => Ok(template),
             Some(name) => Err(Problem::new(format!(
-                "there is no variable `{name}`; add it to `[variables]`"
+                "undefined variable `{name}`; add it to `[variables]`"
             ))),
         }
     }
@@ -84,7 +84,7 @@ impl FromStr for Template {
                 parts.push(Part::Text(words.to_owned()));
             }
             let Some((name, after)) = after.split_once("}}") else {
-                return Err(Problem::new("`{{` has no `}}` after it"));
+                return Err(Problem::new("`{{` has no closing `}}`"));
             };
             let name = name.trim();
             variable_name(name)?;

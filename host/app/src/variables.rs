@@ -1,12 +1,13 @@
-//! The values of an application's variables.
+//! Resolves an application's variables from their providers.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::app::Variable;
+use crate::error::AppError;
+use crate::problem::Problem;
 use crate::runtime::VariablesProvider;
 use crate::template::Template;
-use crate::{AppError, Problem};
 
 /// Environment variables begin with this where no provider says otherwise.
 const ENVIRONMENT_PREFIX: &str = "SPIN_VARIABLE";
@@ -72,7 +73,7 @@ impl Variables {
         Err(AppError::invalid(
             "variables",
             format!(
-                "no value for {}; set {} in the environment, or give it in the runtime \
+                "no value for {}; set {} in the environment, or set the value in the runtime \
                  configuration",
                 missing.join(", "),
                 names.join(", ")

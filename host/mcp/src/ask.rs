@@ -1,6 +1,6 @@
-//! What is asked of a server, and what it answers, in the words of the newest revision
-//! whichever the client speaks. Whoever offers something implements [`Service`] once;
-//! [`crate::modern`] and [`crate::legacy`] do the rest.
+//! Requests, response events and the [`Service`] trait, in the terms of the newest revision. A
+//! server implements [`Service`] once; [`crate::modern`] and [`crate::legacy`] adapt it to each
+//! client's revision.
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 
@@ -51,7 +51,7 @@ pub fn level(wanted: &serde_json::value::RawValue) -> Result<Raw, Fault> {
     } else {
         let levels = LEVELS.join(", ");
         Err(Fault::params(format!(
-            "the level of the log must be one of {levels}"
+            "the log level must be one of {levels}"
         )))
     }
 }

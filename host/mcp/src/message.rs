@@ -1,4 +1,4 @@
-//! JSON-RPC 2.0 as the protocol uses it: members are kept as they came.
+//! JSON-RPC 2.0 messages. Fields are kept as raw JSON.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ pub struct Unread {
 }
 
 impl Unread {
-    fn nameless(code: i64, message: String) -> Self {
+    fn without_id(code: i64, message: String) -> Self {
         Self {
             id: None,
             fault: Fault::new(code, message),
@@ -113,8 +113,11 @@ impl Message {
     pub fn read(body: &[u8]) -> Result<Self, Unread> {
         let text = text(body)?;
         if is_batch(body) {
-            let message = "batches are not taken: send one message at a time";
-            return Err(Unread::nameless(fault::INVALID_REQUEST, message.to_owned()));
+            let message = "batches are not supported; send one message at a time";
+            return Err(Unread::without_id(
+                fault::INVALID_REQUEST,
+                message.to_owned(),
+            ));
         }
         let envelope: Envelope<'_> = serde_json::from_str(text).map_err(|error| {
             let code = if error.is_data() {
@@ -122,7 +125,7 @@ impl Message {
             } else {
                 fault::PARSE
             };
-            Unread::nameless(code, format!("this is no message: {error}"))
+            Unread::without_id(code, format!("invalid JSON-RPC message: {error}"))
         })?;
         envelope.message()
     }
@@ -133,11 +136,11 @@ impl Message {
     /// [`Unread`]: as [`Message::read`] for any of them; none or too many.
     pub fn read_all(body: &[u8]) -> Result<Vec<Self>, Unread> {
         let messages: Vec<&RawValue> = serde_json::from_str(text(body)?).map_err(|error| {
-            Unread::nameless(fault::PARSE, format!("this is no batch: {error}"))
+            Unread::without_id(fault::PARSE, format!("invalid JSON-RPC batch: {error}"))
         })?;
         if messages.is_empty() || messages.len() > BATCH_MAX {
-            let message = format!("a batch has 1 to {BATCH_MAX} messages");
-            return Err(Unread::nameless(fault::INVALID_REQUEST, message));
+            let message = format!("a batch must have 1 to {BATCH_MAX} messages");
+            return Err(Unread::without_id(fault::INVALID_REQUEST, message));
         }
         let messages = messages.into_iter();
         messages
@@ -154,7 +157,7 @@ pub fn is_batch(body: &[u8]) -> bool {
 
 fn text(body: &[u8]) -> Result<&str, Unread> {
     kgents_types::json::json_text(body)
-        .map_err(|detail| Unread::nameless(fault::PARSE, format!("this is no JSON: {detail}")))
+        .map_err(|detail| Unread::without_id(fault::PARSE, format!("invalid JSON: {detail}")))
 }
 
 impl Envelope<'_> {
@@ -196,7 +199,7 @@ impl Envelope<'_> {
         match (self.id, id) {
             (None, _) => Ok(Message::Notification { method, params }),
             (Some(_), Some(id)) => Ok(Message::Request { id, method, params }),
-            (Some(_), None) => Err(fail(&None, "`id` must be a string or a whole number")),
+            (Some(_), None) => Err(fail(&None, "`id` must be a string or an integer")),
         }
     }
 }
@@ -333,8 +336,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_reader_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = Message::read(&bytes);
+        fn any_envelope_is_read_or_refused(
+            fields in prop::collection::btree_map(
+                "id|method|params|result|error",
+                r#"null|1|-1\.5|"ping"|\[\]|\{\}|\{"code":1,"message":"m"\}"#,
+                0..5,
+            ),
+        ) {
+            let mut text = r#"{"jsonrpc":"2.0""#.to_owned();
+            for (key, value) in fields {
+                text += &format!(r#","{key}":{value}"#);
+            }
+            text.push('}');
+            if let Err(unread) = Message::read(text.as_bytes()) {
+                prop_assert_ne!(unread.fault.code, fault::PARSE, "{}", text);
+            }
+            let _ = Message::read_all(format!("[{text}]").as_bytes());
         }
     }
 }

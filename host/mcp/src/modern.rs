@@ -1,4 +1,4 @@
-//! Revision 2026-07-28: every request by itself.
+//! Serves the stateless revision 2026-07-28.
 
 use bytes::Bytes;
 use futures_util::stream::StreamExt;
@@ -9,8 +9,8 @@ use crate::ask::{
     RESULT_TYPE, SUBSCRIPTION_ID, Service,
 };
 use crate::fault::{self, Fault};
+use crate::header_params;
 use crate::message::{self, Id};
-use crate::mirror;
 use crate::object::Object;
 use crate::reply::{Piece, Reply};
 use crate::version;
@@ -42,7 +42,7 @@ const CACHED: [&str; 6] = [
 /// Whether a request is of this revision, or of one after it: it tells its version itself.
 #[must_use]
 pub fn is_modern(headers: &HeaderMap, method: &str, params: &Object) -> bool {
-    let said = headers.get(mirror::VERSION);
+    let said = headers.get(header_params::VERSION);
     let said = said.and_then(|value| value.to_str().ok());
     method == "server/discover"
         || params.object(META).has(PROTOCOL_VERSION)
@@ -64,17 +64,17 @@ pub async fn answer(
     service: &dyn Service,
 ) -> Reply {
     let asked = read(method, params).and_then(|(version, mut ask)| {
-        match mirror::header(headers, mirror::VERSION)? {
+        match header_params::header(headers, header_params::VERSION)? {
             Some(said) if said == version => {}
             _ => {
                 let message =
-                    "the header `mcp-protocol-version` does not say the version of `_meta`";
-                return Err(mirror::mismatch(message));
+                    "the header `mcp-protocol-version` does not match the version in `_meta`";
+                return Err(header_params::mismatch(message));
             }
         }
         supported(&version)?;
-        mirror::check(headers, &ask.method, &ask.params)?;
-        ask.mirrored = mirror::mirrored(headers)?;
+        header_params::check(headers, &ask.method, &ask.params)?;
+        ask.mirrored = header_params::mirrored(headers)?;
         known(&ask.method)?;
         Ok(ask)
     });
@@ -87,7 +87,7 @@ pub async fn answer(
 /// The version a request tells, and the request without what the protocol has put in.
 fn read(method: String, mut params: Object) -> Result<(String, Ask), Fault> {
     let refuse = |message: String| Fault::params(message).status(StatusCode::BAD_REQUEST);
-    let malformed = |name: &str| refuse(format!("`_meta` lacks `{name}`, which every request has"));
+    let malformed = |name: &str| refuse(format!("`_meta` is missing the required field `{name}`"));
     let meta = params
         .get(META)
         .map(|meta| serde_json::from_str(meta.get()));
@@ -128,11 +128,7 @@ fn supported(version: &str) -> Result<(), Fault> {
         return Ok(());
     }
     let data = serde_json::json!({ "supported": version::supported(), "requested": version });
-    Err(Fault::new(
-        fault::UNSUPPORTED_VERSION,
-        "this version of the protocol is not spoken here",
-    )
-    .data(&data))
+    Err(Fault::new(fault::UNSUPPORTED_VERSION, "unsupported protocol version").data(&data))
 }
 
 fn known(method: &str) -> Result<(), Fault> {
@@ -213,11 +209,17 @@ mod tests {
     fn what_is_wrong_with_the_remarks_of_a_request_is_told() {
         let version = format!(r#""{PROTOCOL_VERSION}":"2026-07-28""#);
         for (meta, expected) in [
-            (String::new(), format!("lacks `{PROTOCOL_VERSION}`")),
-            (version.clone(), format!("lacks `{CLIENT_CAPABILITIES}`")),
+            (
+                String::new(),
+                format!("missing the required field `{PROTOCOL_VERSION}`"),
+            ),
+            (
+                version.clone(),
+                format!("missing the required field `{CLIENT_CAPABILITIES}`"),
+            ),
             (
                 format!("{version},{version}"),
-                format!("`{PROTOCOL_VERSION}` is given twice"),
+                format!("duplicate key `{PROTOCOL_VERSION}`"),
             ),
         ] {
             let params = format!(r#"{{"_meta":{{{meta}}}}}"#);

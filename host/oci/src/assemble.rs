@@ -1,5 +1,4 @@
-//! An application as an artefact: which blobs, in which layers, in Spin's layout.
-//! Pure.
+//! Turns an application into the blobs and layers of an OCI artefact, in Spin's layout. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +7,10 @@ use kgents_app::lock::{ContentRef, LockedApp};
 use kgents_app::{AppError, Digest, Packed};
 use serde_json::Value;
 
+use crate::archive;
+use crate::error::OciError;
 use crate::layout::{self, Descriptor};
-use crate::{OciError, Reference, archive};
+use crate::reference::Reference;
 
 /// Files up to this size are put into the application itself, as Spin does: some
 /// registries do not take very small blobs.
@@ -178,7 +179,7 @@ impl<'a> Contents<'a> {
                     .map(|(digest, bytes)| Blob::new("a file", layout::DATA, digest, bytes)),
             );
         } else if !self.files.is_empty() {
-            let what = "the archive of files";
+            let what = "the file archive";
             let bytes = archive::write(&self.files)
                 .map_err(|error| OciError::artefact(what, error.to_string()))?;
             let digest = Digest::of(&bytes);
@@ -188,7 +189,9 @@ impl<'a> Contents<'a> {
             let count = layers.len();
             return Err(OciError::artefact(
                 "the artefact",
-                format!("{count} components; registries take {layers_max} layers"),
+                format!(
+                    "too many components ({count}); registries accept at most {layers_max} layers"
+                ),
             ));
         }
         let large = |layer: &&Blob| layer.bytes.len() as u64 > layout::LAYER_BYTES_MAX;
@@ -210,7 +213,7 @@ fn relative(at: &str, path: &str) -> Result<String, AppError> {
     if path.split('/').all(sound) {
         return Ok(path.to_owned());
     }
-    Err(kgents_app::Problem::new("the path has an empty step, `.` or `..`").at(at))
+    Err(kgents_app::Problem::new("the path has an empty, `.` or `..` segment").at(at))
 }
 
 /// What registries show of the application, in the words of the image

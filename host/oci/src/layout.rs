@@ -1,19 +1,18 @@
-//! The artefact's layout, which is Spin's: a manifest, an image configuration that
-//! nobody runs, and layers. Pure.
+//! Spin's artefact layout: a manifest, a placeholder image configuration and layers. Pure.
 
 use std::collections::BTreeMap;
 
 use kgents_app::{Digest, lock};
 use serde::{Deserialize, Serialize};
 
-use crate::error::quoted;
-use crate::{OciError, Reference};
+use crate::error::{OciError, quoted};
+use crate::reference::Reference;
 
 /// The manifest.
 pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Asked for: the manifest, and what may stand in its place, so that it can be
 /// told apart from nothing.
-pub(crate) const MANIFESTS_TOLD: &str = "application/vnd.oci.image.manifest.v1+json, \
+pub(crate) const ACCEPTED_MANIFESTS: &str = "application/vnd.oci.image.manifest.v1+json, \
     application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json, \
     application/vnd.docker.distribution.manifest.list.v2+json";
@@ -74,7 +73,7 @@ pub(crate) struct Descriptor {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Written<'a> {
+struct ManifestOut<'a> {
     schema_version: u8,
     media_type: &'a str,
     config: Descriptor,
@@ -85,7 +84,7 @@ struct Written<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Read {
+struct ManifestIn {
     schema_version: u64,
     media_type: Option<String>,
     config: Option<Descriptor>,
@@ -142,7 +141,7 @@ pub(crate) fn check_image(what: &str, bytes: &[u8], application: Digest) -> Resu
         Some(named) if *named != application.to_string() => Err(OciError::artefact(
             what,
             format!(
-                "it is for the application {}, and the manifest holds {application}",
+                "it refers to the application {}, but the manifest contains {application}",
                 quoted(named, 80)
             ),
         )),
@@ -156,7 +155,7 @@ pub(crate) fn write(
     layers: Vec<Descriptor>,
     annotations: &BTreeMap<String, String>,
 ) -> Result<Vec<u8>, OciError> {
-    let written = Written {
+    let written = ManifestOut {
         schema_version: 2,
         media_type: MANIFEST,
         config,
@@ -176,11 +175,13 @@ impl Manifest {
     pub(crate) fn read(reference: &Reference, told: &str, bytes: &[u8]) -> Result<Self, OciError> {
         let what = format!("the manifest of `{reference}`");
         let wrong = |problem: String| OciError::artefact(what.clone(), problem);
-        let read: Read = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
+        let read: ManifestIn =
+            serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
         let media_type = read.media_type.as_deref().unwrap_or(told);
         if media_type.contains("image.index") || media_type.contains("manifest.list") {
             return Err(wrong(
-                "it is an index of images for several machines; a Spin application is one for all"
+                "it is a multi-platform image index; a Spin application has one manifest for \
+                 all platforms"
                     .to_owned(),
             ));
         }
@@ -205,7 +206,7 @@ impl Manifest {
         if layers.len() > LAYERS_MAX {
             let count = layers.len();
             return Err(wrong(format!(
-                "{count} layers; at most {LAYERS_MAX} are read"
+                "too many layers ({count}, limit {LAYERS_MAX})"
             )));
         }
         let config = Part::of("the image configuration", config, CONFIG_BYTES_MAX)?;
@@ -234,24 +235,26 @@ impl Manifest {
             (Some(layer), None) => Ok(layer),
             (Some(_), Some(second)) => Err(OciError::artefact(
                 second.what.as_str(),
-                "it is a second application; an artefact holds one",
+                "it is a second application; an artefact may contain only one",
             )),
             (None, _) if self.config.media_type == APPLICATION => Ok(&self.config),
             (None, _) => Err(OciError::artefact(
                 format!("`{reference}`"),
-                self.what_else(),
+                self.describe_other_artefact(),
             )),
         }
     }
 
     /// What this is, if it is no Spin application.
-    fn what_else(&self) -> String {
+    fn describe_other_artefact(&self) -> String {
         let lone = match self.layers.as_slice() {
             [layer] => layer.media_type == WASM_PLAIN || layer.media_type == WASM,
             _ => false,
         };
         if lone {
-            return "it holds one component and no application; write a spin.toml around it and push that".to_owned();
+            return "it contains a single component, not an application; write a spin.toml for it \
+                 and push that"
+                .to_owned();
         }
         format!("no layer is a Spin application (`{APPLICATION}`); is it a container image?")
     }
@@ -265,7 +268,7 @@ impl Part {
         let digest = written
             .digest
             .parse()
-            .map_err(|_| OciError::artefact(what.as_str(), "its digest is no SHA-256"))?;
+            .map_err(|_| OciError::artefact(what.as_str(), "its digest is not SHA-256"))?;
         if written.size > bytes_max {
             return Err(OciError::TooLarge { what, bytes_max });
         }
@@ -326,7 +329,7 @@ mod tests {
         type Change = fn(&mut Value);
         let cases: [(&str, Change); 8] = [
             ("schemaVersion is 1", |m| m["schemaVersion"] = json!(1)),
-            ("index of images", |m| {
+            ("image index", |m| {
                 m["mediaType"] = json!("application/vnd.oci.image.index.v1+json")
             }),
             ("media type is `text/html`", |m| {
@@ -334,11 +337,11 @@ mod tests {
             }),
             ("`config` is missing", |m| m["config"] = json!(null)),
             ("`layers` is missing", |m| m["layers"] = json!(null)),
-            ("digest is no SHA-256", |m| {
+            ("digest is not SHA-256", |m| {
                 m["layers"][0]["digest"] = json!("md5:1")
             }),
             ("layer 1", |m| m["layers"][0]["size"] = json!(u64::MAX)),
-            ("at most 1000", |m| {
+            ("limit 1000", |m| {
                 m["layers"] = json!(vec![layer(DATA); LAYERS_MAX + 1])
             }),
         ];
@@ -358,7 +361,7 @@ mod tests {
         let error = application(|m| m["layers"] = json!([layer("x/tar")])).unwrap_err();
         assert!(error.contains("is it a container image?"), "{error}");
         let error = application(|m| m["layers"] = json!([layer(WASM_PLAIN)])).unwrap_err();
-        assert!(error.contains("write a spin.toml around it"), "{error}");
+        assert!(error.contains("write a spin.toml for it"), "{error}");
         let error = application(|m| m["layers"] = json!([layer(APPLICATION), layer(APPLICATION)]));
         assert!(error.unwrap_err().contains("layer 2"));
         let old = application(|m| {
@@ -374,7 +377,7 @@ mod tests {
         let bytes = image(one).unwrap();
         assert!(check_image("c", &bytes, one).is_ok());
         let error = check_image("c", &bytes, two).unwrap_err().to_string();
-        assert!(error.contains("it is for the application"), "{error}");
+        assert!(error.contains("it refers to the application"), "{error}");
         assert!(check_image("c", br#"{"architecture":"wasm","os":"x"}"#, two).is_ok());
         assert!(check_image("c", b"{}", two).is_err());
         let value: Value = serde_json::from_slice(&bytes).unwrap();
@@ -391,9 +394,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_manifest_does_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = Manifest::read(&reference(), MANIFEST, &bytes);
-            let _ = check_image("c", &bytes, Digest::of(b""));
+        fn a_manifest_with_any_value_replaced_is_read_or_refused(
+            at in "/schemaVersion|/mediaType|/layers|/(config|layers/[01])(/mediaType|/digest|/size)?",
+            value in prop_oneof![
+                any::<i64>().prop_map(Value::from),
+                "(sha256:)?\\PC{0,70}".prop_map(Value::from),
+                prop::sample::select(vec![json!(null), json!([]), json!(APPLICATION), layer(WASM)]),
+            ],
+        ) {
+            if let Ok(read) = manifest(|manifest| *manifest.pointer_mut(&at).unwrap() = value) {
+                let _ = read.application(&reference());
+            }
         }
     }
 }

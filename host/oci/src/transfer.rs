@@ -6,12 +6,15 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use kgents_app::{Digest, LockedApp, Packed};
 
+use crate::archive;
 use crate::assemble::{Artefact, Blob, assemble};
 use crate::cache::Cache;
+use crate::error::OciError;
 use crate::layout::{self, Manifest, Part};
+use crate::reference::Reference;
 use crate::registry::{Access, Registry};
 use crate::restore::{self, CONTENTS_BYTES_MAX};
-use crate::{OciError, Reference, Settings, archive};
+use crate::settings::Settings;
 
 /// Blobs that are moved at once: enough to fill a line, few enough for a registry
 /// not to mind.
@@ -44,7 +47,7 @@ pub async fn push(
         digest,
     } = {
         let (packed, reference) = (packed.clone(), reference.clone());
-        off_thread("the artefact", move || assemble(&packed, &reference)).await??
+        run_blocking("the artefact", move || assemble(&packed, &reference)).await??
     };
     if let Some(expected) = reference.digest()
         && expected != digest
@@ -67,7 +70,7 @@ pub async fn push(
         stored.try_collect::<Vec<()>>().await?;
         registry.store_manifest(reference, digest, manifest).await
     };
-    within(reference, settings, pushing).await?;
+    with_timeout(reference, settings, pushing).await?;
     Ok(digest)
 }
 
@@ -93,7 +96,7 @@ pub async fn pull(reference: &Reference, settings: &Settings) -> Result<Pulled, 
             digest: fetched.digest,
         })
     };
-    within(reference, settings, pulling).await
+    with_timeout(reference, settings, pulling).await
 }
 
 async fn open(
@@ -103,20 +106,20 @@ async fn open(
 ) -> Result<Registry, OciError> {
     let login = settings.credentials.login(reference).await?;
     let plain = settings.plain(reference);
-    Registry::new(reference, access, plain, login, settings.times)
+    Registry::new(reference, access, plain, login, settings.timeouts)
 }
 
 async fn store(registry: &Registry, blob: Blob) -> Result<(), OciError> {
-    let what = format!("storing {}", blob.what);
+    let what = format!("the upload of {}", blob.what);
     registry.store(&what, blob.digest, blob.bytes).await
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     reference: &Reference,
     settings: &Settings,
     work: impl Future<Output = Result<T, OciError>>,
 ) -> Result<T, OciError> {
-    let whole = settings.times.whole;
+    let whole = settings.timeouts.whole;
     let done = tokio::time::timeout(whole, work).await;
     done.unwrap_or_else(|_| {
         Err(OciError::Late {
@@ -158,11 +161,11 @@ impl Source<'_> {
             let left = CONTENTS_BYTES_MAX.saturating_sub(held);
             let what = part.what.clone();
             let unpacked =
-                off_thread(&part.what, move || archive::read(&what, &bytes, left)).await??;
+                run_blocking(&part.what, move || archive::read(&what, &bytes, left)).await??;
             found.extend(unpacked);
         }
         let reference = reference.clone();
-        off_thread("the application", move || {
+        run_blocking("the application", move || {
             restore::restore(&reference, lock, &wanted, found)
         })
         .await?
@@ -193,21 +196,21 @@ impl Source<'_> {
             return self.registry.blob(what, *digest, *size).await;
         };
         let (reading, digest, size) = (cache.clone(), *digest, *size);
-        if let Some(bytes) = off_thread(what, move || reading.get(digest, size)).await? {
+        if let Some(bytes) = run_blocking(what, move || reading.get(digest, size)).await? {
             return Ok(bytes);
         }
         let bytes = self.registry.blob(what, digest, size).await?;
         let (writing, kept) = (cache.clone(), bytes.clone());
-        off_thread(what, move || writing.put(digest, &kept)).await?;
+        run_blocking(what, move || writing.put(digest, &kept)).await?;
         Ok(bytes)
     }
 }
 
 /// Work that takes milliseconds or waits for a disk, where it holds nobody up.
-async fn off_thread<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     what: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, OciError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|_| OciError::artefact(what, "its processing broke off"))
+    done.map_err(|_| OciError::artefact(what, "processing was aborted"))
 }

@@ -1,5 +1,5 @@
-//! Registries that hang, lie, drop and forget, and artefacts that are no Spin
-//! application. Each ends in an error that says what and where.
+//! Faulty registries and invalid artefacts. Each must end in an error that says what failed and
+//! where.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,7 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kgents_app::Digest;
-use kgents_oci::{OciError, Settings, Times, pull, push};
+use kgents_oci::{OciError, Settings, Timeouts, pull, push};
 use serde_json::{Value, json};
 use support::{APPLICATION, DATA, Fake, Fault, WASM, as_pulled, hasty, logged_in, shop};
 
@@ -65,7 +65,7 @@ async fn a_registry_that_hangs_ends_in_an_error() {
         check(
             &error,
             "silent",
-            &["was silent", what, registry.host.as_str()],
+            &["timed out after", what, registry.host.as_str()],
         );
     }
 }
@@ -73,11 +73,11 @@ async fn a_registry_that_hangs_ends_in_an_error() {
 #[tokio::test]
 async fn a_registry_that_takes_no_upload_ends_in_an_error() {
     for (method, what) in [
-        ("HEAD", "storing component `web`"),
-        ("POST", "storing component `web`"),
+        ("HEAD", "the upload of component `web`"),
+        ("POST", "the upload of component `web`"),
         (
             "PUT",
-            "storing component `web` (application/vnd.wasm.content.layer.v1+wasm, sha256:",
+            "the upload of component `web` (application/vnd.wasm.content.layer.v1+wasm, sha256:",
         ),
     ] {
         let registry = Fake::with(move |asked, _, _| {
@@ -99,9 +99,9 @@ async fn a_registry_that_takes_no_upload_ends_in_an_error() {
 async fn a_registry_that_is_slow_without_end_is_given_up() {
     let registry = Fake::with(|_, _, _| Fault::Hang).await;
     let settings = Settings {
-        times: Times {
+        timeouts: Timeouts {
             whole: Duration::from_millis(300),
-            ..Times::default()
+            ..Timeouts::default()
         },
         ..Settings::default()
     };
@@ -132,7 +132,11 @@ async fn an_answer_without_end_is_cut_short() {
         .await
         .unwrap();
     let error = pull(&reference, &Settings::default()).await.unwrap_err();
-    check(&error, "invalid-artefact", &["layer 4", "more comes than"]);
+    check(
+        &error,
+        "invalid-artefact",
+        &["layer 4", "received more than"],
+    );
 }
 
 #[tokio::test]
@@ -185,7 +189,7 @@ async fn lies_about_digests_are_found() {
         check(
             &error,
             "digest-mismatch",
-            &[kind, name.as_str(), "changed or damaged"],
+            &[kind, name.as_str(), "modified or corrupted"],
         );
         registry.shelf.lock().unwrap().blobs.insert(name, sound);
     }
@@ -216,8 +220,8 @@ async fn a_blob_of_another_length_is_found() {
     let part = registry.manifest("1")["layers"][0].clone();
     let name = part["digest"].as_str().unwrap().to_owned();
     for (bytes, why) in [
-        ("\0asm", "4 bytes came"),
-        ("\0asm web and more", "more comes than"),
+        ("\0asm", "received 4 bytes"),
+        ("\0asm web and more", "received more than"),
     ] {
         let lie = Bytes::from_static(bytes.as_bytes());
         registry
@@ -249,10 +253,13 @@ async fn missing_layers_are_named() {
     );
     // The manifest does not name it.
     for (index, why) in [
-        (0, "component `web`: source: no layer of the artefact holds"),
+        (
+            0,
+            "component `web`: source: no layer of the artefact contains",
+        ),
         (
             2,
-            "component `web`: file `img/logo.svg`: no layer of the artefact holds",
+            "component `web`: file `img/logo.svg`: no layer of the artefact contains",
         ),
         (3, "no layer is a Spin application"),
     ] {
@@ -275,17 +282,17 @@ async fn wrong_media_types_are_named() {
         .unwrap();
     let manifest = registry.manifest("1");
     for (index, kind, why) in [
-        (0, DATA, "component `web`: source needs it as"),
+        (0, DATA, "component `web`: source requires"),
         (
             0,
             "application/octet-stream",
-            "component `web`: source needs it as",
+            "component `web`: source requires",
         ),
-        (2, WASM, "component `web`: file `img/logo.svg` needs it as"),
+        (2, WASM, "component `web`: file `img/logo.svg` requires"),
         (
             2,
             "text/plain",
-            "component `web`: file `img/logo.svg` needs it as",
+            "component `web`: file `img/logo.svg` requires",
         ),
     ] {
         let mut wrong = manifest.clone();
@@ -298,7 +305,7 @@ async fn wrong_media_types_are_named() {
         check(
             &error,
             "invalid-artefact",
-            &[&layer, "media type is wrong", why],
+            &[&layer, "wrong media type", why],
         );
     }
     // A layer that nobody needs may be anything, and is not fetched.
@@ -343,7 +350,7 @@ async fn a_configuration_of_another_application_is_found() {
     check(
         &error,
         "invalid-artefact",
-        &["the image configuration", "it is for the application"],
+        &["the image configuration", "it refers to the application"],
     );
 }
 
@@ -436,18 +443,20 @@ async fn refusals_are_passed_on() {
         let error = push(&shop(), &reference, &Settings::default())
             .await
             .unwrap_err();
-        check(&error, code, &["storing component `web`"]);
+        check(&error, code, &["the upload of component `web`"]);
     }
 }
 
 #[tokio::test]
 async fn answers_that_no_registry_gives_are_told() {
     let to = |location: &str| vec![("location", location.to_owned())];
+    let other = Fake::start().await;
+    let ftp = format!("ftp://{}/x", other.host);
     for (status, headers, why) in [
-        (307, vec![], "does not say where to"),
-        (307, to("::"), "what is no address"),
-        (307, to("ftp://127.0.0.1/x"), "what is no address"),
-        (307, to("/v2/again"), "from one address to the next"),
+        (307, vec![], "`Location` header is missing"),
+        (307, to("::"), "not a valid URL"),
+        (307, to(&ftp), "not a valid URL"),
+        (307, to("/v2/again"), "too many redirects"),
     ] {
         let registry = Fake::with(move |_, _, _| Fault::Say(status, headers.clone(), vec![])).await;
         let error = pull(&registry.reference("shop:1"), &Settings::default())
@@ -467,7 +476,7 @@ async fn answers_that_no_registry_gives_are_told() {
         let error = push(&shop(), &registry.reference("shop:1"), &Settings::default())
             .await
             .unwrap_err();
-        check(&error, "protocol", &["storing component `web`"]);
+        check(&error, "protocol", &["the upload of component `web`"]);
     }
 }
 
@@ -554,7 +563,7 @@ async fn a_token_service_is_asked_once_with_the_login() {
     check(
         &error,
         "denied",
-        &["with the credentials of Docker's configuration"],
+        &["with the credentials from the Docker configuration"],
     );
     assert!(!words(&error).contains("wrong-one"));
 }
@@ -584,8 +593,8 @@ async fn an_identity_token_is_changed_at_the_service() {
 #[tokio::test]
 async fn a_token_that_is_none_is_told() {
     for (body, why) in [
-        (&b"{}"[..], "gives no token"),
-        (br#"{"token":"a\nb"}"#, "cannot be sent in a header"),
+        (&b"{}"[..], "returned no token"),
+        (br#"{"token":"a\nb"}"#, "not a valid header value"),
     ] {
         let registry = Fake::with(move |_, path, headers| {
             if path == "/token" {
@@ -618,7 +627,11 @@ async fn what_was_stored_must_be_what_was_sent() {
     let error = push(&shop(), &registry.reference("shop:1"), &Settings::default())
         .await
         .unwrap_err();
-    check(&error, "digest-mismatch", &["storing component `web`"]);
+    check(
+        &error,
+        "digest-mismatch",
+        &["the upload of component `web`"],
+    );
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What is pushed has Spin's layout, and what has Spin's layout is pulled.
+//! Pushed artefacts have Spin's layout, and artefacts in Spin's layout can be pulled.
 
 #![allow(
     clippy::unwrap_used,
@@ -175,7 +175,7 @@ async fn an_archive_that_lacks_a_file_or_leads_out_is_told() {
     for (archive, why) in [
         (
             empty,
-            "component `web`: file `img/logo.svg`: no layer of the artefact holds",
+            "component `web`: file `img/logo.svg`: no layer of the artefact contains",
         ),
         (
             hostile,

@@ -1,6 +1,6 @@
-//! Spin's `variables`, for guests.
+//! Implements Spin's `variables` interface for guests.
 
-use crate::link::spin::fermyon::spin::variables::{Error, Host};
+use crate::bindings::fermyon::spin::variables::{Error, Host};
 use crate::state::Guest;
 
 /// Longest name that is repeated in an error, in bytes.
@@ -8,7 +8,7 @@ const NAME_BYTES_TOLD: usize = 100;
 
 impl Host for Guest {
     async fn get(&mut self, name: String) -> wasmtime::Result<Result<String, Error>> {
-        if let Some(value) = self.permits.variables.get(&name) {
+        if let Some(value) = self.permissions.variables.get(&name) {
             return Ok(Ok(value.clone()));
         }
         let shown: String = name.chars().take(NAME_BYTES_TOLD).collect();
@@ -16,8 +16,8 @@ impl Host for Guest {
             Error::Undefined(format!("the component declares no variable `{shown}`"))
         } else {
             Error::InvalidName(format!(
-                "`{shown}` is no name of a variable: lower-case letters, digits and single \
-                 underscores, beginning with a letter"
+                "invalid variable name `{shown}`; start with a letter, and use lowercase \
+                 letters, digits and single underscores"
             ))
         }))
     }

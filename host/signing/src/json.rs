@@ -1,5 +1,4 @@
-//! JSON as it is signed: each name once, and written in the one way that RFC 8785 (JCS)
-//! gives it.
+//! A JSON tree that rejects duplicate keys and serialises canonically (RFC 8785, JCS).
 
 use std::fmt;
 
@@ -14,7 +13,7 @@ pub enum Json {
     /// `null`
     Null,
     /// `true` or `false`
-    Truth(bool),
+    Bool(bool),
     /// A number, as the double that it means. Source: RFC 8785 §3.2.2.3.
     Number(f64),
     /// Text
@@ -29,10 +28,10 @@ pub enum Json {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// More than [`BYTES_MAX`].
-    #[error("it has more than {BYTES_MAX} bytes")]
+    #[error("it is larger than {BYTES_MAX} bytes")]
     TooLarge,
     /// Not JSON, nested deeper than 128, or a name given twice in one object.
-    #[error("it is not JSON with one meaning: {0}")]
+    #[error("invalid JSON: {0}")]
     Syntax(String),
 }
 
@@ -78,7 +77,7 @@ impl Json {
     fn write(&self, out: &mut String) {
         match self {
             Self::Null => out.push_str("null"),
-            Self::Truth(truth) => out.push_str(if *truth { "true" } else { "false" }),
+            Self::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
             Self::Number(number) => write_number(*number, out),
             Self::Text(text) => write_text(text, out),
             Self::Array(elements) => {
@@ -197,7 +196,7 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_bool<E>(self, truth: bool) -> Result<Json, E> {
-        Ok(Json::Truth(truth))
+        Ok(Json::Bool(truth))
     }
 
     // Both roundings are to the nearest double, as for any parser of JSON.
@@ -235,7 +234,7 @@ impl<'de> Visitor<'de> for Reader {
         let twice = names.iter().zip(names.iter().skip(1)).find(|(a, b)| a == b);
         if let Some((name, _)) = twice {
             let name: String = name.chars().take(64).collect();
-            return Err(A::Error::custom(format!("`{name}` is given twice")));
+            return Err(A::Error::custom(format!("duplicate key `{name}`")));
         }
         Ok(Json::Object(members))
     }
@@ -310,7 +309,7 @@ mod tests {
     #[test]
     fn what_has_two_meanings_or_none_is_refused() {
         for (text, why) in [
-            (r#"{"a":{"b":1,"\u0062":2}}"#, "`b` is given twice"),
+            (r#"{"a":{"b":1,"\u0062":2}}"#, "duplicate key `b`"),
             (r#""\ud800""#, "hex escape"),
             ("[1,]", "trailing comma"),
             ("1e999", "out of range"),
@@ -326,7 +325,7 @@ mod tests {
     pub(crate) fn any_json() -> impl Strategy<Value = Json> {
         let leaf = prop_oneof![
             Just(Json::Null),
-            any::<bool>().prop_map(Json::Truth),
+            any::<bool>().prop_map(Json::Bool),
             any::<f64>()
                 .prop_filter("JSON has it", |number| number.is_finite())
                 .prop_map(|number| Json::Number(number + 0.0)),

@@ -1,12 +1,12 @@
-//! Several messages in one body, as revision 2025-03-26 has them and no other.
-//! Source: MCP 2025-03-26, "Batching" and "Sending Messages to the Server".
+//! JSON-RPC batches, which only revision 2025-03-26 allows. Source: MCP 2025-03-26, "Batching"
+//! and "Sending Messages to the Server".
 
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt};
 use http::{HeaderMap, StatusCode};
 
-use super::{Serving, Sessions, work};
+use super::{Serving, Sessions, request};
 use crate::fault::{self, Fault};
 use crate::message::{Message, Unread};
 use crate::reply::{Piece, Reply};
@@ -32,7 +32,7 @@ impl Sessions {
             match message {
                 Message::Request { id, method, params } => {
                     let (session, service) = (Arc::clone(&session), Arc::clone(&to.service));
-                    answers.push(work::pieces(session, id, method, params, service));
+                    answers.push(request::pieces(session, id, method, params, service));
                 }
                 told => drop(self.answer(headers, told, to.clone()).await),
             }
@@ -59,7 +59,7 @@ fn read(batch: &[u8], version: &str) -> Result<Vec<Message>, Unread> {
         if let Message::Request { id, method, .. } = message
             && method == "initialize"
         {
-            let message = "`initialize` must come by itself";
+            let message = "`initialize` must not be part of a batch";
             return Err(Unread {
                 id: Some(id.clone()),
                 fault: Fault::new(fault::INVALID_REQUEST, message),

@@ -1,5 +1,4 @@
-//! Prompts to begin with, for whoever runs a mesh or works with one; and what completes
-//! arguments and URIs.
+//! The built-in prompts, and completion of arguments and URIs.
 
 use serde_json::json;
 
@@ -82,7 +81,7 @@ impl Mesh {
             .name()
             .ok_or_else(|| Fault::params("`name` is missing"))?;
         let prompt = PROMPTS.iter().find(|prompt| prompt.name == name);
-        let prompt = prompt.ok_or_else(|| Fault::params(format!("there is no prompt `{name}`")))?;
+        let prompt = prompt.ok_or_else(|| Fault::params(format!("unknown prompt `{name}`")))?;
         let given = ask.params.object("arguments");
         let text = match prompt.argument {
             None => prompt.text.to_owned(),

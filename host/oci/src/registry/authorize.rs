@@ -1,17 +1,17 @@
-//! Credentials: what a registry asks for, and what it is shown.
+//! Answers a registry's authentication challenge with Basic credentials or a bearer token.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
-use http::uri::Scheme;
-use http::{Method, StatusCode, Uri};
+use http::{Method, StatusCode};
+use reqwest::Url;
 use serde::Deserialize;
 
-use super::challenge::{Challenge, form};
+use super::challenge::Challenge;
+use super::request::is_http;
 use super::{Access, Call, Registry};
-use crate::OciError;
 use crate::credentials::Login;
+use crate::error::OciError;
 
 /// Largest answer of a token service that is read; tokens are a few KiB.
 const TOKEN_BYTES_MAX: u64 = 256 * 1024;
@@ -37,7 +37,7 @@ impl Registry {
             (Some(Challenge::Bearer { realm, service }), _) => {
                 let token = self.token(what, &realm, service.as_deref()).await?;
                 HeaderValue::from_str(&format!("Bearer {token}"))
-                    .map_err(|_| self.protocol(what, "its token cannot be sent in a header"))?
+                    .map_err(|_| self.protocol(what, "the token is not a valid header value"))?
             }
             (Some(Challenge::Basic), Login::Password { name, secret }) => {
                 self.basic(what, name, secret)?
@@ -45,7 +45,9 @@ impl Registry {
             (Some(Challenge::Basic), Login::Identity(_)) => {
                 return Err(OciError::Credentials {
                     registry: self.name.clone(),
-                    problem: "Docker's configuration holds an identity token, and the registry wants a password".to_owned(),
+                    problem: "the Docker configuration has an identity token, but the registry \
+                         requires a password"
+                        .to_owned(),
                 });
             }
             (Some(Challenge::Basic) | None, _) => return Err(self.denied(what, String::new())),
@@ -58,7 +60,7 @@ impl Registry {
     fn basic(&self, what: &str, name: &str, secret: &str) -> Result<HeaderValue, OciError> {
         let pair = STANDARD.encode(format!("{name}:{secret}"));
         let mut value = HeaderValue::from_str(&format!("Basic {pair}"))
-            .map_err(|_| self.protocol(what, "the password cannot be sent in a header"))?;
+            .map_err(|_| self.protocol(what, "the password is not a valid header value"))?;
         value.set_sensitive(true);
         Ok(value)
     }
@@ -70,15 +72,13 @@ impl Registry {
         realm: &str,
         service: Option<&str>,
     ) -> Result<String, OciError> {
-        let odd = || self.protocol(what, "the token service it names has no address");
-        let uri: Uri = realm.parse().map_err(|_| odd())?;
-        let secure = uri.scheme() == Some(&Scheme::HTTPS);
-        if uri.host().is_none() || !(secure || uri.scheme() == Some(&Scheme::HTTP)) {
-            return Err(odd());
-        }
+        let mut url = Url::parse(realm)
+            .ok()
+            .filter(is_http)
+            .ok_or_else(|| self.protocol(what, "the token service URL is invalid"))?;
         // A password must not leave in the clear because a registry says so.
-        if !secure && self.origin.starts_with("https:") {
-            return Err(self.protocol(what, "the token service it names is called without TLS"));
+        if url.scheme() != "https" && self.origin.starts_with("https:") {
+            return Err(self.protocol(what, "the token service URL does not use TLS"));
         }
         let scope = format!(
             "repository:{}:{}",
@@ -91,47 +91,46 @@ impl Registry {
         let service = service.unwrap_or_default();
         let (call, authorization) = match &self.login {
             Login::Identity(token) => {
-                let mut call = Call::new(Method::POST, uri);
+                let mut call = Call::new(Method::POST, url);
                 call.content_type = Some("application/x-www-form-urlencoded");
-                call.body = Bytes::from(form([
+                let mut form = form_urlencoded::Serializer::new(String::new());
+                form.extend_pairs([
                     ("grant_type", "refresh_token"),
                     ("client_id", CLIENT_ID),
                     ("service", service),
                     ("scope", &scope),
                     ("refresh_token", token),
-                ]));
+                ]);
+                call.body = form.finish().into();
                 (call, None)
             }
             Login::Nobody | Login::Password { .. } => {
-                let question = form([("service", service), ("scope", &scope)]);
-                let joint = if realm.contains('?') { '&' } else { '?' };
-                let uri = format!("{realm}{joint}{question}")
-                    .parse()
-                    .map_err(|_| odd())?;
+                url.query_pairs_mut()
+                    .extend_pairs([("service", service), ("scope", &scope)]);
                 let authorization = match &self.login {
                     Login::Password { name, secret } => Some(self.basic(what, name, secret)?),
                     _ => None,
                 };
-                (Call::new(Method::GET, uri), authorization)
+                (Call::new(Method::GET, url), authorization)
             }
         };
         let response = self.exchange(what, &call, authorization.as_ref()).await?;
         let response = self.accepted(what, response, &[StatusCode::OK]).await?;
         let body = self.read(what, response, TOKEN_BYTES_MAX, |_| {}).await?;
-        token_of(&body).ok_or_else(|| self.protocol(what, "its token service gives no token"))
+        token_of(&body).ok_or_else(|| self.protocol(what, "the token service returned no token"))
     }
 }
 
 /// The token in the answer of a token service.
 fn token_of(body: &[u8]) -> Option<String> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct TokenResponse {
         #[serde(default)]
         token: String,
         #[serde(default)]
         access_token: String,
     }
-    let answer: Answer = serde_json::from_slice(body).ok()?;
+    let answer: TokenResponse = serde_json::from_slice(body).ok()?;
     [answer.token, answer.access_token]
         .into_iter()
         .find(|token| !token.is_empty())
@@ -160,13 +159,15 @@ mod tests {
             name: "ada".to_owned(),
             secret: "secret".to_owned(),
         };
-        let times = crate::Times::default();
-        let registry = Registry::new(&reference, Access::Pull, false, login, times).unwrap();
+        let timeouts = crate::settings::Timeouts::default();
+        let registry = Registry::new(&reference, Access::Pull, false, login, timeouts).unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let plain = format!("http://{}/token", listener.local_addr().unwrap());
         for (realm, why) in [
-            ("http://auth.example/token", "without TLS"),
-            ("auth.example", "has no address"),
-            ("file:///etc/passwd", "has no address"),
-            ("", "has no address"),
+            (plain.as_str(), "does not use TLS"),
+            ("auth.example", "URL is invalid"),
+            ("file:///token", "URL is invalid"),
+            ("", "URL is invalid"),
         ] {
             let error = registry.token("x", realm, None).await.unwrap_err();
             assert_eq!(error.code(), "protocol");

@@ -1,18 +1,18 @@
-//! Manifests and blobs: fetched and proven, stored unless they are there.
+//! Downloads and verifies manifests and blobs, and uploads those that the registry lacks.
 
 use std::str::FromStr;
 
 use bytes::Bytes;
 use http::header;
-use http::{HeaderMap, Method, Response, StatusCode};
-use hyper::body::Incoming;
+use http::{HeaderMap, Method, StatusCode};
 use kgents_app::Digest;
+use reqwest::Response;
 use sha2::{Digest as _, Sha256};
 
-use super::challenge::form;
 use super::{Call, Registry};
-use crate::layout::{MANIFEST, MANIFESTS_TOLD};
-use crate::{OciError, Reference};
+use crate::error::OciError;
+use crate::layout::{ACCEPTED_MANIFESTS, MANIFEST};
+use crate::reference::Reference;
 
 /// Largest manifest; what registries must take, by the specification.
 const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -20,7 +20,7 @@ const MANIFEST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const CONTENT_DIGEST: &str = "docker-content-digest";
 
 /// A manifest as it came, proven.
-pub(crate) struct Fetched {
+pub(crate) struct FetchedManifest {
     /// The bytes.
     pub(crate) bytes: Bytes,
     /// Their digest.
@@ -31,23 +31,26 @@ pub(crate) struct Fetched {
 
 impl Registry {
     /// The manifest that `reference` names.
-    pub(crate) async fn manifest(&self, reference: &Reference) -> Result<Fetched, OciError> {
+    pub(crate) async fn manifest(
+        &self,
+        reference: &Reference,
+    ) -> Result<FetchedManifest, OciError> {
         let what = format!("the manifest of `{reference}`");
-        let uri = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
-        let mut call = Call::new(Method::GET, uri);
-        call.accept = Some(MANIFESTS_TOLD);
+        let url = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
+        let mut call = Call::new(Method::GET, url);
+        call.accept = Some(ACCEPTED_MANIFESTS);
         let response = self.send(&what, call).await?;
         let response = self.accepted(&what, response, &[StatusCode::OK]).await?;
-        let told = told_digest(response.headers());
+        let reported = reported_digest(response.headers());
         let media_type = media_type(&response);
         let bytes = self
             .read(&what, response, MANIFEST_BYTES_MAX, |_| {})
             .await?;
         let digest = Digest::of(&bytes);
-        for expected in [reference.digest(), told].into_iter().flatten() {
+        for expected in [reference.digest(), reported].into_iter().flatten() {
             check_digest(&what, expected, digest)?;
         }
-        Ok(Fetched {
+        Ok(FetchedManifest {
             bytes,
             digest,
             media_type,
@@ -61,8 +64,8 @@ impl Registry {
         digest: Digest,
         size: u64,
     ) -> Result<Bytes, OciError> {
-        let uri = self.address(what, &format!("blobs/{digest}"))?;
-        let response = self.send(what, Call::new(Method::GET, uri)).await?;
+        let url = self.address(what, &format!("blobs/{digest}"))?;
+        let response = self.send(what, Call::new(Method::GET, url)).await?;
         let response = self.accepted(what, response, &[StatusCode::OK]).await?;
         let mut hash = Sha256::new();
         let read = self
@@ -70,13 +73,17 @@ impl Registry {
             .await;
         let bytes = read.map_err(|error| match error {
             OciError::TooLarge { .. } => {
-                let problem = format!("more comes than the {size} bytes of the manifest");
+                let problem =
+                    format!("received more than the {size} bytes that the manifest declares");
                 OciError::artefact(what, problem)
             }
             other => other,
         })?;
         if bytes.len() as u64 != size {
-            let problem = format!("{} bytes came, the manifest says {size}", bytes.len());
+            let problem = format!(
+                "received {} bytes, but the manifest declares {size}",
+                bytes.len()
+            );
             return Err(OciError::artefact(what, problem));
         }
         check_digest(what, digest, Digest::from_bytes(hash.finalize().into()))?;
@@ -90,8 +97,8 @@ impl Registry {
         digest: Digest,
         bytes: Bytes,
     ) -> Result<(), OciError> {
-        let uri = self.address(what, &format!("blobs/{digest}"))?;
-        let response = self.send(what, Call::new(Method::HEAD, uri)).await?;
+        let url = self.address(what, &format!("blobs/{digest}"))?;
+        let response = self.send(what, Call::new(Method::HEAD, url)).await?;
         if response.status() == StatusCode::OK {
             return Ok(());
         }
@@ -100,20 +107,17 @@ impl Registry {
             .send(what, Call::new(Method::POST, uploads.clone()))
             .await?;
         let begun = self.accepted(what, begun, &[StatusCode::ACCEPTED]).await?;
-        let location = self.location(what, &uploads, begun.headers())?;
-        let joint = if location.query().is_some() { '&' } else { '?' };
-        let question = form([("digest", digest.to_string().as_str())]);
-        let uri = format!("{location}{joint}{question}")
-            .parse()
-            .map_err(|_| self.protocol(what, "it leads to what is no address"))?;
-        let mut call = Call::new(Method::PUT, uri);
+        let mut url = self.location(what, &uploads, begun.headers())?;
+        url.query_pairs_mut()
+            .append_pair("digest", &digest.to_string());
+        let mut call = Call::new(Method::PUT, url);
         call.content_type = Some("application/octet-stream");
         call.body = bytes;
         let response = self.send(what, call).await?;
         let response = self
             .accepted(what, response, &[StatusCode::CREATED])
             .await?;
-        self.check_told(what, response.headers(), digest)
+        self.check_reported_digest(what, response.headers(), digest)
     }
 
     /// Store the manifest, last of all: with it the artefact is there.
@@ -123,22 +127,27 @@ impl Registry {
         digest: Digest,
         bytes: Bytes,
     ) -> Result<(), OciError> {
-        let what = format!("storing the manifest of `{reference}`");
-        let uri = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
-        let mut call = Call::new(Method::PUT, uri);
+        let what = format!("the manifest upload of `{reference}`");
+        let url = self.address(&what, &format!("manifests/{}", reference.manifest()))?;
+        let mut call = Call::new(Method::PUT, url);
         call.content_type = Some(MANIFEST);
         call.body = bytes;
         let response = self.send(&what, call).await?;
         let response = self
             .accepted(&what, response, &[StatusCode::CREATED])
             .await?;
-        self.check_told(&what, response.headers(), digest)
+        self.check_reported_digest(&what, response.headers(), digest)
     }
 
     /// What the registry says it has stored must be what was sent.
-    fn check_told(&self, what: &str, headers: &HeaderMap, sent: Digest) -> Result<(), OciError> {
-        match told_digest(headers) {
-            Some(told) => check_digest(what, sent, told),
+    fn check_reported_digest(
+        &self,
+        what: &str,
+        headers: &HeaderMap,
+        sent: Digest,
+    ) -> Result<(), OciError> {
+        match reported_digest(headers) {
+            Some(reported) => check_digest(what, sent, reported),
             None => Ok(()),
         }
     }
@@ -156,12 +165,12 @@ fn check_digest(what: &str, expected: Digest, found: Digest) -> Result<(), OciEr
 }
 
 /// The SHA-256 that the answer names; other algorithms prove nothing here.
-fn told_digest(headers: &HeaderMap) -> Option<Digest> {
-    let told = headers.get(CONTENT_DIGEST)?.to_str().ok()?;
-    Digest::from_str(told.trim()).ok()
+fn reported_digest(headers: &HeaderMap) -> Option<Digest> {
+    let reported = headers.get(CONTENT_DIGEST)?.to_str().ok()?;
+    Digest::from_str(reported.trim()).ok()
 }
 
-fn media_type(response: &Response<Incoming>) -> String {
+fn media_type(response: &Response) -> String {
     let value = response.headers().get(header::CONTENT_TYPE);
     let value = value
         .and_then(|value| value.to_str().ok())

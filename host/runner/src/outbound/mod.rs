@@ -1,7 +1,5 @@
-//! Requests that guests send: judged by `allowed_outbound_hosts`, then answered
-//! by a component of the same application without a socket, or sent over HTTP.
-//!
-//! Reading order: this file (where to, and may it), `client` (how).
+//! Outbound requests of guests. Each is checked against `allowed_outbound_hosts`, then handled
+//! in-process by a component of the same application, or sent over HTTP by `client`.
 
 mod client;
 
@@ -10,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use futures_util::future::BoxFuture;
 use http::{HeaderName, Request, Response, Uri, header};
 use http_body_util::BodyExt as _;
 use wasmtime_wasi_http::p2::DEFAULT_OUTGOING_BODY_CHUNK_SIZE;
@@ -19,9 +18,9 @@ use wasmtime_wasi_http::{
 
 pub(crate) use client::Client;
 
-use crate::runner::Inner;
-use crate::speech::Verdict;
-use crate::state::Permits;
+use crate::body::RunnerBody;
+use crate::guest_stdio::LogDecision;
+use crate::permissions::Permissions;
 
 /// Host that means the application itself; `self` is taken as well.
 pub(crate) const SELF_HOST: &str = "self.alt";
@@ -50,12 +49,29 @@ static FORBIDDEN: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
 /// What becomes of the end of a response; nothing to say about it here.
 type Ended = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
-/// The way out of one guest.
+/// Delivers the requests that guests send. `depth` counts the nested calls so far.
+pub(crate) trait Dispatch: Send + Sync {
+    /// The client for requests that leave the application.
+    fn client(&self) -> &Client;
+
+    /// Handles a request to the application itself, by its routes.
+    fn itself(&self, request: Request<WasiBody>, depth: u8) -> BoxFuture<'_, Response<RunnerBody>>;
+
+    /// Handles a request to the component `id`. Fails if there is no such component.
+    fn chained<'a>(
+        &'a self,
+        id: &str,
+        request: Request<WasiBody>,
+        depth: u8,
+    ) -> BoxFuture<'a, Result<Response<RunnerBody>, Error>>;
+}
+
+/// The outbound HTTP state of one guest.
 pub(crate) struct Outbound {
     /// Not held: instances that wait to be used again belong to the runner.
-    pub(crate) runner: Weak<Inner>,
+    pub(crate) runner: Weak<dyn Dispatch>,
     /// What its component may do.
-    pub(crate) permits: Arc<Permits>,
+    pub(crate) permissions: Arc<Permissions>,
     /// How many components called each other until this one was called.
     pub(crate) depth: u8,
     /// Bodies that it has begun to write.
@@ -87,7 +103,7 @@ impl Target {
 
 /// Whether a `Host` header has the name of a component, which only components may
 /// use.
-pub(crate) fn names_neighbour(host: &[u8]) -> bool {
+pub(crate) fn is_chained_host(host: &[u8]) -> bool {
     let end = host.iter().position(|byte| *byte == b':');
     let name = host.split_at_checked(end.unwrap_or(host.len()));
     name.is_some_and(|(name, _)| name.to_ascii_lowercase().ends_with(CHAIN_SUFFIX.as_bytes()))
@@ -115,11 +131,11 @@ impl WasiHttpHooks for Outbound {
         _ended: Ended,
     ) -> Box<dyn Future<Output = Result<(Response<WasiBody>, Ended), Error>> + Send> {
         let runner = self.runner.upgrade();
-        let permits = Arc::clone(&self.permits);
+        let permissions = Arc::clone(&self.permissions);
         let depth = self.depth;
         Box::new(async move {
             let runner = runner.ok_or(Error::ConnectionTerminated)?;
-            let response = send(runner, &permits, depth, request, options).await?;
+            let response = send(runner, &permissions, depth, request, options).await?;
             let ended: Ended = Box::new(std::future::ready(Ok(())));
             Ok((response, ended))
         })
@@ -127,13 +143,13 @@ impl WasiHttpHooks for Outbound {
 }
 
 async fn send(
-    runner: Arc<Inner>,
-    permits: &Permits,
+    runner: Arc<dyn Dispatch>,
+    permissions: &Permissions,
     depth: u8,
     mut request: Request<WasiBody>,
     options: Option<RequestOptions>,
 ) -> Result<Response<WasiBody>, Error> {
-    let target = judge(permits, request.uri())?;
+    let target = authorize(permissions, request.uri())?;
     let options = options.unwrap_or_default();
     // Whom a request is for is in its address; HTTP/2 wants it nowhere else.
     request.headers_mut().remove(header::HOST);
@@ -142,8 +158,8 @@ async fn send(
     }
     let depth = depth + 1;
     if depth > DEPTH_MAX {
-        note(
-            permits,
+        log_denial(
+            permissions,
             request.uri(),
             "components call each other in a loop",
         );
@@ -158,7 +174,7 @@ async fn send(
     let response = client::first_byte(options, answering).await??;
     Ok(response.map(|body| {
         let body = body.map_err(|error| {
-            tracing::debug!(%error, "the answer of a neighbour broke off");
+            tracing::debug!(%error, "the response of a chained component was aborted");
             Error::HttpResponseIncomplete
         });
         client::between_bytes(options, body)
@@ -166,7 +182,7 @@ async fn send(
 }
 
 /// Where a request goes, if it may go there.
-fn judge(permits: &Permits, uri: &Uri) -> Result<Target, Error> {
+fn authorize(permissions: &Permissions, uri: &Uri) -> Result<Target, Error> {
     let host = uri.host().ok_or(Error::HttpRequestUriInvalid)?;
     let scheme = uri.scheme_str().unwrap_or("https");
     if names_user(uri) {
@@ -175,16 +191,16 @@ fn judge(permits: &Permits, uri: &Uri) -> Result<Target, Error> {
     }
     let target = Target::of(host);
     let allowed = match target {
-        Target::Itself => permits.hosts.allows_self(scheme),
+        Target::Itself => permissions.hosts.allows_self(scheme),
         Target::Chained(_) | Target::Elsewhere => {
-            permits.hosts.allows(scheme, host, uri.port_u16())
+            permissions.hosts.allows(scheme, host, uri.port_u16())
         }
     };
     if !allowed {
-        note(
-            permits,
+        log_denial(
+            permissions,
             uri,
-            "a request to a host that is not in `allowed_outbound_hosts`",
+            "denied a request to a host that is not in `allowed_outbound_hosts`",
         );
         return Err(Error::HttpRequestDenied);
     }
@@ -198,14 +214,14 @@ fn names_user(uri: &Uri) -> bool {
 
 /// Say in the log what was refused. A guest can make this happen as often as it
 /// likes, so it counts as what it writes itself.
-fn note(permits: &Permits, uri: &Uri, what: &str) {
-    let speaker = &permits.speaker;
+fn log_denial(permissions: &Permissions, uri: &Uri, what: &str) {
+    let logger = &permissions.logger;
     let host = uri.host().unwrap_or_default();
     let bytes = what.len().saturating_add(host.len());
-    if speaker.allowance.take(bytes, Instant::now()) == Verdict::Write {
+    if logger.budget.take(bytes, Instant::now()) == LogDecision::Write {
         tracing::warn!(
-            app = &*speaker.app,
-            component = &*speaker.component,
+            app = &*logger.app,
+            component = &*logger.component,
             scheme = uri.scheme_str(),
             host,
             port = uri.port_u16(),
@@ -236,10 +252,10 @@ mod tests {
     #[test]
     fn names_of_neighbours_are_seen_in_any_spelling() {
         for host in ["b.spin.internal", "B.Spin.Internal", "b.spin.internal:80"] {
-            assert!(names_neighbour(host.as_bytes()), "{host}");
+            assert!(is_chained_host(host.as_bytes()), "{host}");
         }
         for host in ["", ":", "b.spin.internal.example", "internal"] {
-            assert!(!names_neighbour(host.as_bytes()), "{host}");
+            assert!(!is_chained_host(host.as_bytes()), "{host}");
         }
     }
 

@@ -1,5 +1,4 @@
-//! Requests that guests send: to neighbours and themselves without a socket, to
-//! others over HTTP, and to nobody whom their manifest does not name.
+//! Outbound requests: service chaining, HTTP, and the egress allowlist.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -64,7 +63,7 @@ async fn an_allowed_host_is_reached_and_no_other() {
     for url in [
         format!("http://{other}/"),
         format!("https://{address}/"),
-        "http://example.com/".to_owned(),
+        format!("http://localhost:{}/", address.port()),
         "http://hostile.spin.internal/count".to_owned(),
         "http://self.alt/hostile/count".to_owned(),
         "/hostile/count".to_owned(),
@@ -95,7 +94,7 @@ async fn nobody_there_is_an_error_for_the_guest_alone() {
     let runner = run(vec![allowing(&["*://*:*"])], settings()).await;
     let told = outbound(&runner, &format!("http://127.0.0.1:{port}/")).await;
     assert_eq!(told, "error: ErrorCode::ConnectionRefused\n");
-    let told = outbound(&runner, "ftp://example.com/").await;
+    let told = outbound(&runner, &format!("ftp://127.0.0.1:{port}/")).await;
     assert!(told.starts_with("error: "), "{told}");
 }
 

@@ -1,0 +1,312 @@
+//! Fetches all that a server lists and builds its agent card. Tools become skills, so
+//! natural-language requests can be routed to them.
+
+use std::collections::HashSet;
+
+use futures_util::stream::StreamExt;
+use kgents_a2a::card::{DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX};
+use kgents_types::Payload;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::ask::{Ask, Client, Event, META, SERVER_INFO, Service};
+use crate::fault::{self, Fault};
+use crate::header_params;
+use crate::item;
+use crate::object::{Object, Raw};
+use crate::version;
+
+/// Items of one list, at most; and pages, where a server gives no end.
+const ITEMS_MAX: usize = 4096;
+const PAGES_MAX: usize = 256;
+/// So many items are named that were left out.
+const LEFT_OUT_MAX: usize = 16;
+/// Of one list all together: it is kept for as long as its server is known.
+const LIST_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// All that a server offers, each item as it came.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Offer {
+    /// What it says of itself.
+    pub about: Object,
+    /// Its tools.
+    pub tools: Vec<Object>,
+    /// Its prompts.
+    pub prompts: Vec<Object>,
+    /// Its resources.
+    pub resources: Vec<Object>,
+    /// Its patterns of resources.
+    pub resource_templates: Vec<Object>,
+    /// What these lists had that cannot be used, and why; the first of it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
+}
+
+impl Offer {
+    /// Reads it.
+    ///
+    /// # Errors
+    /// When the server does not say what it is, or does not tell of what it says it has.
+    pub async fn read(service: &dyn Service) -> Result<Self, Fault> {
+        let about = ask(service, "server/discover", Object::default()).await?;
+        let has = about.object("capabilities");
+        let mut offer = Self {
+            about,
+            ..Self::default()
+        };
+        let left_out = &mut offer.left_out;
+        if has.has("tools") {
+            offer.tools = all(service, ("tools/list", "tools"), left_out).await?;
+        }
+        if has.has("prompts") {
+            offer.prompts = all(service, ("prompts/list", "prompts"), left_out).await?;
+        }
+        if has.has("resources") {
+            offer.resources = all(service, ("resources/list", "resources"), left_out).await?;
+            // Not every server that has resources has patterns, or knows the question.
+            let patterns = all(
+                service,
+                ("resources/templates/list", "resourceTemplates"),
+                left_out,
+            )
+            .await;
+            offer.resource_templates = patterns.unwrap_or_default();
+        }
+        Ok(offer)
+    }
+
+    /// The headers that a request has for the arguments that a tool wants mirrored.
+    #[must_use]
+    pub fn mirrored(offer: &Payload, ask: &Ask) -> Vec<(String, String)> {
+        let schema = Self::marked(offer, ask).unwrap_or_default();
+        header_params::arguments(&schema, &ask.params.object("arguments"))
+    }
+
+    /// Checks that the headers of a request say what the arguments are that a tool wants
+    /// mirrored.
+    ///
+    /// # Errors
+    /// `HeaderMismatch`: one is missing, or says something else.
+    pub fn check(offer: &Payload, ask: &Ask) -> Result<(), Fault> {
+        let schema = Self::marked(offer, ask).unwrap_or_default();
+        header_params::check_arguments(&schema, &ask.params.object("arguments"), &ask.mirrored)
+    }
+
+    /// The schema of the tool that a request calls; none where no tool wants anything mirrored.
+    fn marked(offer: &Payload, ask: &Ask) -> Option<Object> {
+        if ask.method != "tools/call" {
+            return None;
+        }
+        let text = std::str::from_utf8(offer.as_bytes()).ok()?;
+        // Few tools want any, and reading all of them takes its time.
+        if !text.contains(header_params::MARK) {
+            return None;
+        }
+        let offer: Self = serde_json::from_str(text).ok()?;
+        let name = ask.name();
+        let tool = offer.tools.iter().find(|tool| tool.text("name") == name)?;
+        Some(tool.object("inputSchema"))
+    }
+
+    /// Its tools as skills of a card.
+    #[must_use]
+    pub fn skills(&self) -> Vec<serde_json::Value> {
+        let skill = |tool: &Object| {
+            let id = tool.text("name")?;
+            let title = tool
+                .text("title")
+                .or_else(|| tool.object("annotations").text("title"));
+            let name = title.unwrap_or_else(|| id.clone());
+            // A2A wants one.
+            let description = tool.text("description").filter(|text| !text.is_empty());
+            Some(json!({
+                "id": line(&id, NAME_CHARS_MAX),
+                "name": line(&name, NAME_CHARS_MAX),
+                "description": clip(description.as_ref().unwrap_or(&name), DESCRIPTION_CHARS_MAX),
+                "tags": ["mcp"],
+            }))
+        };
+        // Names that differ may be the same once they are one short line.
+        let mut ids = HashSet::new();
+        self.tools
+            .iter()
+            .filter_map(skill)
+            .filter(|skill| ids.insert(skill.get("id").cloned()))
+            .take(SKILLS_MAX)
+            .collect()
+    }
+
+    /// Its card, as that of an agent at `url`.
+    #[must_use]
+    pub fn card(&self, url: &str) -> Payload {
+        let info = self.about.object(META).object(SERVER_INFO);
+        let text = |name: &str| info.text(name).filter(|text| !text.trim().is_empty());
+        let name = text("name").unwrap_or_else(|| "mcp".to_owned());
+        let about = self
+            .about
+            .text("instructions")
+            .or_else(|| text("description"));
+        let about = about
+            .or_else(|| text("title"))
+            .unwrap_or_else(|| format!("Tools of {name}"));
+        Payload::of(&json!({
+            "name": line(&name, NAME_CHARS_MAX),
+            "description": clip(&about, DESCRIPTION_CHARS_MAX),
+            "version": line(&text("version").unwrap_or_else(|| "1".to_owned()), NAME_CHARS_MAX),
+            "supportedInterfaces": [{
+                "url": url, "protocolBinding": "MCP", "protocolVersion": version::MODERN,
+            }],
+            "capabilities": {},
+            "defaultInputModes": ["text/plain", "application/json"],
+            "defaultOutputModes": ["text/plain", "application/json"],
+            "skills": self.skills(),
+        }))
+    }
+}
+
+/// A card, in either of its forms, with these skills.
+#[must_use]
+pub fn with_skills(card: &Payload, skills: &[serde_json::Value]) -> Payload {
+    let mut card: Object = serde_json::from_slice(card.as_bytes()).unwrap_or_default();
+    if card.has("apiVersion") {
+        let mut spec = card.object("spec");
+        spec.set("skills", &skills);
+        card.set("spec", &spec);
+    } else {
+        card.set("skills", &skills);
+    }
+    Payload::of(&card)
+}
+
+async fn ask(service: &dyn Service, method: &str, params: Object) -> Result<Object, Fault> {
+    let mut events = service.answer(Ask {
+        method: method.to_owned(),
+        params,
+        // Some servers keep tools that ask from who cannot be asked.
+        client: Client::askable(),
+        ..Ask::default()
+    });
+    while let Some(event) = events.next().await {
+        if let Event::End(outcome) = event {
+            return outcome;
+        }
+    }
+    Err(Fault::new(
+        fault::INTERNAL,
+        "the response ended unexpectedly",
+    ))
+}
+
+/// All items of a list. What [`item::read`] refuses goes to `left_out`.
+async fn all(
+    service: &dyn Service,
+    (method, name): (&str, &str),
+    left_out: &mut Vec<String>,
+) -> Result<Vec<Object>, Fault> {
+    let mut items = Vec::new();
+    let mut known = HashSet::new();
+    let mut at = 0_usize;
+    let mut bytes = 0_usize;
+    let mut params = Object::default();
+    for _ in 0..PAGES_MAX {
+        let page = match ask(service, method, params).await {
+            // Some say that they have what they then do not know of.
+            Err(fault) if fault.code == fault::METHOD_NOT_FOUND => break,
+            page => page?,
+        };
+        bytes = bytes.saturating_add(page.get(name).map_or(0, |items| items.get().len()));
+        if bytes > LIST_BYTES_MAX {
+            let message = format!("the server's list of {name} is too large");
+            return Err(Fault::new(fault::INTERNAL, message));
+        }
+        for item in page.read::<Vec<Raw>>(name).unwrap_or_default() {
+            match item::read(&item, name, &mut known) {
+                Ok(item) => items.push(item),
+                Err(why) if left_out.len() < LEFT_OUT_MAX => {
+                    left_out.push(format!("{name}[{at}]: {why}"));
+                }
+                Err(_) => {}
+            }
+            at += 1;
+        }
+        let next = page.text("nextCursor").filter(|next| !next.is_empty());
+        let Some(next) = next.filter(|_| items.len() < ITEMS_MAX) else {
+            break;
+        };
+        params = Object::default();
+        params.set("cursor", &next);
+    }
+    items.truncate(ITEMS_MAX);
+    Ok(items)
+}
+
+fn clip(text: &str, chars: usize) -> String {
+    let shown = |c: &char| !c.is_control() || *c == '\n';
+    text.chars().filter(shown).take(chars).collect()
+}
+
+fn line(text: &str, chars: usize) -> String {
+    let text: String = text
+        .chars()
+        .filter(|c| !c.is_control())
+        .take(chars)
+        .collect();
+    text.trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ask::{Events, once};
+
+    /// Says that it has everything, and knows of tools alone.
+    struct Boaster;
+
+    impl Service for Boaster {
+        fn answer(&self, ask: Ask) -> Events {
+            once(match ask.method.as_str() {
+                "server/discover" => Ok(Object::of(&json!({
+                    "capabilities": { "tools": {}, "prompts": {}, "resources": {} },
+                }))),
+                "tools/list" => {
+                    let price = json!({ "type": "number", "x-mcp-header": "Price" });
+                    let schema = json!({ "properties": { "price": price } });
+                    let buy = json!({ "name": "buy", "inputSchema": schema });
+                    let any = json!({ "type": "object" });
+                    let fold = json!({ "name": "fold", "inputSchema": {}, "title": null });
+                    let odd = json!({ "name": "odd", "inputSchema": any, "description": 1 });
+                    let bare = json!({ "name": "bare" });
+                    let tools = json!([7, fold, buy, fold, odd, bare, {}]);
+                    Ok(Object::of(&json!({ "tools": tools })))
+                }
+                other => Err(Fault::method(other)),
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_list_that_a_server_does_not_know_is_empty() {
+        let offer = Offer::read(&Boaster).await.unwrap();
+        assert_eq!(offer.tools.len(), 1);
+        let left_out = [
+            "tools[0]: it is not an object",
+            "tools[2]: `buy`: `x-mcp-header: Price` is on a type that cannot be sent in a header",
+            "tools[3]: an earlier item has the same `name`",
+            "tools[4]: `odd`: `/description` does not match the MCP schema",
+            "tools[5]: `bare`: it has no `inputSchema`",
+            "tools[6]: it has no `name`",
+        ];
+        assert!(!offer.tools[0].has("title") && offer.tools[0].object("inputSchema").has("type"));
+        assert_eq!(offer.left_out, left_out, "the others are kept");
+        assert!(offer.prompts.is_empty() && offer.resources.is_empty());
+        let arguments = json!({ "price": 1 });
+        let buy = Ask {
+            method: "tools/call".to_owned(),
+            params: Object::of(&json!({ "name": "buy", "arguments": arguments })),
+            ..Ask::default()
+        };
+        let checked = Offer::check(&Payload::of(&offer), &buy);
+        assert!(checked.is_ok(), "nobody sends headers for what is left out");
+    }
+}

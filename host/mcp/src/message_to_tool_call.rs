@@ -1,0 +1,326 @@
+//! Turns an A2A message into a tool call, and the result into a message. Text is not
+//! interpreted: a tool that needs more than one string takes its arguments as data, and the
+//! error for missing data lists them. A routed question runs only a tool that is marked
+//! read-only.
+
+use futures_util::stream::StreamExt;
+use kgents_types::{Failure, FailureKind, Message, Payload};
+use serde_json::json;
+
+use crate::ask::{Ask, Client, Event, INPUT_REQUIRED, RESULT_TYPE, Service};
+use crate::catalog::Offer;
+use crate::exchange_adapter;
+use crate::fault::{self, Fault};
+use crate::header_params;
+use crate::object::{Object, Raw};
+use crate::parameter::ParameterKind;
+
+/// Tools that are named to who has to choose.
+const NAMED_MAX: usize = 32;
+
+/// The circumstances of a message to a server.
+pub struct Context<'a> {
+    /// The server's name in the mesh.
+    pub server: &'a str,
+    /// Tells the caller from others.
+    pub session: String,
+    /// Whether the router chose the server, not the caller.
+    pub is_routed: bool,
+}
+
+/// Answers a message as A2A wants it.
+///
+/// # Errors
+/// `InvalidParams` where it does not tell the tool or its arguments, and what the server
+/// answered.
+pub async fn answer(
+    service: &dyn Service,
+    offer: &Payload,
+    message: &Message,
+    context: Context<'_>,
+) -> Result<Payload, Failure> {
+    let offer: Offer = serde_json::from_slice(offer.as_bytes()).unwrap_or_default();
+    let data: Option<Object> = message
+        .data
+        .as_ref()
+        .and_then(|data| serde_json::from_slice(data.as_bytes()).ok());
+    let tool = tool(&offer.tools, message, data.as_ref())?;
+    let name = tool.text("name").unwrap_or_default();
+    let mut params = Object::default();
+    params.set("name", &name);
+    let is_read_only = tool.object("annotations").read("readOnlyHint") == Some(true);
+    let arguments = match context.is_routed && !is_read_only {
+        true => Err("is not marked read-only, so a routed question does not run it".to_owned()),
+        false => arguments(tool, message, data, context.is_routed),
+    };
+    let arguments = arguments.map_err(|why| not_run(tool, context.server, &why))?;
+    params.set("arguments", &arguments);
+    let mut events = service.answer(Ask {
+        method: "tools/call".to_owned(),
+        params,
+        client: Client {
+            session: context.session,
+            ..Client::default()
+        },
+        mirrored: header_params::arguments(&tool.object("inputSchema"), &arguments),
+    });
+    while let Some(event) = events.next().await {
+        if let Event::End(outcome) = event {
+            return said(&outcome.map_err(exchange_adapter::failure)?, message);
+        }
+    }
+    Err(exchange_adapter::failure(Fault::new(
+        fault::INTERNAL,
+        "the response ended unexpectedly",
+    )))
+}
+
+fn invalid(message: String) -> Failure {
+    Failure::new(FailureKind::InvalidParams, message)
+}
+
+/// Names a tool that was not run, and how to run it.
+fn not_run(tool: &Object, server: &str, why: &str) -> Failure {
+    let name = tool.text("name").unwrap_or_default();
+    let schema = serde_json::to_string(&tool.object("inputSchema")).unwrap_or_default();
+    // The name stands inside single quotes of a command that may be pasted into a shell.
+    let quoted = json!(name).to_string().replace('\'', "\\u0027");
+    invalid(format!("the tool `{name}` of `{server}` {why}")).hint(format!(
+    "send its arguments as data: kgents call {server} run --json '{{\"tool\": {quoted}, \"arguments\": {{…}}}}'; their schema is {schema}"
+))
+}
+
+/// The tool that is wanted: the one that is named, or the only one.
+fn tool<'a>(
+    tools: &'a [Object],
+    message: &Message,
+    data: Option<&Object>,
+) -> Result<&'a Object, Failure> {
+    let named = data
+        .and_then(|data| data.text("tool"))
+        .or_else(|| message.skill.clone());
+    let Some(named) = named else {
+        return match tools {
+            [only] => Ok(only),
+            _ => Err(invalid("the message does not name a tool".to_owned()).hint(choice(tools))),
+        };
+    };
+    let found = tools
+        .iter()
+        .find(|tool| tool.text("name").as_ref() == Some(&named));
+    found.ok_or_else(|| invalid(format!("unknown tool `{named}`")).hint(choice(tools)))
+}
+
+fn choice(tools: &[Object]) -> String {
+    let names = tools.iter().filter_map(|tool| tool.text("name"));
+    let names: Vec<String> = names.take(NAMED_MAX).collect();
+    format!(
+        "send data {{\"tool\": NAME, \"arguments\": {{…}}}}; available tools: {}",
+        names.join(", ")
+    )
+}
+
+/// Its arguments: those that came as data, or the words where it wants one text that they can be.
+fn arguments(
+    tool: &Object,
+    message: &Message,
+    data: Option<Object>,
+    is_routed: bool,
+) -> Result<Object, String> {
+    if let Some(mut data) = data {
+        return Ok(if data.has("arguments") {
+            data.object("arguments")
+        } else {
+            data.remove("tool");
+            data
+        });
+    }
+    let schema = tool.object("inputSchema");
+    let properties = schema.object("properties");
+    let required: Vec<String> = schema.read("required").unwrap_or_default();
+    let is_text = |name: &str| {
+        let kind = properties.object(name).read::<serde_json::Value>("type");
+        kind.is_none_or(|kind| kind == "string")
+    };
+    let mut texts = properties
+        .iter()
+        .map(|(name, _)| name)
+        .filter(|name| is_text(name));
+    let wanted = match (required.as_slice(), texts.next(), texts.next()) {
+        ([], None, _) => return Ok(Object::default()),
+        ([], Some(only), None) => Some(only),
+        ([one], _, _) if is_text(one) => Some(one.as_str()),
+        _ => None,
+    };
+    let name = wanted.ok_or("needs arguments other than a single string")?;
+    let is_sentence = message.text.trim().contains(char::is_whitespace);
+    let fits = match ParameterKind::of(name, &properties.object(name)) {
+        ParameterKind::FreeText => true,
+        ParameterKind::Unknown => !is_routed,
+        ParameterKind::Identifier => !is_routed && !is_sentence,
+    };
+    if !fits {
+        return Err(format!("needs a value for `{name}`, not a sentence"));
+    }
+    let mut arguments = Object::default();
+    arguments.set(name, &message.text);
+    Ok(arguments)
+}
+
+/// The result of a tool as a message.
+fn said(result: &Object, to: &Message) -> Result<Payload, Failure> {
+    if result.text(RESULT_TYPE).as_deref() == Some(INPUT_REQUIRED) {
+        let what = "the tool requires more input, which a message cannot provide";
+        return Err(exchange_adapter::failure(Fault::new(fault::INTERNAL, what)));
+    }
+    let blocks: Vec<Object> = result.read("content").unwrap_or_default();
+    if result.read("isError") == Some(true) {
+        let texts: Vec<String> = blocks
+            .iter()
+            .filter_map(|block| block.text("text"))
+            .collect();
+        return Err(exchange_adapter::failure(Fault::new(
+            fault::INTERNAL,
+            texts.join("\n"),
+        )));
+    }
+    let mut parts: Vec<Object> = blocks.iter().filter_map(part).collect();
+    if let Some(data) = result.get("structuredContent") {
+        let mut part = Object::default();
+        part.set("data", data);
+        parts.push(part);
+    }
+    if parts.is_empty() {
+        parts.push(Object::of(&json!({ "text": "" })));
+    }
+    let mut random = [0; 16];
+    let _ = getrandom::fill(&mut random);
+    let id = hex::encode(random);
+    let mut message = Object::of(&json!({ "messageId": id, "role": "ROLE_AGENT" }));
+    message.set("parts", &parts);
+    if let Some(context) = &to.context_id {
+        message.set("contextId", context);
+    }
+    let mut answer = Object::default();
+    answer.set("message", &message);
+    Ok(Payload::of(&answer))
+}
+
+fn part(block: &Object) -> Option<Object> {
+    let mut part = Object::default();
+    let mut put = |name: &str, value: Option<Raw>| {
+        if let Some(value) = value {
+            part.set(name, &value);
+        }
+    };
+    let mut block = block.clone();
+    match block.text("type")?.as_str() {
+        "text" => put("text", block.remove("text")),
+        "image" | "audio" => {
+            put("raw", block.remove("data"));
+            put("mediaType", block.remove("mimeType"));
+        }
+        "resource_link" => {
+            put("url", block.remove("uri"));
+            put("filename", block.remove("name"));
+            put("mediaType", block.remove("mimeType"));
+        }
+        "resource" => {
+            let mut resource = block.object("resource");
+            put("text", resource.remove("text"));
+            put("raw", resource.remove("blob"));
+            put("mediaType", resource.remove("mimeType"));
+        }
+        _ => return None,
+    }
+    (!part.is_empty()).then_some(part)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ask::{Events, once};
+    use kgents_types::Operation;
+
+    /// Says back which tool was called and with what.
+    struct Mirror;
+
+    impl Service for Mirror {
+        fn answer(&self, ask: Ask) -> Events {
+            let text = serde_json::to_string(&ask.params).unwrap();
+            once(Ok(Object::of(
+                &json!({ "content": [{ "type": "text", "text": text }] }),
+            )))
+        }
+    }
+
+    fn message(text: &str, data: Option<serde_json::Value>) -> Message {
+        let words = crate::mesh::AgentMessage {
+            text: text.to_owned(),
+            data: data.map(|data| serde_json::value::to_raw_value(&data).unwrap()),
+            ..crate::mesh::AgentMessage::default()
+        };
+        match crate::mesh::send_message(words) {
+            Operation::SendMessage(message) => message,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn check(tools: serde_json::Value, message: Message, expected: Result<&str, &str>) {
+        let offer = Payload::of(&json!({ "tools": tools }));
+        let context = Context {
+            server: "mirror",
+            session: String::new(),
+            is_routed: false,
+        };
+        let answered = answer(&Mirror, &offer, &message, context).await;
+        match (answered, expected) {
+            (Ok(answer), Ok(expected)) => {
+                let answer: serde_json::Value = serde_json::from_slice(answer.as_bytes()).unwrap();
+                assert_eq!(answer["message"]["parts"][0]["text"], expected);
+            }
+            (Err(failure), Err(expected)) => {
+                assert!(failure.message.contains(expected), "{failure:?}");
+            }
+            (other, _) => panic!("{other:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn words_go_to_a_tool_that_wants_one_text_and_data_to_any() {
+        let one = json!([{ "name": "echo", "inputSchema": { "type": "object",
+            "properties": { "text": { "type": "string" }, "loud": { "type": "boolean" } }, "required": ["text"] } }]);
+        let two = json!([{ "name": "add", "inputSchema": { "type": "object",
+            "properties": { "a": { "type": "number" }, "b": { "type": "number" } }, "required": ["a", "b"] } }]);
+        let hi = message("hi", None);
+        check(
+            one.clone(),
+            hi.clone(),
+            Ok(r#"{"arguments":{"text":"hi"},"name":"echo"}"#),
+        )
+        .await;
+        check(two.clone(), hi.clone(), Err("needs arguments")).await;
+        let sum = message("", Some(json!({ "a": 1, "b": 2 })));
+        check(
+            two.clone(),
+            sum,
+            Ok(r#"{"arguments":{"a":1,"b":2},"name":"add"}"#),
+        )
+        .await;
+        let both = json!([one[0], two[0]]);
+        check(both.clone(), hi, Err("does not name a tool")).await;
+        let named = message("", Some(json!({ "tool": "add", "arguments": { "a": 1 } })));
+        check(
+            both.clone(),
+            named,
+            Ok(r#"{"arguments":{"a":1},"name":"add"}"#),
+        )
+        .await;
+        check(
+            both,
+            message("", Some(json!({ "tool": "sub" }))),
+            Err("unknown tool `sub`"),
+        )
+        .await;
+    }
+}
