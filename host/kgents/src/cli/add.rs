@@ -11,41 +11,43 @@ use crate::config::values::{HttpUrl, Label};
 /// `kgents agents add`
 #[derive(Debug, Args)]
 pub struct AddArgs {
-    /// An agent's base URL or the URL of its card, a card file, or a file of MCP servers; with
-    /// --mcp the URL of a server, or a program that the mesh is to start
+    /// An agent's base URL or card URL, a card file, or an MCP client's configuration file;
+    /// with --mcp, a server URL or a program for the mesh to start
     #[arg(value_name = "URL|FILE|PROGRAM")]
     pub source: Source,
-    /// Arguments of the program; those that begin with `-` after `--`
+    /// Arguments for the program; put `--` before any that start with `-`
     #[arg(value_name = "ARG", requires = "mcp")]
     pub arguments: Vec<String>,
-    /// Name in this mesh [default: the card's name, or what it comes to in a-z, 0-9 and -]
+    /// Agent name in this mesh [default: the card's name, reduced to a-z, 0-9 and -]
     #[arg(long)]
     pub name: Option<Label>,
-    /// It is a server of the Model Context Protocol: its tools become skills
+    /// Register an MCP (Model Context Protocol) server; its tools become skills
     #[arg(long)]
     pub mcp: bool,
-    /// Write a policy that lets others use it
+    /// Write a policy that allows other callers to use the agent
     #[arg(long, value_enum, value_name = "WHOM")]
     pub allow: Option<Allow>,
-    /// Call the agent here, instead of at the endpoint in its card
+    /// Call the agent at this URL instead of the endpoint in its card
     #[arg(long, conflicts_with = "mcp")]
     pub url: Option<HttpUrl>,
     /// Authenticate with the bearer token in this file
     #[arg(long, value_name = "FILE", group = "bearer")]
     pub bearer_file: Option<PathBuf>,
-    /// Authenticate with the bearer token in this variable, which `kgents up` needs too
+    /// Authenticate with the bearer token in this environment variable, which must also be set
+    /// for `kgents up`
     #[arg(long, value_name = "VARIABLE", group = "bearer")]
     pub bearer_env: Option<String>,
-    /// Send this header; ${NAME} in it is a variable of `kgents up`. Can be repeated
+    /// Send this header; ${NAME} expands from the environment of `kgents up`. Can be repeated
     #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header)]
     pub headers: Vec<HeaderCredential>,
-    /// Set a variable for the program; NAME alone passes on that of `kgents up`. Can be repeated
+    /// Set an environment variable for the program; NAME alone passes it through from `kgents
+    /// up`. Can be repeated
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, requires = "mcp")]
     pub env: Vec<(String, EnvValue)>,
     /// The program's working directory [default: the current folder]
     #[arg(long, value_name = "DIR", requires = "mcp")]
     pub cwd: Option<PathBuf>,
-    /// How long a program may take to start and list its tools
+    /// Timeout for the program to start and list its tools
     #[arg(long, default_value = "3m", value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
 }
@@ -80,12 +82,12 @@ impl std::str::FromStr for Source {
 /// The principals that a new agent's policy permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Allow {
-    /// Every identified principal.
+    /// Every authenticated principal.
     Everyone,
 }
 
 fn header(text: &str) -> Result<HeaderCredential, String> {
-    let (name, value) = text.split_once(':').ok_or("write it as `NAME: VALUE`")?;
+    let (name, value) = text.split_once(':').ok_or("expected `NAME: VALUE`")?;
     Ok(HeaderCredential {
         name: name.trim().to_owned(),
         value: Some(value.trim().to_owned()),
@@ -95,7 +97,7 @@ fn header(text: &str) -> Result<HeaderCredential, String> {
 
 fn variable(text: &str) -> Result<(String, EnvValue), String> {
     match text.split_once('=') {
-        Some(("", _)) => Err("write it as NAME=VALUE".to_owned()),
+        Some(("", _)) => Err("expected `NAME=VALUE`".to_owned()),
         Some((name, value)) => Ok((name.to_owned(), EnvValue::Text(value.to_owned()))),
         None => Ok((
             text.to_owned(),

@@ -11,10 +11,10 @@ use crate::config::values::{Address, Label};
 /// `kgents init`
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// The folder; made if it is not there
+    /// The mesh folder; created if it does not exist
     #[arg(value_name = "DIR")]
     pub dir: PathBuf,
-    /// Overwrite what is there
+    /// Overwrite existing files
     #[arg(long)]
     pub force: bool,
 }
@@ -25,17 +25,17 @@ pub struct UpArgs {
     /// The mesh folder
     #[arg(value_name = "MESH_DIR")]
     pub mesh_dir: Option<PathBuf>,
-    /// Where callers connect; port 0 takes a free one [default: from mesh.yaml]
+    /// Listen address for callers; port 0 picks a free port [default: from mesh.yaml]
     #[arg(long, value_name = "ADDR")]
     pub listen: Option<Address>,
-    /// Where /metrics is served [default: from mesh.yaml]
+    /// Admin listen address, which serves /metrics [default: from mesh.yaml]
     #[arg(long, value_name = "ADDR", conflicts_with = "from")]
     pub admin: Option<Address>,
-    /// Serve only gateways (/v1/exchange), for a front door under Spin, and print
-    /// the variables to start that with
+    /// Serve only the gateway API (/v1/exchange), for a gateway that runs under Spin, and print
+    /// the variables needed to start that gateway
     #[arg(long, conflicts_with = "from")]
     pub gateway_only: bool,
-    /// How logs are written
+    /// Log format
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
     pub log: LogFormat,
     /// Options of a Spin application.
@@ -43,25 +43,25 @@ pub struct UpArgs {
     pub spin: SpinArgs,
 }
 
-/// How logs are written.
+/// Log format
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people on a terminal, JSON otherwise.
+    /// Text on a terminal, JSON otherwise.
     #[default]
     Auto,
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// `kgents demo`
 #[derive(Clone, Debug, Args)]
 pub struct DemoArgs {
-    /// Leave the demo's folder: its mesh, its trail, its log
+    /// Keep the demo's folder (mesh folder, audit trail and log)
     #[arg(long)]
     pub keep: bool,
-    /// Where the demo's mesh listens [default: a free port of this machine]
+    /// Listen address of the demo mesh [default: a free local port]
     #[arg(long, value_name = "ADDR")]
     pub listen: Option<Address>,
 }
@@ -69,23 +69,23 @@ pub struct DemoArgs {
 /// `kgents agents …`
 #[derive(Debug, Subcommand)]
 pub enum AgentsCommand {
-    /// Register an agent by its URL, a card file, or an MCP client's settings
+    /// Register an agent from a URL, a card file or an MCP client's configuration
     ///
-    /// A card file holds A2A cards or a2a.kgents.io/v1 AgentCards, in YAML or
-    /// JSON. The MCP settings of Claude Desktop, Cursor and VS Code are imported
-    /// server by server. An agent with credentials, and a program, become a file
-    /// in agents/ of the mesh folder.
+    /// A card file contains A2A cards or a2a.kgents.io/v1 AgentCards, in YAML or JSON. Each
+    /// server in the MCP configuration of Claude Desktop, Cursor or VS Code is imported as one
+    /// agent. Programs, and agents with credentials, are saved as files in agents/ in the mesh
+    /// folder.
     #[command(
         after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999 --allow everyone\n  kgents agents add planner.yaml --url http://127.0.0.1:9999/\n  kgents agents add https://planner.example --bearer-file planner.token\n  kgents agents add .vscode/mcp.json\n  kgents agents add --mcp https://tools.example/mcp\n  kgents agents add --mcp --name files -- npx -y @modelcontextprotocol/server-filesystem /data"
     )]
     Add(Box<AddArgs>),
-    /// List the agents that you may see
+    /// List the agents you are allowed to see
     #[command(after_help = "Examples:\n  kgents agents list --output json")]
     List,
-    /// Show one agent: what it does, how it is reached, how it feels
+    /// Show an agent's skills, endpoints and health
     #[command(after_help = "Examples:\n  kgents agents show b-gent")]
     Show(NameArgs),
-    /// Take an agent out of the mesh
+    /// Remove an agent from the mesh
     #[command(after_help = "Examples:\n  kgents agents remove planner")]
     Remove(NameArgs),
 }
@@ -103,12 +103,12 @@ pub struct RouteArgs {
     /// The question, with or without quotes; `-` reads it from stdin
     #[arg(required = true)]
     pub text: Vec<String>,
-    /// The conversation it belongs to (A2A's contextId): whoever answered there
-    /// is preferred
+    /// Conversation ID (A2A contextId); routing prefers the agent that already answered in that
+    /// conversation
     #[arg(long, value_name = "ID")]
     pub context: Option<String>,
-    /// Tell what every rung of the ladder said, what nearly won, and what would
-    /// have changed the answer
+    /// Show the result of each routing stage (`rungs` in JSON), the runners-up, and what would
+    /// have changed the decision (`otherwise`)
     #[arg(long)]
     pub explain: bool,
 }
@@ -119,10 +119,10 @@ pub struct AskArgs {
     /// The question, with or without quotes; `-` reads it from stdin
     #[arg(required = true)]
     pub text: Vec<String>,
-    /// Print the answer as it comes
+    /// Stream the answer as it arrives
     #[arg(long)]
     pub stream: bool,
-    /// Print the id of a task that is still running instead of waiting for it
+    /// If the task is still running, print its ID instead of waiting
     #[arg(long)]
     pub no_wait: bool,
 }
@@ -135,13 +135,13 @@ pub struct CallArgs {
     /// The message, with or without quotes; `-` reads it from stdin
     #[arg(required = true)]
     pub text: Vec<String>,
-    /// Send this JSON along as a data part
+    /// Attach this JSON as a data part
     #[arg(long, value_name = "JSON", value_parser = json)]
     pub json: Option<Box<serde_json::value::RawValue>>,
-    /// Print the answer as it comes
+    /// Stream the answer as it arrives
     #[arg(long)]
     pub stream: bool,
-    /// Print the id of a task that is still running instead of waiting for it
+    /// If the task is still running, print its ID instead of waiting
     #[arg(long)]
     pub no_wait: bool,
 }
@@ -154,9 +154,9 @@ pub enum AuditCommand {
         after_help = "Examples:\n  kgents audit tail -n 50\n  kgents audit tail --follow --output json"
     )]
     Tail(TailArgs),
-    /// Prove that no event was changed, removed or put in
+    /// Verify that no event was modified, removed or inserted
     ///
-    /// Exits with 1 and names the first bad event when the trail does not hold.
+    /// If verification fails, prints the first bad event and exits with 1.
     #[command(
         after_help = "Examples:\n  kgents audit verify\n  kgents audit verify --data /backup/mesh --key audit.vkey"
     )]
@@ -166,10 +166,10 @@ pub enum AuditCommand {
 /// `kgents audit tail`
 #[derive(Debug, Args)]
 pub struct TailArgs {
-    /// How many events
+    /// Number of events to show
     #[arg(short = 'n', long = "lines", default_value_t = 10, value_name = "N")]
     pub count: usize,
-    /// Stay, and show events as they happen
+    /// Keep running and print new events
     #[arg(short, long)]
     pub follow: bool,
 }
@@ -177,7 +177,8 @@ pub struct TailArgs {
 /// `kgents audit verify`
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Public key (a C2SP verifier key) to hold the heads against [default: the one stored with the trail]
+    /// Public key (C2SP verifier key) to verify the signed tree heads with [default: the key
+    /// stored with the trail]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
 }
@@ -185,19 +186,19 @@ pub struct VerifyArgs {
 /// `kgents token`
 #[derive(Debug, Args)]
 pub struct TokenArgs {
-    /// For this user [default: you]
+    /// Issue the token for this user [default: you]
     #[arg(long, value_name = "NAME", group = "subject")]
     pub user: Option<String>,
-    /// For this agent
+    /// Issue the token for this agent
     #[arg(long, value_name = "NAME", group = "subject")]
     pub agent: Option<String>,
-    /// For this gateway
+    /// Issue the token for this gateway
     #[arg(long, value_name = "NAME", group = "subject")]
     pub gateway: Option<String>,
-    /// Who shall accept it [default: the trust domain, which every listener accepts]
+    /// Token audience [default: the trust domain, which every listener accepts]
     #[arg(long)]
     pub audience: Option<String>,
-    /// How long it is good for, at most a day
+    /// Token lifetime, at most one day
     #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub ttl: Duration,
 }
@@ -205,12 +206,12 @@ pub struct TokenArgs {
 /// `kgents pheromones …`
 #[derive(Debug, Subcommand)]
 pub enum PheromonesCommand {
-    /// Sense what is in the air, strongest first
+    /// List active pheromones, strongest first
     #[command(
         after_help = "Examples:\n  kgents pheromones list --type WARNING --min-intensity 0.5"
     )]
     List(SenseArgs),
-    /// Emit one
+    /// Emit a pheromone
     #[command(
         after_help = "Examples:\n  kgents pheromones emit WARNING --intensity 0.9 --target planner --payload '{\"about\": \"rail strike\"}'"
     )]
@@ -220,16 +221,16 @@ pub enum PheromonesCommand {
 /// `kgents pheromones list`
 #[derive(Debug, Args)]
 pub struct SenseArgs {
-    /// Only this type
+    /// Filter by type
     #[arg(long = "type", value_name = "TYPE")]
     pub kind: Option<String>,
-    /// Only what is meant for this agent, and broadcasts
+    /// List only pheromones that target this agent, and broadcasts
     #[arg(long, value_name = "AGENT")]
     pub target: Option<String>,
-    /// Only what is at least this strong, 0 to 1
+    /// Minimum intensity, 0 to 1
     #[arg(long, value_name = "SHARE", value_parser = share)]
     pub min_intensity: Option<f64>,
-    /// At most this many
+    /// Maximum number of pheromones to list
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub limit: u32,
 }
@@ -237,22 +238,23 @@ pub struct SenseArgs {
 /// `kgents pheromones emit`
 #[derive(Debug, Args)]
 pub struct EmitArgs {
-    /// METAPHOR, WARNING, MEMORY, NARRATIVE, OPPORTUNITY, SCARCITY, CAPABILITY, STATE, TEST, INTENT, DREAM, CHAOS
+    /// Pheromone type: METAPHOR, WARNING, MEMORY, NARRATIVE, OPPORTUNITY, SCARCITY, CAPABILITY,
+    /// STATE, TEST, INTENT, DREAM, CHAOS
     #[arg(value_name = "TYPE")]
     pub kind: String,
-    /// How strong, 0 to 1 [default: 1]
+    /// Initial intensity, 0 to 1 [default: 1]
     #[arg(long, value_name = "SHARE", value_parser = share)]
     pub intensity: Option<f64>,
-    /// Minutes until it is half as strong [default: 10]
+    /// Half-life of the intensity, in minutes [default: 10]
     #[arg(long, value_name = "MINUTES")]
     pub half_life_minutes: Option<f64>,
-    /// The agent it is meant for [default: all]
+    /// Target agent [default: all]
     #[arg(long, value_name = "AGENT")]
     pub target: Option<String>,
-    /// Seconds after which it is gone however strong
+    /// Expire after this many seconds, regardless of intensity
     #[arg(long, value_name = "SECONDS")]
     pub ttl_seconds: Option<f64>,
-    /// Anything JSON, at most 64 KiB
+    /// JSON payload, at most 64 KiB
     #[arg(long, value_name = "JSON", value_parser = json)]
     pub payload: Option<Box<serde_json::value::RawValue>>,
 }
@@ -260,8 +262,8 @@ pub struct EmitArgs {
 /// `kgents mcp`
 #[derive(Debug, Subcommand)]
 pub enum McpCommand {
-    /// Serve the running mesh over standard streams; without --stdio, tell where it
-    /// serves itself and how a program is told of it
+    /// Serve the running mesh over stdio; without --stdio, print its MCP URL and a client
+    /// configuration
     #[command(after_help = "Examples:\n  kgents mcp serve --stdio\n  kgents mcp serve")]
     Serve(McpServeArgs),
 }
@@ -269,7 +271,7 @@ pub enum McpCommand {
 /// `kgents mcp serve`
 #[derive(Debug, Args)]
 pub struct McpServeArgs {
-    /// Speak over standard input and output, until the input ends
+    /// Use the stdio transport; exits when stdin closes
     #[arg(long)]
     pub stdio: bool,
 }
@@ -277,12 +279,13 @@ pub struct McpServeArgs {
 /// `kgents model …`
 #[derive(Debug, Subcommand)]
 pub enum ModelCommand {
-    /// Fetch the model from Hugging Face, check its digest, pack it into the cache folder
+    /// Download the model from Hugging Face, verify its digest and pack it into the cache
+    /// folder
     #[command(
         after_help = "Examples:\n  kgents model install\n  kgents model install --from ./all-MiniLM-L6-v2    # no network"
     )]
     Install(ModelInstallArgs),
-    /// Tell whether the model is there and intact
+    /// Check that the model is installed and intact
     #[command(after_help = "Examples:\n  kgents model status --output json")]
     Status,
 }
@@ -290,7 +293,7 @@ pub enum ModelCommand {
 /// `kgents model install`
 #[derive(Debug, Args)]
 pub struct ModelInstallArgs {
-    /// Folder with model.safetensors and vocab.txt; nothing is fetched then
+    /// Install from a folder with model.safetensors and vocab.txt instead of downloading
     #[arg(long, value_name = "DIR")]
     pub from: Option<PathBuf>,
 }
@@ -298,7 +301,7 @@ pub struct ModelInstallArgs {
 /// `kgents check`
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// The mesh folder [default: that of the running mesh, or the current folder]
+    /// The mesh folder [default: the running mesh's folder, or the current folder]
     #[arg(value_name = "MESH_DIR")]
     pub mesh_dir: Option<PathBuf>,
 }
@@ -306,12 +309,12 @@ pub struct CheckArgs {
 /// `kgents schema`
 #[derive(Debug, Args)]
 pub struct SchemaArgs {
-    /// Of what
+    /// The schema to print
     #[arg(value_enum)]
     pub which: SchemaName,
 }
 
-/// What has a schema.
+/// The published schemas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum SchemaName {
     /// mesh.yaml
@@ -324,22 +327,22 @@ pub enum SchemaName {
     RoutingExamples,
     /// reflexes/*.yaml
     Reflex,
-    /// What `kgents router replay` tries
+    /// The candidate configuration for `kgents router replay`
     Candidate,
-    /// The mesh's REST, as an OpenAPI document
+    /// The REST API, as an OpenAPI document
     Openapi,
 }
 
 /// `kgents completions`
 #[derive(Debug, Args)]
 pub struct CompletionsArgs {
-    /// Which shell
+    /// The shell to generate completions for
     #[arg(value_enum)]
     pub shell: clap_complete::Shell,
 }
 
 fn json(text: &str) -> Result<Box<serde_json::value::RawValue>, String> {
-    serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"))
+    serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))
 }
 
 fn share(text: &str) -> Result<f64, String> {

@@ -23,11 +23,11 @@ pub use tasks::*;
 
 use crate::output::{Colour, Format};
 
-/// An agent mesh whose decisions are WebAssembly components.
+/// An agent mesh with routing and policy decisions in WebAssembly components.
 ///
-/// One process routes questions to the agent that can answer them, lets
-/// policies decide who may, keeps budgets, and records everything in an audit
-/// trail that nobody can change unseen.
+/// One process routes each question to an agent that can answer it, authorizes callers with
+/// Cedar policies, enforces token budgets, and records everything in a tamper-evident audit
+/// trail.
 #[derive(Debug, Parser)]
 #[command(
     name = "kgents",
@@ -40,22 +40,22 @@ Start here:
   kgents call b-gent \"allocate 2000 tokens to translation\"
   kgents ask \"how many tokens does the translation team have left?\"
 
-Exit codes: 0 done, 1 anything else, 2 usage, 3 fallback or nobody found,
+Exit codes: 0 success, 1 other error, 2 usage error, 3 fallback or no agent found,
 4 denied, 5 unavailable."
 )]
 pub struct Cli {
     /// Options of every command.
     #[command(flatten)]
     pub global: Global,
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
 
 impl Cli {
-    /// The folder of the mesh's state, where the command line names it. `--data` of
-    /// `router eval` and `router fit` names questions instead: these find the mesh as
-    /// the environment says.
+    /// The data folder, if the command line gives one. For `router eval` and `router fit`,
+    /// `--data` names a file of questions instead, so they take the data folder from the
+    /// environment.
     pub fn data_dir(&self) -> Option<&Path> {
         match &self.command {
             Command::Router(RouterCommand::Eval(_)) => None,
@@ -68,7 +68,7 @@ impl Cli {
 /// Options of every command.
 #[derive(Clone, Debug, Args)]
 pub struct Global {
-    /// How the result is written
+    /// Output format
     #[arg(
         long,
         short,
@@ -78,7 +78,8 @@ pub struct Global {
         help_heading = "Global options"
     )]
     pub output: Format,
-    /// Folder of the mesh's state and keys [env: KGENTS_DATA] [default: the user's data folder]
+    /// Data folder for the mesh's state and keys [env: KGENTS_DATA] [default: the user's data
+    /// folder]
     // The environment is read elsewhere: what clap takes from there stands in
     // every usage line as if it had to be given.
     #[arg(
@@ -88,10 +89,10 @@ pub struct Global {
         help_heading = "Global options"
     )]
     pub data: Option<PathBuf>,
-    /// Tell more; twice tells everything
+    /// Increase verbosity; repeat for the most detail
     #[arg(long, short, global = true, action = clap::ArgAction::Count, help_heading = "Global options")]
     pub verbose: u8,
-    /// When to use colours (NO_COLOR is respected)
+    /// When to use colors (respects NO_COLOR)
     #[arg(
         long,
         global = true,
@@ -103,18 +104,18 @@ pub struct Global {
     pub color: Colour,
 }
 
-/// What to do.
+/// The subcommand.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Write a new mesh folder
+    /// Create a mesh folder with default configuration, policies and budget
     #[command(after_help = "Examples:\n  kgents init my-mesh && kgents up my-mesh")]
     Init(InitArgs),
-    /// Start a mesh and stay until it is stopped
+    /// Run a mesh in the foreground
     ///
-    /// Without MESH_DIR: the current folder if it holds a mesh.yaml, else the
-    /// defaults that `init` writes. The folder is watched while the mesh runs.
+    /// Without MESH_DIR, uses the current folder if it contains a mesh.yaml, and otherwise the
+    /// defaults that `init` writes. The folder is watched for changes while the mesh runs.
     ///
-    /// With -f APP: a Spin application instead, as `spin up` runs it.
+    /// With -f APP, runs a Spin application instead, like `spin up`.
     #[command(
         after_help = "Examples:\n  kgents up my-mesh\n  kgents up --listen 127.0.0.1:0 --data /tmp/mesh-data\n  kgents up -f my-app/spin.toml --listen 127.0.0.1:3000"
     )]
@@ -125,11 +126,10 @@ pub enum Command {
         after_help = "Examples:\n  kgents app push registry.example/team/mesh:1.0\n  kgents up -f registry.example/team/mesh:1.0"
     )]
     App(AppCommand),
-    /// Show a mesh at work: starts one, asks it, explains it, puts it away
+    /// Run a guided demo on a temporary mesh
     ///
-    /// Everything happens in a folder of its own that is gone afterwards, with
-    /// real agents and real requests. Exits with 1 when a step does not go as
-    /// promised.
+    /// Starts a mesh with real agents, sends it real requests and explains the results. Its
+    /// temporary folder is deleted afterwards. Exits with 1 if a step has an unexpected result.
     #[command(after_help = "Examples:\n  kgents demo\n  kgents demo --output json > demo.json")]
     Demo(DemoArgs),
     /// Register, list, show and remove agents
@@ -138,32 +138,32 @@ pub enum Command {
         after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999/.well-known/agent-card.json --allow everyone"
     )]
     Agents(AgentsCommand),
-    /// Verify, sign and show signed agent cards
+    /// Verify, sign and inspect agent card signatures
     #[command(
         subcommand,
         after_help = "Examples:\n  kgents card verify planner\n  kgents card sign agent-card.json --key card.key > signed.json"
     )]
     Card(CardCommand),
-    /// Decide who would answer a question, without asking them
+    /// Show which agent a question would be routed to, without calling it
     ///
-    /// Exits with 3 when only the fallback, or nobody, was found, and with 4
-    /// when policy would not let you ask the agent found.
+    /// Exits with 3 if no agent or only the fallback matches, and with 4 if policy denies you
+    /// access to the matching agent.
     #[command(
         after_help = "Examples:\n  kgents route \"how many tokens does the translation team have left?\"\n  kgents route --explain \"who reviews contracts?\""
     )]
     Route(RouteArgs),
-    /// Measure routing, fit its threshold, find what is wrong with the cards
+    /// Evaluate, tune and train the router, and lint agent cards
     #[command(
         subcommand,
         after_help = "Examples:\n  kgents router eval --data questions.jsonl && kgents router lint"
     )]
     Router(RouterCommand),
-    /// Ask the mesh: it finds the agent, calls it, and tells who answered
+    /// Route a question to an agent, and print the answer and the agent's name
     #[command(
         after_help = "Examples:\n  kgents ask \"how many tokens does the translation team have left?\"\n  cat report.txt | kgents ask - --stream"
     )]
     Ask(AskArgs),
-    /// Send a message to one agent by its name
+    /// Send a message to an agent by name
     #[command(
         after_help = "Examples:\n  kgents call b-gent \"allocate 2000 tokens to translation\"\n  kgents call b-gent allocate --json '{\"operation\": \"allocate\", \"account\": \"translation\", \"tokens\": 2000}'"
     )]
@@ -174,44 +174,45 @@ pub enum Command {
         after_help = "Examples:\n  kgents tasks list\n  kgents tasks watch 7f3a"
     )]
     Tasks(TasksCommand),
-    /// Read and verify the audit trail; works while no mesh runs
+    /// Read and verify the audit trail (no running mesh needed)
     #[command(
         subcommand,
         after_help = "Examples:\n  kgents audit verify && kgents audit tail -n 20"
     )]
     Audit(AuditCommand),
-    /// Print a token (JWT-SVID) that the mesh accepts
+    /// Print a bearer token (JWT-SVID) for the mesh
     ///
-    /// Alone on stdout, for the local operator unless another is named.
+    /// Only the token is written to stdout. Its subject is the local operator unless you pass
+    /// --user, --agent or --gateway.
     #[command(
         after_help = "Examples:\n  curl -H \"Authorization: Bearer $(kgents token)\" http://127.0.0.1:8420/v1/agents\n  kgents token --agent planner --ttl 10m"
     )]
     Token(TokenArgs),
-    /// Emit and sense pheromones: signals between agents that fade
+    /// Emit and list pheromones (signals between agents that decay over time)
     #[command(
         subcommand,
         after_help = "Examples:\n  kgents pheromones emit WARNING --target planner --payload '{\"about\": \"rail strike\"}'"
     )]
     Pheromones(PheromonesCommand),
-    /// Write, test, build and explain reflexes: small rules that the mesh follows by itself
+    /// Create, test, build and explain reflexes (event-driven rules that the mesh runs)
     #[command(
         subcommand,
         after_help = "Examples:\n  kgents reflex new quiet-nights --on request\n  kgents reflex test quiet-nights.yaml"
     )]
     Reflex(ReflexCommand),
-    /// Serve the mesh to language models' programs (Model Context Protocol)
+    /// Expose the mesh to MCP (Model Context Protocol) clients
     #[command(subcommand, after_help = "Examples:\n  kgents mcp serve --stdio")]
     Mcp(McpCommand),
-    /// Install the language model behind routing by meaning
+    /// Install and check the embedding model for semantic routing
     #[command(subcommand, after_help = "Examples:\n  kgents model install")]
     Model(ModelCommand),
-    /// Find what is wrong with this installation, and how to mend it
+    /// Diagnose problems with this installation and suggest fixes
     #[command(after_help = "Examples:\n  kgents check my-mesh")]
     Check(CheckArgs),
-    /// Print the JSON Schema of a file of the mesh folder, or the mesh's REST as OpenAPI
+    /// Print the JSON Schema of a configuration file, or the REST API's OpenAPI document
     #[command(after_help = "Examples:\n  kgents schema mesh > mesh.schema.json")]
     Schema(SchemaArgs),
-    /// Print completions for a shell
+    /// Print a shell completion script
     #[command(
         after_help = "Examples:\n  source <(kgents completions bash)\n  kgents completions fish > ~/.config/fish/completions/kgents.fish"
     )]

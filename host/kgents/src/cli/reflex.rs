@@ -13,58 +13,60 @@ use crate::output::Format;
 /// `kgents reflex …`
 #[derive(Debug, Subcommand)]
 pub enum ReflexCommand {
-    /// Write a new rule that works, with examples to go on from
+    /// Create a reflex from a working template, with examples
     ///
-    /// Asks what is not given. The file is written to the current folder, or to
-    /// reflexes/ where that is a mesh folder.
+    /// Prompts for missing arguments. Writes the file to the current folder, or to reflexes/ if
+    /// the current folder is a mesh folder.
     #[command(
         after_help = "Examples:\n  kgents reflex new\n  kgents reflex new quiet-nights --on request"
     )]
     New(ReflexNewArgs),
-    /// Find every mistake in rules, without building them
+    /// Validate reflexes without building them
     #[command(
         after_help = "Examples:\n  kgents reflex check reflexes/*.yaml\n  kgents reflex check reflexes --output json"
     )]
     Check(ReflexFilesArgs),
-    /// Build rules, and run their examples against what was built
+    /// Build reflexes and run their examples as tests
     #[command(
         after_help = "Examples:\n  kgents reflex test reflexes\n  kgents reflex test quiet-nights.yaml"
     )]
     Test(ReflexFilesArgs),
-    /// Build a rule into a WebAssembly component that imports nothing
+    /// Compile a reflex to a WebAssembly component with no imports
     ///
-    /// Its examples are run first. Needs a Rust compiler, and no running mesh.
+    /// Runs the reflex's examples first. Needs a Rust compiler, but no running mesh.
     #[command(
         after_help = "Examples:\n  kgents reflex build quiet-nights.yaml -o quiet-nights.wasm\n  kgents reflex build quiet-nights.yaml --emit rust\n  kgents reflex build --spin my-app reflexes"
     )]
     Build(ReflexBuildArgs),
-    /// Try a rule: say what happens, and see what it does
+    /// Run a reflex interactively on input from stdin
     ///
-    /// Each line is a situation, written as under `given` in an example. What the
-    /// rule remembers goes from one line to the next.
+    /// Each line is one input, in the format of an example's `given`. The reflex's state
+    /// (memory) carries over from line to line.
     #[command(
         after_help = "Examples:\n  kgents reflex run quiet-nights.yaml --watch\n  echo '{ now: \"2026-01-01T23:00:00Z\" }' | kgents reflex run quiet-nights.yaml"
     )]
     Run(ReflexRunArgs),
-    /// Try a rule on what the mesh saw, and show what it would have done
+    /// Dry-run a reflex against the mesh's recorded history
     ///
-    /// Beside the version in force, if there is one. Nothing is done, and the mesh need not
-    /// run. What there was comes from its history (`history` in mesh.yaml).
+    /// Shows what the reflex would have done, compared with the active version if there is one.
+    /// No actions are executed, and no running mesh is needed. `history` in mesh.yaml controls
+    /// what is recorded.
     #[command(
         after_help = "Examples:\n  kgents reflex replay quiet-nights.yaml\n  kgents reflex replay reflexes/back-off.yaml --since 7d --output json"
     )]
     Replay(ReflexReplayArgs),
-    /// Tell in words what wakes a rule, what it may do and what it can cost
+    /// Describe a reflex's trigger, allowed actions and maximum cost
     ///
-    /// Of one that the running mesh has, also what it did lately, and why it does
-    /// nothing now.
+    /// For a reflex in the running mesh, also shows its recent runs (`lately` in JSON) and why
+    /// it is idle (`quiet`).
     #[command(
         after_help = "Examples:\n  kgents reflex explain quiet-nights.yaml\n  kgents reflex explain sense-and-warn"
     )]
     Explain(ReflexExplainArgs),
-    /// Clear what a rule remembers in the running mesh
+    /// Clear a reflex's stored state (memory) in the running mesh
     ///
-    /// Also of one that is not there any more: another of its name would begin with it.
+    /// Also works for a removed reflex, whose state a new reflex with the same name would
+    /// otherwise inherit.
     #[command(after_help = "Examples:\n  kgents reflex forget quiet-nights")]
     Forget(ReflexForgetArgs),
 }
@@ -72,34 +74,34 @@ pub enum ReflexCommand {
 /// `kgents reflex new`
 #[derive(Debug, Args)]
 pub struct ReflexNewArgs {
-    /// What the rule is called: a-z, 0-9 and `-`
+    /// Reflex name: a-z, 0-9 and `-`
     #[arg(value_name = "NAME")]
     pub name: Option<String>,
-    /// What wakes it
+    /// Trigger type
     #[arg(long, value_enum)]
     pub on: Option<Wake>,
-    /// One sentence about what it does
+    /// One-sentence description
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
 }
 
-/// What wakes a new rule.
+/// The trigger of a new reflex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Wake {
-    /// Pheromones in the air
+    /// Active pheromones
     Sense,
     /// A request, before it is routed
     Request,
-    /// The clock
+    /// An interval or a cron schedule
     Schedule,
-    /// A change of an agent's health
+    /// A change in an agent's health
     Health,
 }
 
 /// `kgents reflex check` and `kgents reflex test`
 #[derive(Debug, Args)]
 pub struct ReflexFilesArgs {
-    /// Rules in YAML, or folders of them
+    /// Reflex YAML files, or folders of them
     #[arg(value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
 }
@@ -107,22 +109,23 @@ pub struct ReflexFilesArgs {
 /// `kgents reflex build`
 #[derive(Debug, Args)]
 pub struct ReflexBuildArgs {
-    /// The rule in YAML; with --spin several, folders of them, or what was built before
+    /// Reflex YAML file; with --spin, any number of YAML files, folders or compiled .wasm files
     #[arg(value_name = "FILE", required = true)]
     pub files: Vec<PathBuf>,
-    /// Where to write the result; without it nothing is written, and it is only tried
+    /// Output file; without it, the reflex is built and tested but not saved
     #[arg(short = 'o', long = "out", value_name = "OUT", value_parser = PathBufValueParser::new().try_map(no_format))]
     pub out: Option<PathBuf>,
-    /// What to make of it
+    /// The artifact to produce
     #[arg(long, value_enum, default_value_t)]
     pub emit: Emit,
-    /// Write a Spin application that answers over HTTP for all of them, and its SpinApp
+    /// Write a Spin application that serves all the reflexes over HTTP, and its SpinApp
+    /// manifest
     #[arg(long, value_name = "DIR", conflicts_with_all = ["out", "emit"])]
     pub spin: Option<PathBuf>,
-    /// Where the application will be pushed to, for its SpinApp: REGISTRY/NAME:TAG
+    /// Image reference for the SpinApp manifest: REGISTRY/NAME:TAG
     #[arg(long, value_name = "REFERENCE", requires = "spin", value_parser = reference)]
     pub image: Option<String>,
-    /// How the result is written
+    /// Output format
     // The global option itself, by its id and so with its value; only the short form is
     // not there, since `-o` names a file here, as for any compiler.
     #[arg(
@@ -145,30 +148,30 @@ fn reference(text: &str) -> Result<String, OciError> {
 fn no_format(out: PathBuf) -> Result<PathBuf, String> {
     match out.to_str() {
         Some(name) if <Format as ValueEnum>::from_str(name, true).is_ok() => Err(format!(
-            "`-o` names a file here; write `--output {name}` for the result as {name}, or `-o \
-             ./{name}` for a file of that name"
+            "`-o` sets the output file for this command; use `--output {name}` for {name} \
+             output, or `-o ./{name}` for a file with that name"
         )),
         _ => Ok(out),
     }
 }
 
-/// What is made of a rule.
+/// The artifact that `reflex build` produces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Emit {
     /// A WebAssembly component
     #[default]
     Component,
-    /// The Rust that it is compiled from; to stdout without --out
+    /// The generated Rust source; printed to stdout without --out
     Rust,
 }
 
 /// `kgents reflex run`
 #[derive(Debug, Args)]
 pub struct ReflexRunArgs {
-    /// The rule in YAML
+    /// Reflex YAML file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Build it again whenever the file is saved, and say the last situation again
+    /// Rebuild and rerun the last input whenever the file is saved
     #[arg(long, short)]
     pub watch: bool,
 }
@@ -176,10 +179,10 @@ pub struct ReflexRunArgs {
 /// `kgents reflex replay`
 #[derive(Debug, Args)]
 pub struct ReflexReplayArgs {
-    /// The rule in YAML
+    /// Reflex YAML file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// How far back
+    /// How much history to replay
     #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub since: Duration,
 }
@@ -187,7 +190,7 @@ pub struct ReflexReplayArgs {
 /// `kgents reflex explain`
 #[derive(Debug, Args)]
 pub struct ReflexExplainArgs {
-    /// The rule in YAML, its component, or the name of one that the mesh runs
+    /// A reflex YAML file, a compiled component, or the name of a reflex in the running mesh
     #[arg(value_name = "FILE|NAME")]
     pub what: String,
 }
@@ -195,6 +198,6 @@ pub struct ReflexExplainArgs {
 /// `kgents reflex forget`
 #[derive(Debug, Args)]
 pub struct ReflexForgetArgs {
-    /// The rule's name
+    /// Reflex name
     pub name: Label,
 }

@@ -10,104 +10,100 @@ use crate::config::values::{Example, Label};
 /// `kgents router …`
 #[derive(Debug, Subcommand)]
 pub enum RouterCommand {
-    /// Measure how well labelled questions are routed
+    /// Measure routing accuracy on labeled questions
     ///
-    /// A line of the file is {"query": "…", "route": "NAME"}, with null for a
-    /// route that nobody has. The routes are the agents of the running mesh (of
-    /// KGENTS_DATA, or of the user's data folder), or those of --train or --cards;
-    /// then no mesh has to run.
+    /// Each line of the file is {"query": "…", "route": "NAME"}; a null route marks an
+    /// out-of-scope question. The routes are the agents of the running mesh (found through
+    /// KGENTS_DATA or the user's data folder). With --train or --cards the routes come from
+    /// that file, and no running mesh is needed.
     ///
-    /// Tells how often the right route comes first (accuracy, before any
-    /// threshold), how well questions that nobody here answers are told from
-    /// others (oos_auroc, oos_f1 at a threshold that was not chosen on these
-    /// lines, fpr95), and whether confidences mean what they say (ece).
+    /// Reports top-1 accuracy before any threshold (accuracy), out-of-scope detection
+    /// (oos_auroc, fpr95, and oos_f1 at a threshold that was not fitted on these questions),
+    /// and expected calibration error (ece).
     #[command(
         after_help = "Examples:\n  kgents router eval --data questions.jsonl\n  kgents router eval --train train.jsonl --calibrate validation.jsonl --data test.jsonl --output json\n  kgents router eval --cards agents.jsonl --data questions.jsonl --tier search"
     )]
     Eval(EvalArgs),
-    /// Find the threshold that reaches a precision, and what it costs
+    /// Find the confidence threshold that reaches a target precision
     ///
-    /// Of the thresholds at which at least the wanted share of what is accepted
-    /// is right, the one that accepts the most; with what to write in mesh.yaml.
-    /// Exits with 1 when none reaches it.
+    /// Of the thresholds that reach the target, picks the one that accepts the most questions.
+    /// Prints its coverage and the setting for mesh.yaml. Exits with 1 if no threshold reaches
+    /// the target.
     #[command(
         after_help = "Examples:\n  kgents router fit --target-precision 0.95\n  kgents router fit --data questions.jsonl\n  kgents router fit --target-precision 0.99 --train train.jsonl --data validation.jsonl"
     )]
     Fit(FitArgs),
-    /// Find skills that nobody will reach, and what to add to which card
+    /// Check agent cards for routing problems and suggest fixes
     ///
-    /// Names cards without examples, agents that can hardly be told apart, skills
-    /// whose own examples go to a neighbour, and examples that fit another card
-    /// better; each with what to do.
+    /// Reports cards without examples, agents that are hard to distinguish, skills whose own
+    /// examples are routed to another agent, and examples that match another card better.
     #[command(
         after_help = "Examples:\n  kgents router lint\n  kgents router lint --cards agents.jsonl --strict"
     )]
     Lint(LintArgs),
-    /// Show the version and the report of the model that the running mesh routes by
+    /// Show the version and metrics of the running mesh's routing model
     ///
-    /// The figures are of its own cross-validation at the last training in full, with
-    /// the skills whose examples were led wrong most. Says so where a newer model was
-    /// worse and is not in force.
+    /// The metrics come from cross-validation during the last full training run. Also lists the
+    /// skills whose examples were misrouted most often, and reports if a newer model was
+    /// rejected because it scored worse.
     #[command(after_help = "Examples:\n  kgents router model\n  kgents router model --output json")]
     Model,
-    /// Say whether a decision was right, and whose the question was
+    /// Mark a routing decision as right or wrong, or list feedback
     ///
-    /// ID is the id of what `kgents route` answered, or the `kgents-event` header
-    /// of any answer. What is said is learnt from at once, for every caller; it is
-    /// kept, with the question's words and who said it, until it is taken back; then
-    /// what you had said of the same before holds again. Without an ID everything that
-    /// holds is listed.
+    /// ID is the decision ID printed by `kgents route`, or the `kgents-event` header of any
+    /// response. The router learns from feedback immediately, for all callers. Feedback is
+    /// stored with the question text and its author until you undo it, which restores your
+    /// previous feedback on the same question. Without an ID, lists all active feedback.
     ///
-    /// The mesh remembers the questions of the latest 4,096 decisions, each for
-    /// whoever asked; for others give --text and --agent.
+    /// The mesh remembers the questions of the latest 4,096 decisions, each available only to
+    /// the caller who asked. For other decisions, pass --text and --agent.
     #[command(
         after_help = "Examples:\n  kgents router feedback ID --right\n  kgents router feedback ID --wrong --should-be planner\n  kgents router feedback\n  kgents router feedback ID --undo"
     )]
     Feedback(FeedbackArgs),
-    /// Teach what people say who want an agent, or who do not
+    /// Add training examples or counter-examples for an agent
     ///
-    /// Writes the examples into routing/taught-AGENT.yaml of the running mesh's folder,
-    /// where they count a moment later, and where they can be changed and taken out.
+    /// Writes the examples to routing/taught-AGENT.yaml in the running mesh's folder, and the
+    /// mesh picks them up shortly afterwards. Edit that file to change or remove them.
     #[command(
         after_help = "Examples:\n  kgents router teach planner \"rent me a bike\" \"where can I get a scooter?\"\n  kgents router teach planner --not \"what did my last trip cost?\""
     )]
     Teach(TeachArgs),
-    /// Tell what other settings would have done with the questions of the past
+    /// Replay past routing decisions against a candidate configuration
     ///
-    /// The mesh keeps how questions were decided, without their words, for a week; the
-    /// router decides them again under what the file says: thresholds, the fallback,
-    /// agents that are missing or new, policies, another router. Only differences are
-    /// told. What cannot be told is counted with the reason, never guessed; where that is
-    /// all of them, the exit code is 1.
+    /// The mesh keeps a week of routing decisions, without the question text. Replay routes
+    /// them again with the candidate's thresholds, fallback, added or removed agents, policies
+    /// or router component, and reports only the differences. Decisions that cannot be replayed
+    /// are counted by reason, never guessed. Exits with 1 if none can be replayed.
     ///
-    /// Works while the mesh runs and when it does not.
+    /// Works with or without a running mesh.
     #[command(
         after_help = "Examples:\n  kgents router replay --since 1d --with candidate.yaml\n  kgents schema candidate"
     )]
     Replay(ReplayArgs),
-    /// Erase what history keeps of a caller's words
+    /// Erase a caller's question text from the routing history
     ///
-    /// Destroys the key that they are encrypted with. CALLER is a SPIFFE id, or its path
-    /// in this mesh: /users/ada.
+    /// Destroys the key that encrypts the text. CALLER is a SPIFFE ID, or its path in this
+    /// mesh, such as /users/ada.
     #[command(after_help = "Examples:\n  kgents router forget /users/ada")]
     Forget(ForgetArgs),
 }
 
-/// Between whom is chosen.
+/// The routes to choose among.
 #[derive(Clone, Debug, Args)]
 pub struct RoutesArgs {
-    /// Learn from these labelled questions; the labels are the routes
+    /// Train on these labeled questions; their labels are the routes
     #[arg(long, value_name = "FILE", conflicts_with = "cards")]
     pub train: Option<PathBuf>,
-    /// Choose among these agents: lines of {"name": "…", "description": "…"},
-    /// with "skills" as on a card if there are any
+    /// Route among these agents: JSON Lines of {"name": "…", "description": "…"}, with optional
+    /// "skills" as in a card
     #[arg(long, value_name = "FILE")]
     pub cards: Option<PathBuf>,
-    /// Fit calibration and thresholds on these labelled questions [default: by
-    /// cross-validation on what there is]
+    /// Fit calibration and thresholds on these labeled questions [default: cross-validation on
+    /// the examples]
     #[arg(long, value_name = "FILE")]
     pub calibrate: Option<PathBuf>,
-    /// What may be used to decide
+    /// Which models routing may use
     #[arg(long, value_enum, default_value_t, value_name = "TIER")]
     pub tier: Tier,
 }
@@ -115,10 +111,10 @@ pub struct RoutesArgs {
 /// `kgents router eval`
 #[derive(Debug, Args)]
 pub struct EvalArgs {
-    /// Labelled questions
+    /// Labeled questions (JSON Lines)
     #[arg(long, value_name = "FILE")]
     pub data: PathBuf,
-    /// Between whom is chosen.
+    /// The routes to choose among.
     #[command(flatten)]
     pub routes: RoutesArgs,
 }
@@ -126,14 +122,14 @@ pub struct EvalArgs {
 /// `kgents router fit`
 #[derive(Debug, Args)]
 pub struct FitArgs {
-    /// Labelled questions that the mesh has not learnt from [default: a fifth of the
-    /// examples, held out]
+    /// Labeled questions that the mesh was not trained on [default: hold out a fifth of the
+    /// examples]
     #[arg(long, value_name = "FILE")]
     pub data: Option<PathBuf>,
-    /// Share of what is accepted that shall be right, above 0 and below 1
+    /// Fraction of accepted questions that must be routed correctly, above 0 and below 1
     #[arg(long, default_value_t = 0.95, value_name = "SHARE", value_parser = precision)]
     pub target_precision: f64,
-    /// Between whom is chosen.
+    /// The routes to choose among.
     #[command(flatten)]
     pub routes: RoutesArgs,
 }
@@ -148,11 +144,11 @@ impl FitArgs {
 /// `kgents router lint`
 #[derive(Debug, Args)]
 pub struct LintArgs {
-    /// Look at these agents instead of the running mesh's: lines of {"name": "…",
-    /// "description": "…"}, with "skills" as on a card if there are any
+    /// Lint these agents instead of the running mesh's: JSON Lines of {"name": "…",
+    /// "description": "…"}, with optional "skills" as in a card
     #[arg(long, value_name = "FILE")]
     pub cards: Option<PathBuf>,
-    /// Exit with 1 when something is found
+    /// Exit with 1 if there are any findings
     #[arg(long)]
     pub strict: bool,
 }
@@ -160,10 +156,10 @@ pub struct LintArgs {
 /// `kgents router replay`
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
-    /// How far back
+    /// How much history to replay
     #[arg(long, default_value = "1d", value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub since: Duration,
-    /// What to try
+    /// Candidate configuration file (see `kgents schema candidate`)
     #[arg(long, value_name = "FILE")]
     pub with: PathBuf,
 }
@@ -171,7 +167,7 @@ pub struct ReplayArgs {
 /// `kgents router forget`
 #[derive(Debug, Args)]
 pub struct ForgetArgs {
-    /// Whose words: a name of a user, a path such as /agents/planner, or a SPIFFE id
+    /// A user name, a path such as /agents/planner, or a SPIFFE ID
     pub caller: String,
 }
 
@@ -179,28 +175,28 @@ pub struct ForgetArgs {
 #[derive(Debug, Args)]
 #[command(group(clap::ArgGroup::new("said").args(["right", "wrong", "undo"]).requires("id")))]
 pub struct FeedbackArgs {
-    /// The decision, or with --undo the feedback itself
+    /// Decision ID; with --undo, the feedback ID
     #[arg(requires = "said", value_parser = event)]
     pub id: Option<String>,
-    /// The agent was the right one
+    /// The chosen agent was right
     #[arg(long)]
     pub right: bool,
-    /// It was not
+    /// The chosen agent was wrong
     #[arg(long)]
     pub wrong: bool,
-    /// Take back what was said
+    /// Withdraw the feedback
     #[arg(long)]
     pub undo: bool,
-    /// Whose question it is
+    /// The agent that should have been chosen
     #[arg(long, value_name = "AGENT", requires = "wrong", conflicts_with_all = ["right", "undo"])]
     pub should_be: Option<String>,
-    /// Which skill of that agent it is about: its id
+    /// ID of the agent's skill that the question is about
     #[arg(long, value_name = "ID", requires = "id", conflicts_with = "undo")]
     pub skill: Option<String>,
-    /// The question, where the mesh does not remember it any more
+    /// The question text, if the mesh no longer remembers the decision
     #[arg(long, requires = "id", conflicts_with = "undo")]
     pub text: Option<String>,
-    /// Who was chosen, where the mesh does not remember it any more
+    /// The agent that was chosen, if the mesh no longer remembers the decision
     #[arg(long, requires = "id", conflicts_with = "undo")]
     pub agent: Option<String>,
 }
@@ -208,32 +204,32 @@ pub struct FeedbackArgs {
 /// `kgents router teach`
 #[derive(Debug, Args)]
 pub struct TeachArgs {
-    /// The agent, by its name in the mesh
+    /// The agent's name in this mesh
     pub agent: Label,
-    /// What somebody would ask, each in quotes
+    /// Example questions, each in quotes
     #[arg(required = true, value_name = "EXAMPLE")]
     pub examples: Vec<Example>,
-    /// The agent is left out for these words
+    /// Add counter-examples: questions that must not be routed to this agent
     #[arg(long)]
     pub not: bool,
 }
 
-/// What may be used to decide.
+/// Which models routing may use
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Tier {
-    /// The language model (of a mesh, its `encoder`), the static encoder and the search.
+    /// The embedding model (or the mesh's `encoder`), the static encoder and keyword search.
     #[default]
     Full,
-    /// The static encoder and the search by words: microseconds, no download.
+    /// The static encoder and keyword search: takes microseconds and needs no download.
     Static,
-    /// The search alone, as where nothing can be learnt from examples.
+    /// Search only, as when there are no examples to train a classifier on.
     Search,
 }
 
 fn precision(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(share) if share > 0.0 && share < 1.0 => Ok(share),
-        _ => Err("must be a number above 0 and below 1, as 0.95".to_owned()),
+        _ => Err("must be a number above 0 and below 1, such as 0.95".to_owned()),
     }
 }
 
@@ -242,7 +238,7 @@ fn event(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.chars().all(fits) {
         return Ok(text.to_owned());
     }
-    Err("is the id of no decision: `kgents route TEXT --output json` tells it".to_owned())
+    Err("invalid decision ID; `kgents route TEXT --output json` prints one".to_owned())
 }
 
 #[cfg(test)]

@@ -18,13 +18,13 @@ pub struct SpinArgs {
         conflicts_with = "mesh_dir"
     )]
     pub from: Option<String>,
-    /// Key-value stores and variables of the application; may be absent
+    /// Runtime configuration file for key-value stores and variables (optional)
     #[arg(long, value_name = "FILE", requires = "from")]
     pub runtime_config_file: Option<PathBuf>,
-    /// Run only this component; may be repeated
+    /// Run only this component. Can be repeated
     #[arg(long = "component-id", value_name = "ID", requires = "from")]
     pub component_ids: Vec<String>,
-    /// Speak plain HTTP to the registry; loopback is always spoken to so
+    /// Connect to the registry over plain HTTP (always the case for loopback)
     #[arg(long, requires = "from")]
     pub insecure: bool,
 }
@@ -37,7 +37,7 @@ pub enum AppCommand {
         after_help = "Examples:\n  kgents app push registry.example/team/mesh:1.0\n  kgents app push -f my-app 127.0.0.1:5000/my-app:dev"
     )]
     Push(AppPushArgs),
-    /// Pull a Spin application, verify every byte of it, and keep it
+    /// Pull a Spin application, verify its digests and cache it
     #[command(after_help = "Examples:\n  kgents app pull registry.example/team/mesh:1.0")]
     Pull(AppPullArgs),
 }
@@ -45,13 +45,13 @@ pub enum AppCommand {
 /// `kgents app push`
 #[derive(Debug, Args)]
 pub struct AppPushArgs {
-    /// Where to: REGISTRY/NAME:TAG
+    /// Destination: REGISTRY/NAME:TAG
     #[arg(value_name = "REFERENCE")]
     pub reference: String,
     /// The application's folder, or its spin.toml
     #[arg(long = "from", short = 'f', value_name = "APP", default_value = ".")]
     pub from: PathBuf,
-    /// Speak plain HTTP to the registry; loopback is always spoken to so
+    /// Connect to the registry over plain HTTP (always the case for loopback)
     #[arg(long)]
     pub insecure: bool,
 }
@@ -59,10 +59,10 @@ pub struct AppPushArgs {
 /// `kgents app pull`
 #[derive(Debug, Args)]
 pub struct AppPullArgs {
-    /// Where from: REGISTRY/NAME:TAG, or REGISTRY/NAME@sha256:DIGEST
+    /// Source: REGISTRY/NAME:TAG or REGISTRY/NAME@sha256:DIGEST
     #[arg(value_name = "REFERENCE")]
     pub reference: String,
-    /// Speak plain HTTP to the registry; loopback is always spoken to so
+    /// Connect to the registry over plain HTTP (always the case for loopback)
     #[arg(long)]
     pub insecure: bool,
 }

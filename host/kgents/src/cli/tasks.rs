@@ -26,10 +26,10 @@ pub enum TasksCommand {
 /// `kgents tasks list`
 #[derive(Debug, Args)]
 pub struct TaskListArgs {
-    /// Only the tasks of this agent
+    /// List only this agent's tasks
     #[arg(long, value_name = "NAME")]
     pub agent: Option<Label>,
-    /// At most this many
+    /// Maximum number of tasks to list
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub limit: u32,
 }
@@ -37,9 +37,9 @@ pub struct TaskListArgs {
 /// A task by its id.
 #[derive(Debug, Args)]
 pub struct TaskArgs {
-    /// The task's id
+    /// Task ID
     pub id: String,
-    /// Its agent; needed only when two agents have given out the same id
+    /// The task's agent; needed only if two agents issued the same ID
     #[arg(long, value_name = "NAME")]
     pub agent: Option<Label>,
 }

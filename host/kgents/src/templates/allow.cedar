@@ -1,6 +1,6 @@
-// Written by `kgents agents add --allow everyone`: every identified principal
-// may see {agent}, be routed to it, send it messages, and read and cancel its
-// own tasks there. Delete this file to take that back.
+// Written by `kgents agents add --allow everyone`. Every authenticated principal may
+// see {agent}, be routed to it, send it messages, and read and cancel its own tasks
+// there. Delete this file to revoke that.
 @id("allow-{agent}")
 permit (
   principal in Group::"everyone",
@@ -8,8 +8,8 @@ permit (
   resource == Agent::"{agent}"
 );
 
-// To be routed, one has to be allowed to ask. Nobody is led to an agent that
-// they may not use, so this opens nothing else.
+// Routing requires the `ask` action. Callers are only routed to agents that they may
+// use, so this grants no other access.
 @id("allow-{agent}-ask")
 permit (
   principal in Group::"everyone",

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=https://raw.githubusercontent.com/kgents/kgents/main/docs/schemas/budget.json
 #
-# The tokens of the whole mesh: other accounts are allocated from this one, for
+# The token budget of the whole mesh. Other accounts are allocated from this one, for
 # example with: kgents call b-gent "allocate 2000 tokens to translation"
 apiVersion: policy.kgents.io/v1
 kind: Budget

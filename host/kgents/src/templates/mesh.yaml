@@ -1,37 +1,37 @@
 # yaml-language-server: $schema=https://raw.githubusercontent.com/kgents/kgents/main/docs/schemas/mesh.json
 #
-# Who this mesh is and how it behaves. Every key below is at its default, so an
-# empty file would do the same. `kgents schema mesh` prints what is allowed;
-# `kgents check` tells what is wrong.
+# Mesh configuration. Every key below has its default value, so an empty file is
+# equivalent. `kgents schema mesh` prints the schema; `kgents check` validates this
+# file.
 
-# Root of all identities here: spiffe://mesh.local/agents/<name>.
+# SPIFFE trust domain of all identities: spiffe://mesh.local/agents/<name>.
 trust_domain: mesh.local
 
-# This cluster's name, as routing and audit show it.
+# This cluster's name, shown in routing decisions and audit events.
 cluster: local
 
-# Where callers connect, and where /metrics is. Port 0 takes a free one.
+# Listen addresses for callers and for /metrics. Port 0 picks a free port.
 listen: 127.0.0.1:8420
 admin: 127.0.0.1:8421
 
-# Callers without an identity: deny, or allow (as the user `anonymous`).
+# Unauthenticated callers: deny, or allow (as the user `anonymous`).
 anonymous: deny
 
-# Which addresses agents may have besides public ones: loopback, private
-# (10/8, 172.16/12, 192.168/16, 100.64/10, fc00::/7), or a network like 10.1.0.0/16.
+# Allowlist of non-public agent addresses: loopback, private (10/8, 172.16/12,
+# 192.168/16, 100.64/10, fc00::/7), or a CIDR range such as 10.1.0.0/16.
 upstreams:
   allow: [loopback]
   timeout: 60s
   connect_timeout: 5s
 
-# Where callers may have push notifications sent, besides public addresses.
+# Allowlist of non-public addresses for push notification webhooks.
 notifications:
   allow: []
 
-# The agent that takes what nobody else takes.
+# The agent that receives questions that match no other agent.
 # fallback: echo
 
-# When a searched agent is good enough: calibrated probabilities from 0 to 1.
+# Confidence thresholds for routing: calibrated probabilities from 0 to 1.
 thresholds:
   accept: 0.8
   prefer_local: 0.85
@@ -41,43 +41,42 @@ thresholds:
 #   url: http://127.0.0.1:11434/v1
 #   model: nomic-embed-text
 
-# Cards to register at start: URLs, or files of this folder. Cards under agents/
-# are registered anyway.
+# Cards to register at startup: URLs, or files in this folder. Cards under agents/ are
+# always registered.
 agents: []
 
-# Whose signatures of cards count, by the names that policies know: a file with their
-# public keys, or the URL of their JWKS. required: true refuses cards from elsewhere that
-# none of them signed.
+# Trusted card signers. Each maps a name, used in policies, to a public key file or a
+# JWKS URL. `required: true` rejects external cards that none of them signed.
 cards:
   signers: {}
   issuers: []
   required: false
-  # true: served cards have nothing for clients of A2A 0.3.
+  # true omits the fields for A2A 0.3 clients from served cards.
   omit_legacy: false
 
-# true: an agent is only called once the intent to do so is safe on disk, at the
-# price of a second wait for the disk. What was answered is on disk either way.
+# `strict: true` syncs the intent record to disk before each agent call, which costs a
+# second disk sync. The outcome of an answered call is on disk either way.
 audit:
   strict: false
 
-# How often agents are probed, and when they count as slow.
+# Health check interval. A response slower than `timeout` marks the agent degraded.
 health:
   every: 10s
   timeout: 5s
 
-# How questions were decided and what wakes reflexes, without callers' words, for `kgents
-# router replay` and `kgents reflex replay`: for so long, in so many bytes. text: true keeps
-# the words too, encrypted for each caller.
+# Retention of routing decisions and reflex trigger events, for `kgents router replay`
+# and `kgents reflex replay`. Question text is not stored unless `text: true`, which
+# encrypts it with a key per caller.
 history:
   days: 7
   bytes: 268435456
   text: false
 
-# The largest request body, in bytes.
+# Maximum request body size, in bytes.
 limits:
   body: 4194304
 
-# Which of the rules are in force that come with the mesh; [] turns them all off.
-# Your own lie under reflexes/.
+# `shipped` lists the enabled built-in reflexes; [] disables them all. Put your own
+# reflexes in reflexes/.
 reflexes:
   shipped: [sense-and-warn, route-by-rule, limit-callers, check-health]

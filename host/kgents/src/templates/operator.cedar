@@ -1,10 +1,9 @@
-// Who may do what, in Cedar (https://docs.cedarpolicy.com). Nothing is allowed
-// unless a policy here permits it, and a `forbid` always wins. The mesh watches
-// this folder: a change counts at once, and a file with a mistake leaves the
-// last good policies in force.
+// Authorization policies, in Cedar (https://docs.cedarpolicy.com). Everything is
+// denied unless a policy permits it, and a `forbid` always wins. The mesh reloads this
+// folder on every change. If a file is invalid, the last valid policies stay active.
 //
-// This one lets the local operator do everything. Take it away, and the
-// built-in `default-deny` is what is left.
+// This policy lets the local operator do everything. Without it, the built-in
+// `default-deny` applies.
 @id("operator")
 permit (
   principal == User::"{operator}",
@@ -12,14 +11,14 @@ permit (
   resource
 );
 
-// More that you could write:
+// More examples:
 //
-//   // Everyone with an identity may use agents labelled tier=free.
+//   // Every authenticated principal may use agents labeled tier=free.
 //   @id("free-for-all")
 //   permit (principal in Group::"everyone", action in [Action::"use"], resource)
 //   when { resource has labels && resource.labels.contains("tier=free") };
 //
-//   // Nobody moves more than 10,000 tokens at once.
+//   // Forbid allocating more than 10,000 tokens at once.
 //   @id("no-large-transfers")
 //   forbid (principal, action == Action::"allocate", resource)
 //   when { context.tokens > 10000 };

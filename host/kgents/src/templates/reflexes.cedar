@@ -1,12 +1,12 @@
-// What the reflexes may do that come with the mesh: no more than each needs. A reflex
-// (a small rule that acts by itself) is nobody until a policy here names it, and what
-// everybody may it may not. `kgents reflex explain NAME` tells which policy one lacks.
+// Least-privilege policies for the built-in reflexes (event-driven rules). A reflex
+// has no permissions until a policy names it, and grants to everyone do not apply to
+// it. `kgents reflex explain NAME` shows which permission a reflex is missing.
 
-// Writing into the log and counting harms nobody.
+// Any reflex may write logs and increment counters (`report`).
 @id("reflexes-report")
 permit (principal is Reflex, action == Action::"report", resource);
 
-// Three strong warnings about an agent make it scarce.
+// Emits SCARCITY for an agent after three strong WARNING pheromones about it.
 @id("sense-and-warn-senses")
 permit (
   principal == Reflex::"sense-and-warn",
@@ -20,15 +20,16 @@ permit (
   resource == Pheromone::"SCARCITY"
 );
 
-// A question that begins with @NAME goes to that agent, if its caller may go there.
+// Routes (`lead`) a question that starts with @NAME to that agent, if the caller may
+// use it.
 @id("route-by-rule-leads")
 permit (principal == Reflex::"route-by-rule", action == Action::"lead", resource);
 
-// Callers without an identity share a rate.
+// Applies one shared rate limit to unauthenticated callers.
 @id("limit-callers-limits")
 permit (principal == Reflex::"limit-callers", action == Action::"limit", resource is Mesh);
 
-// An agent that failed is announced.
+// Emits a WARNING when an agent fails.
 @id("check-health-emits")
 permit (
   principal == Reflex::"check-health",

@@ -1,6 +1,6 @@
-// Written by `kgents demo`: everyone with an identity may talk to b-gent and
-// read balances. What b-gent is asked for is judged as well, so nobody but the
-// operator moves tokens.
+// Written by `kgents demo`. Every authenticated principal may call b-gent and read
+// balances. Each b-gent operation is authorized separately, so only the operator can
+// move tokens.
 @id("visitors-b-gent")
 permit (
   principal in Group::"everyone",
