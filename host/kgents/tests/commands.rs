@@ -95,7 +95,7 @@ fn without_words_the_hint_fits_every_command() {
     let mesh = FakeMesh::start(|_| Reply::result(message("x")));
     for line in [&["ask", " "][..], &["route", ""], &["call", "b-gent", ""]] {
         let output = mesh.run(line);
-        let told = "error: there are no words to send\nhint: put them in quotes, like \"who can translate?\"\n";
+        let told = "error: the message is empty\nhint: pass the text in quotes, like \"who can translate?\"\n";
         assert_eq!((code(&output), &*stderr(&output)), (2, told), "{line:?}");
     }
 }
@@ -584,7 +584,7 @@ fn a_rule_that_is_no_text_hides_no_other() {
         "a character here is not UTF-8\n --> rules/a.yaml:1:8",
         "`knd` is not known; did you mean `kind`?",
         "`rules/c.yaml` is not a regular file",
-        "this is a compiled reflex, and its YAML is wanted here",
+        "expected YAML source, found a compiled reflex",
         "`rules/e.yaml` is not a regular file",
     ] {
         assert!(told.contains(part), "no {part} in {told}");
@@ -660,7 +660,10 @@ fn a_rule_is_not_written_over_by_what_is_made_of_it() {
         let build = ["reflex", "build", "quiet.yaml", "--emit", "rust", "-o", out];
         let output = kgents(data.path(), &build);
         assert_eq!(code(&output), 2, "{output:?}");
-        assert!(stderr(&output).contains("the rule itself"), "{output:?}");
+        assert!(
+            stderr(&output).contains("would overwrite the source"),
+            "{output:?}"
+        );
         assert_eq!(std::fs::read_to_string(&file).unwrap(), text, "{out}");
     }
 }

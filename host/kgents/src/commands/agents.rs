@@ -91,10 +91,10 @@ pub fn added_text(added: &Added, style: &Style) -> String {
             text.push_str(&format!("; everyone may use it ({path})"));
         }
         (Some(path), _) => text.push_str(&format!("; wrote {path}")),
-        (None, _) => text
-            .push_str(&style.dim(
-                "\nonly those whom a policy permits may use it (--allow everyone writes one)",
-            )),
+        (None, _) => text.push_str(&style.dim(
+            "\ncallers need a policy that permits them to use it (--allow everyone writes \
+                 one)",
+        )),
     }
     text
 }
@@ -116,7 +116,7 @@ pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> Stri
         .unwrap_or(&empty);
     if agents.is_empty() {
         return format!(
-            "no agents that you may see\n{} add one with `kgents agents add URL`",
+            "no agents are visible to you\n{} add one with `kgents agents add URL`",
             style.cyan("hint:")
         );
     }
@@ -230,7 +230,8 @@ async fn remove(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit,
     });
     if let Some(policy) = policy.filter(|policy| policy.exists()) {
         let left = format!(
-            "its policy is left at {}; delete it if nobody of that name shall come back",
+            "its policy file {} was kept; delete it unless you will add an agent with this name \
+             again",
             policy.display()
         );
         context.output.note(&left);

@@ -25,9 +25,9 @@ pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
         Failure::new(
             Exit::Failed,
             "NO_MESH_DIR",
-            "--allow writes a policy, but this mesh runs without a folder",
+            "--allow writes a policy file, but this mesh has no mesh folder",
         )
-        .hint("run it from one: kgents init my-mesh && kgents up my-mesh")
+        .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
     })?;
     let policies = dir.join(POLICIES);
     // Found out first, so that no agent is registered without its policy.
@@ -37,11 +37,11 @@ pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
             .map(ToString::to_string)
             .unwrap_or_default();
         let message = format!(
-            "--allow writes a policy, but `{}` cannot be written: {cause}",
+            "cannot write the policy for --allow to `{}`: {cause}",
             policies.display()
         );
         return Err(Failure::new(Exit::Failed, "POLICY_FILE", message)
-            .hint("nothing was registered; make the folder writable, or leave --allow out"));
+            .hint("nothing was registered; make the folder writable, or omit --allow"));
     }
     let _ = std::fs::remove_file(probe);
     Ok(policies)

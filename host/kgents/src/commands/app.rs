@@ -59,9 +59,10 @@ fn check_is_no_digest(reference: &Reference) -> Result<(), Failure> {
     if reference.digest().is_none() {
         return Ok(());
     }
-    let message = format!("push takes a tag and no digest, and `{reference}` names one");
+    let message = format!("cannot push to `{reference}`: expected a tag, not a digest");
     Err(Failure::new(Exit::Usage, "REFERENCE", message).hint(
-        "push to REGISTRY/NAME:TAG; the digest follows from what is pushed, and is shown then",
+        "push to REGISTRY/NAME:TAG; the digest is computed from the content and printed \
+         afterwards",
     ))
 }
 
@@ -119,7 +120,7 @@ pub async fn fetch(
 pub fn reference(text: &str) -> Result<Reference, Failure> {
     Reference::from_str(text).map_err(|error| {
         Failure::new(Exit::Usage, "REFERENCE", error.to_string())
-            .hint("name it as REGISTRY/NAME:TAG, for example 127.0.0.1:5000/mesh:dev")
+            .hint("use REGISTRY/NAME:TAG, for example 127.0.0.1:5000/mesh:dev")
     })
 }
 
@@ -148,7 +149,8 @@ fn failure_of_registry(error: &OciError) -> Failure {
     let failure = Failure::new(exit, &code, in_full(error));
     match error {
         OciError::Digest { .. } => failure.hint(
-            "if you named that digest: `kgents app pull REGISTRY/NAME:TAG` tells which the tag has",
+            "if you specified that digest, `kgents app pull REGISTRY/NAME:TAG` prints the tag's \
+             current digest",
         ),
         _ => failure,
     }

@@ -85,7 +85,7 @@ async fn finished(head: &Head, id: &str, context: &Context) -> Result<Value, Fai
 
 fn may_go_on(id: &str) -> String {
     format!(
-        "the task may go on: kgents tasks watch {}",
+        "the task may still be running: kgents tasks watch {}",
         shell_word(&one_line(id))
     )
 }
@@ -110,7 +110,7 @@ fn with_candidates(error: Error, question: &str) -> Failure {
         format!("\n  kgents call {agent} {question}    # confidence {confidence}")
     });
     Failure::from(error).hint(format!(
-        "say it with other words, or call one of the nearest agents:{}",
+        "rephrase the question, or call one of the closest matches:{}",
         commands.collect::<String>()
     ))
 }
@@ -188,7 +188,7 @@ async fn show_stream(mut stream: Stream, waits: bool, context: &Context) -> Resu
     let Some(id) = cut else {
         return Ok(exit(&head, &last));
     };
-    let message = "the stream ended before its task did, so the answer may be incomplete";
+    let message = "the stream ended before the task finished, so the answer may be incomplete";
     Err(Failure::new(Exit::Failed, "STREAM_CUT", message).hint(may_go_on(&id)))
 }
 

@@ -22,7 +22,7 @@ pub fn run(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
         let failure = Failure::new(Exit::Failed, "INIT", chain(&error));
         match error {
             templates::Error::Exists(_) => {
-                failure.hint("choose another folder, or overwrite what is there with --force")
+                failure.hint("choose another folder, or overwrite existing files with --force")
             }
             templates::Error::Io { .. } => failure,
         }
@@ -45,7 +45,7 @@ pub fn run(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
             ));
         }
         text.push_str(&format!(
-            "\n{} may do everything there. Next:\n  kgents up {}\n",
+            "\n{} has full access to this mesh. Next:\n  kgents up {}\n",
             style.bold(&made.operator),
             made.dir
         ));

@@ -45,8 +45,8 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
     let told = json!({ "url": url, "config": config });
     context.output.show(&told, |style| {
         format!(
-            "the mesh speaks MCP at {}, with `Authorization: Bearer $(kgents token)`\n\
-             for programs that start their servers themselves:\n{config:#}",
+            "the mesh serves MCP at {}; authenticate with `Authorization: Bearer $(kgents \
+             token)`\nconfiguration for stdio clients:\n{config:#}",
             style.bold(&url)
         )
     });
@@ -231,7 +231,7 @@ impl<'a> Carrier<'a> {
                     outcome: Err(fault),
                     ..
                 }) => Err(fault.message),
-                _ => Err(format!("the mesh answered {status}")),
+                _ => Err(format!("the mesh returned {status}")),
             };
         }
         let mut events = Events::default();

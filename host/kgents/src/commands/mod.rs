@@ -57,7 +57,7 @@ pub async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
         Command::Up(_) => Err(Failure::new(
             Exit::Failed,
             "UP",
-            "a mesh is started before other commands",
+            "internal error: `up` must be handled before other commands",
         )),
         // Its future is large, and made once.
         Command::Demo(args) => Box::pin(demo::run(&args, context)).await,
@@ -95,15 +95,16 @@ pub fn failure_of(problems: &Problems) -> Failure {
 fn no_history(folder: &Path, what: &str, is_damaged: bool) -> Failure {
     let shown = folder.display();
     if is_damaged {
-        let message = format!("`{shown}` is damaged: no {what} in it can be read");
+        let message = format!("`{shown}` is damaged: it contains no readable {what}");
         return Failure::new(Exit::Failed, "HISTORY_DAMAGED", message).hint(
-            "put its files away while no mesh runs, and it begins anew; --data DIR names another one",
+            "stop the mesh and move these files away to start a new history, or choose another \
+             data folder with --data DIR",
         );
     }
     let message = format!("`{shown}` has no {what}");
     Failure::new(Exit::Failed, "NO_HISTORY", message).hint(
-        "a mesh keeps them while it runs, unless `history.days` in mesh.yaml is 0; \
-         --data DIR names another one",
+        "a running mesh records history unless `history.days` in mesh.yaml is 0; --data DIR \
+         selects another data folder",
     )
 }
 
@@ -114,21 +115,15 @@ fn no_history(folder: &Path, what: &str, is_damaged: bool) -> Failure {
 fn words(given: &str) -> Result<String, Failure> {
     let text = if given == "-" {
         std::io::read_to_string(std::io::stdin()).map_err(|error| {
-            Failure::new(
-                Exit::Usage,
-                "STDIN",
-                format!("stdin cannot be read: {error}"),
-            )
+            Failure::new(Exit::Usage, "STDIN", format!("cannot read stdin: {error}"))
         })?
     } else {
         given.to_owned()
     };
     let text = text.trim();
     if text.is_empty() {
-        return Err(
-            Failure::new(Exit::Usage, "EMPTY", "there are no words to send")
-                .hint("put them in quotes, like \"who can translate?\""),
-        );
+        return Err(Failure::new(Exit::Usage, "EMPTY", "the message is empty")
+            .hint("pass the text in quotes, like \"who can translate?\""));
     }
     Ok(text.to_owned())
 }

@@ -57,7 +57,7 @@ fn list_text(sensed: &Value, now_ms: u64, columns: Option<usize>, style: &Style)
         .and_then(Value::as_array)
         .unwrap_or(&empty);
     if all.is_empty() {
-        return "nothing is in the air".to_owned();
+        return "no active pheromones".to_owned();
     }
     let text = |one: &Value, name: &str| one.get(name).and_then(Value::as_str).map(safe);
     let rows: Vec<Vec<String>> = all
@@ -166,7 +166,7 @@ mod tests {
         );
         assert_eq!(
             list_text(&json!({}), 0, None, &Style::plain()),
-            "nothing is in the air"
+            "no active pheromones"
         );
     }
 

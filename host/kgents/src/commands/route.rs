@@ -147,12 +147,12 @@ pub fn explanation(route: &Route, style: &Style) -> String {
         lines.push(format!("  {verdict} by {by} {}", style.dim(&checked)));
     }
     if let Some(why) = &route.degraded {
-        let line = format!("decided with less: {}", safe(why));
+        let line = format!("degraded: {}", safe(why));
         lines.push(format!("  {}", style.yellow(&line)));
     } else if route.encoder.is_none() && route.method == "search" {
         lines.push(format!(
             "  {}",
-            style.yellow("by words alone: no model (kgents model install)")
+            style.yellow("keyword matching only: no embedding model (kgents model install)")
         ));
     }
     // Nobody is considered whose probability does not come to a percent.
@@ -161,7 +161,7 @@ pub fn explanation(route: &Route, style: &Style) -> String {
         let title = if route.agent.is_some() {
             "also considered"
         } else {
-            "nearest misses"
+            "closest matches"
         };
         lines.push(style.dim(title));
         for other in route.alternatives.iter().filter(near) {
@@ -181,7 +181,7 @@ pub fn explanation(route: &Route, style: &Style) -> String {
 /// What each rung said, and what would have changed the answer.
 fn ladder(explanation: &Explanation, style: &Style) -> Vec<String> {
     let accept = percent(explanation.accept);
-    let title = format!("the ladder, first that decides (accepted from {accept} on)");
+    let title = format!("routing stages; the first to decide wins (threshold {accept})");
     let mut lines = vec![style.dim(&title)];
     let name = |rung: &Rung| safe(&rung.rung);
     let widths = explanation.rungs.iter().map(|r| name(r).chars().count());
@@ -199,7 +199,7 @@ fn ladder(explanation: &Explanation, style: &Style) -> Vec<String> {
         });
     }
     if !explanation.otherwise.is_empty() {
-        lines.push(style.dim("what would have changed it"));
+        lines.push(style.dim("what would have changed the decision"));
         let all = explanation.otherwise.iter();
         lines.extend(all.map(|other| format!("  {}", safe(other))));
     }
@@ -215,11 +215,11 @@ fn headline(route: &Route, style: &Style) -> String {
     if route.fallback {
         return format!(
             "{who}, {}",
-            style.yellow("the fallback: nobody else fitted")
+            style.yellow("the fallback: no other agent matched")
         );
     }
     format!(
-        "{who}, found by {}, {} sure",
+        "{who}, found by {}, {} confidence",
         safe(&route.method),
         percent(route.confidence)
     )
@@ -254,7 +254,7 @@ mod tests {
         check(
             &route(json!({})),
             Exit::Done,
-            "b-gent in local, found by search, 93 % sure\n  its skill `balance` fits best\n  \
+            "b-gent in local, found by search, 93 % confidence\n  its skill `balance` fits best\n  \
              allowed by operator (2 policies checked)\nalso considered\n    8 %  l-gent in local",
         );
     }
@@ -267,7 +267,7 @@ mod tests {
                           "confidence": 0, "reason": "nothing fits"}),
             ),
             Exit::NobodyFound,
-            "nothing fits\nnearest misses\n    8 %  l-gent in local",
+            "nothing fits\nclosest matches\n    8 %  l-gent in local",
         );
         check(
             &route(
@@ -280,15 +280,15 @@ mod tests {
         check(
             &route(json!({"method": "fallback", "fallback": true, "alternatives": []})),
             Exit::NobodyFound,
-            "b-gent in local, the fallback: nobody else fitted\n  its skill `balance` fits best\n  \
+            "b-gent in local, the fallback: no other agent matched\n  its skill `balance` fits best\n  \
              allowed by operator (2 policies checked)",
         );
         let denied = json!({"allowed": false, "policy": "default-deny", "policies_checked": ["a"]});
         check(
             &route(json!({"policy": denied, "alternatives": [], "encoder": null})),
             Exit::Denied,
-            "b-gent in local, found by search, 93 % sure\n  its skill `balance` fits best\n  \
-             denied by default-deny (1 policy checked)\n  by words alone: no model (kgents model install)",
+            "b-gent in local, found by search, 93 % confidence\n  its skill `balance` fits best\n  \
+             denied by default-deny (1 policy checked)\n  keyword matching only: no embedding model (kgents model install)",
         );
     }
 
@@ -297,7 +297,7 @@ mod tests {
         let why = "the encoder did not answer in time";
         let degraded = json!({"alternatives": [], "encoder": null, "degraded": why});
         let text = explanation(&route(degraded), &Style::plain());
-        let line = "\n  decided with less: the encoder did not answer in time";
+        let line = "\n  degraded: the encoder did not answer in time";
         assert!(text.ends_with(line), "{text}");
     }
 
@@ -320,11 +320,11 @@ mod tests {
         assert_eq!(
             ladder,
             [
-                "the ladder, first that decides (accepted from 80 % on)",
+                "routing stages; the first to decide wins (threshold 80 %)",
                 "  exact       it says",
                 "→ classifier  it says",
                 "  search      it says",
-                "what would have changed it",
+                "what would have changed the decision",
                 "  a name"
             ]
         );

@@ -68,7 +68,8 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
 /// What is told when there was no key: mostly it is the wrong data folder.
 fn new_key(data_dir: &Path) -> String {
     format!(
-        "`{}` had no key, so a new one was made; only a mesh on this data folder accepts the token",
+        "`{}` had no key, so a new one was created; only a mesh that uses this data folder \
+         accepts the token",
         data_dir.display()
     )
 }

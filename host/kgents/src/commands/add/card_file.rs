@@ -37,25 +37,28 @@ pub async fn add(
         .is_server();
     let folder = context.mesh()?.run().mesh_dir.clone().ok_or_else(|| {
         refused(
-            "only a mesh folder may name programs and credentials, and this mesh runs without one"
+            "programs and credentials can only be configured in a mesh folder, and this mesh \
+             has none"
                 .to_owned(),
         )
-        .hint("run it from one: kgents init my-mesh && kgents up my-mesh")
+        .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
     })?;
     let path = folder.join(AGENTS).join(format!("{name}.yaml"));
     if path.exists() {
-        let why = format!("`{}` exists", path.display());
-        return Err(refused(why).hint("change it there, or take another name"));
+        let why = format!("`{}` already exists", path.display());
+        return Err(refused(why).hint("edit that file, or choose another name"));
     }
     if described(name, context).await?.is_some() {
-        let why = format!("an agent named `{name}` exists");
-        return Err(refused(why).hint("remove it first, or take another name"));
+        let why = format!("an agent named `{name}` already exists");
+        return Err(refused(why).hint("remove it first, or choose another name"));
     }
     templates::put_card(&path, card).map_err(|error| not_added(chain(&error)))?;
     let coming_up = async {
         let agent = wait_for(name, true, context).await?.ok_or_else(|| {
-            not_added(format!("the mesh has not taken `{}` up", path.display()))
-                .hint("the mesh's log says why; `kgents check` shows mistakes in other cards")
+            not_added(format!("the mesh did not load `{}`", path.display())).hint(
+                "see the mesh's log for the cause; `kgents check` reports errors in other \
+                     cards",
+            )
         })?;
         let warnings = match is_server {
             true => wait_for_tools(name, &path, timeout, context).await?,
@@ -76,12 +79,7 @@ pub async fn add(
     match std::fs::remove_file(&path) {
         // The failure to report is the first one.
         Ok(()) => drop(wait_for(name, false, context).await),
-        Err(error) => {
-            failure.message += &format!(
-                "\n`{}` is left, as it cannot be removed: {error}",
-                path.display()
-            )
-        }
+        Err(error) => failure.message += &format!("\ncannot remove `{}`: {error}", path.display()),
     }
     Err(failure)
 }
@@ -116,7 +114,7 @@ async fn wait_for_tools(
     let why = loop {
         let status = server_status(&mesh, name).await?;
         if let Some(error) = status.error {
-            break format!("`{name}` does not start: {error}");
+            break format!("`{name}` failed to start: {error}");
         }
         if let Some(tools) = status.tools {
             let agent = described(name, context).await?.unwrap_or_default();
@@ -124,13 +122,15 @@ async fn wait_for_tools(
                 return Ok(status
                     .left_out
                     .iter()
-                    .map(|item| format!("left out {item}"))
+                    .map(|item| format!("skipped {item}"))
                     .collect());
             }
         }
         if started.elapsed() >= timeout {
             let timeout = humantime::format_duration(timeout);
-            break format!("`{name}` has not listed its tools within {timeout} (--timeout)");
+            break format!(
+                "timed out after {timeout} waiting for `{name}` to list its tools (--timeout)"
+            );
         }
         if started.elapsed() >= NOTICE && !std::mem::replace(&mut is_told, true) {
             context.output.note(&format!(
@@ -145,7 +145,7 @@ async fn wait_for_tools(
     let output = server_status(&mesh, name).await?.output;
     let lines: Vec<String> = std::iter::once(why).chain(output).collect();
     let failure = Failure::new(Exit::Failed, "MCP_START", lines.join("\n  "));
-    Err(failure.hint("nothing was added; correct the cause and add it again"))
+    Err(failure.hint("nothing was added; fix the cause and try again"))
 }
 
 /// The problems that the mesh reports for an agent.

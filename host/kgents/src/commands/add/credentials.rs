@@ -36,7 +36,7 @@ pub fn of(args: &AddArgs, dir: &Path) -> Result<Vec<Credentials>, Failure> {
     all.extend(args.bearer_env.clone().map(Credentials::BearerEnv));
     if let Some(file) = args.bearer_file.as_ref().map(|file| dir.join(file)) {
         let shown = file.display().to_string();
-        secret_file(&file).map_err(|error| failed(format!("`{shown}` cannot be read: {error}")))?;
+        secret_file(&file).map_err(|error| failed(format!("cannot read `{shown}`: {error}")))?;
         all.push(Credentials::BearerFile(shown));
     }
     Ok(all)
@@ -51,7 +51,8 @@ pub fn check_signatures_optional(context: &Context) -> Result<(), Failure> {
     let mesh =
         folder::read_mesh(&dir).map_err(|mistakes| failure_of(&Problems::Mistakes(mistakes)))?;
     if mesh.cards.required {
-        let message = "`cards.required` is set, and an agent with credentials is stored without its signature";
+        let message = "`cards.required` is set, but an agent with credentials would be stored without its \
+             signature";
         return Err(failed(message.to_owned()).hint(
             "check the card with `kgents card verify`, then write an AgentCard for it in agents/",
         ));
@@ -69,7 +70,7 @@ pub async fn fetch_card(
     credentials: &[Credentials],
 ) -> Result<Card, Failure> {
     let headers: Result<HeaderMap, String> = credentials.iter().map(stored_header).collect();
-    let headers = headers.map_err(|why| failed(format!("the card cannot be fetched: {why}")))?;
+    let headers = headers.map_err(|why| failed(format!("cannot fetch the card: {why}")))?;
     let given = args.url.as_ref().map(HttpUrl::get);
     let card = Card::parse(endpoint::resolve(
         find(url, &headers).await?,
@@ -88,9 +89,8 @@ pub async fn fetch_card(
     card.interfaces
         .retain(|one| endpoint::is_same_origin(&numeric(&one.url), &numeric(url)));
     if card.interfaces.is_empty() {
-        let message = format!(
-            "the card names the endpoint `{preferred}`, where the credentials would be sent"
-        );
+        let message =
+            format!("the card would send the credentials to a different origin, `{preferred}`");
         return Err(failed(message).hint("confirm or correct that endpoint with --url URL"));
     }
     Ok(card)
@@ -101,23 +101,23 @@ async fn find(url: &str, headers: &HeaderMap) -> Result<Payload, Failure> {
         |why: String| Failure::new(Exit::Unavailable, "UNREACHABLE", format!("`{url}`: {why}"));
     let poster = Poster::new(TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
     let mut tried = Vec::new();
-    let mut hint = "give the address of the card, or the agent's base URL";
+    let mut hint = "pass the card's URL or the agent's base URL";
     for candidate in endpoint::card_urls(url) {
         let getting = poster.get_with(candidate.clone(), headers.clone(), BYTES_MAX);
         let answer = tokio::time::timeout(TIMEOUT, getting).await;
         let answer =
-            answer.map_err(|_| unreachable(format!("no answer within {} s", TIMEOUT.as_secs())))?;
+            answer.map_err(|_| unreachable(format!("timed out after {} s", TIMEOUT.as_secs())))?;
         let (status, body) = answer.map_err(|error| unreachable(error.to_string()))?;
         let card = Payload::parse(body).ok().filter(endpoint::is_card);
         if let Some(card) = card.filter(|_| status.is_success()) {
             return Ok(card);
         }
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            hint = "the agent does not accept these credentials";
+            hint = "the agent rejected these credentials";
         }
-        tried.push(format!("`{candidate}` answered {}", status.as_u16()));
+        tried.push(format!("`{candidate}` returned {}", status.as_u16()));
     }
-    Err(failed(format!("no card was found: {}", tried.join("; "))).hint(hint))
+    Err(failed(format!("no card found: {}", tried.join("; "))).hint(hint))
 }
 
 /// A resource for the agent of `card`, which is called with `credentials`. Of a fetched resource
@@ -133,7 +133,8 @@ pub fn resource(
         .map(|name| name.get().to_owned())
         .or_else(|| card.label());
     let name = name.ok_or_else(|| {
-        failed("the card's name gives no RFC 1123 label".to_owned()).hint("give one: --name NAME")
+        failed("cannot derive an agent name (RFC 1123 label) from the card's name".to_owned())
+            .hint("set one with --name NAME")
     })?;
     let is_local = matches!(args.source, crate::cli::Source::File(_));
     let interfaces = card

@@ -128,8 +128,7 @@ async fn add(
     let is_in_force = allow::is_in_force(&context.mesh()?, &added.name).await?;
     added.in_force = Some(is_in_force);
     if !is_in_force {
-        let warning =
-            "the mesh has not taken the policy up yet; `kgents check` tells whether it loads";
+        let warning = "the mesh has not loaded the policy yet; run `kgents check` to validate it";
         added.warnings.push(warning.to_owned());
     }
     Ok(added)
@@ -182,8 +181,7 @@ fn from_file(
     let (dir, shown) = (&context.environment.current_dir, file.display());
     let invalid = |message: String| Failure::new(Exit::Failed, "CARD", message);
     let text = read(dir, file).map_err(|why| {
-        invalid(format!("`{shown}` {why}"))
-            .hint("give a URL that starts with http:// or https://, or a card file")
+        invalid(format!("`{shown}` {why}")).hint("pass an http:// or https:// URL, or a card file")
     })?;
     if let Some(settings) = mcp_settings::read(&text, &dir.join(file)) {
         let entries = settings.map_err(|why| invalid(format!("`{shown}`: {why}")))?;
@@ -194,17 +192,19 @@ fn from_file(
         let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
         let start = if lines.len() > 1 { "\n  " } else { "" };
         invalid(format!(
-            "`{shown}` is not a card: {start}{}",
+            "`{shown}` is not a valid card: {start}{}",
             lines.join("\n  ")
         ))
-        .hint("`kgents schema agent-card` prints what is allowed")
+        .hint("`kgents schema agent-card` prints the schema")
     })?;
     let is_list = cards.len() > 1;
     if cards.is_empty() {
-        return Err(invalid(format!("`{shown}` is not a card: it is empty")));
+        return Err(invalid(format!(
+            "`{shown}` is not a valid card: the file is empty"
+        )));
     } else if is_list && (args.name.is_some() || endpoint.is_some()) {
         return Err(usage(format!(
-            "--name and --url are for one agent, and `{shown}` has {}",
+            "--name and --url apply to a single agent, but `{shown}` contains {}",
             cards.len()
         )));
     }
@@ -254,7 +254,9 @@ fn imported(
 ) -> Result<Plan, Failure> {
     if args.url.is_some() || args.has_credentials() || (args.name.is_some() && entries.len() > 1) {
         return Err(usage(
-            "a file of MCP servers has its own names, URLs and credentials".to_owned(),
+            "an MCP configuration file sets its own names, URLs and credentials; omit those \
+             options"
+                .to_owned(),
         ));
     }
     let mut items = Vec::new();
@@ -282,8 +284,10 @@ fn imported(
 /// A program as the user typed it: it runs in the current folder, where its relative paths lead.
 fn program(program: &Path, args: &AddArgs, dir: &Path) -> Result<Item, Failure> {
     if args.has_credentials() {
-        return Err(usage("a program takes no HTTP credentials".to_owned())
-            .hint("give it --env NAME=VALUE"));
+        return Err(
+            usage("HTTP credentials cannot be used with a program".to_owned())
+                .hint("pass secrets with --env NAME=VALUE"),
+        );
     }
     let is_path = program.components().count() > 1;
     let program = if is_path {
@@ -327,8 +331,8 @@ fn server_card(name: Option<&Label>, server: &Server) -> Result<Item, Failure> {
         } else {
             "program"
         };
-        usage(format!("a {what} needs a name in the mesh"))
-            .hint("kgents agents add --mcp --name files -- npx -y SERVER; or give a server's URL")
+        usage(format!("a {what} requires a name (--name)"))
+            .hint("kgents agents add --mcp --name files -- npx -y SERVER; or pass a server URL")
     })?;
     let card = servers::resource(name, server).map_err(|mistake| usage(mistake.message))?;
     Ok(Item::File(Box::new(card)))

@@ -71,7 +71,7 @@ pub fn verdict(report: &Report, style: &Style) -> String {
             let event = bad
                 .event
                 .as_deref()
-                .unwrap_or("an event whose name cannot be read");
+                .unwrap_or("an event with an unreadable name");
             lines.push(format!(
                 "{} at {}",
                 style.red("changed or damaged"),
@@ -82,12 +82,12 @@ pub fn verdict(report: &Report, style: &Style) -> String {
                 "  record {}, {} at byte {}",
                 bad.index, bad.file, bad.offset
             ));
-            lines.push(format!("  {} events before it hold", report.events));
+            lines.push(format!("  {} earlier events verified", report.events));
         }
     }
     if report.unknown > 0 {
         lines.push(format!(
-            "{} {} began and have no outcome: cut off by a crash, or under way",
+            "{} {} started but have no outcome: interrupted by a crash, or still running",
             style.yellow("unknown"),
             report.unknown
         ));
@@ -101,7 +101,7 @@ pub fn verdict(report: &Report, style: &Style) -> String {
     }
     if report.torn_bytes > 0 {
         lines.push(style.dim(&format!(
-            "a crash cut off {} bytes of a record nobody was told of",
+            "a crash left {} bytes of an incomplete, unacknowledged record",
             report.torn_bytes
         )));
     }
@@ -138,7 +138,7 @@ async fn tail(args: &TailArgs, context: &Context) -> Result<Exit, Failure> {
         context
             .output
             .show(&tail, |style| match entries.as_slice() {
-                [] => "nothing has happened yet".to_owned(),
+                [] => "no audit events yet".to_owned(),
                 some => {
                     let lines: Vec<String> = some
                         .iter()
@@ -172,20 +172,21 @@ fn key(file: &Path) -> Result<VerifierKey, Failure> {
             "AUDIT_KEY",
             format!("`{}` {why}", file.display()),
         )
-        .hint("it has to hold a verifier key as C2SP writes it: <name>+<id>+<key>")
+        .hint("expected a C2SP verifier key: <name>+<id>+<key>")
     };
     let text =
         std::fs::read_to_string(file).map_err(|error| bad(format!("cannot be read: {error}")))?;
-    VerifierKey::parse(text.trim()).map_err(|why| bad(format!("is no key: {why}")))
+    VerifierKey::parse(text.trim()).map_err(|why| bad(format!("is not a valid key: {why}")))
 }
 
 fn failure(error: kgents_audit::Error) -> Failure {
     let code = error.code().to_uppercase().replace('-', "_");
     let failure = Failure::new(Exit::Failed, &code, chain(&error));
     match error {
-        kgents_audit::Error::Absent { .. } => {
-            failure.hint("it begins with the first `kgents up`; is --data the right folder?")
-        }
+        kgents_audit::Error::Absent { .. } => failure.hint(
+            "the first `kgents up` creates the audit trail; check that --data is the right \
+                 folder",
+        ),
         kgents_audit::Error::Corrupt(_) => failure.hint("run `kgents audit verify`"),
         _ => failure,
     }
@@ -242,8 +243,8 @@ mod tests {
         assert_eq!(
             verdict(&report, &Style::plain()),
             "changed or damaged at evt-9\n  its leaf hash differs\n  record 14, 0.log at byte 99\n  \
-             7 events before it hold\n\
-             unknown 2 began and have no outcome: cut off by a crash, or under way"
+             7 earlier events verified\n\
+             unknown 2 started but have no outcome: interrupted by a crash, or still running"
         );
     }
 }

@@ -44,8 +44,8 @@ async fn verify(args: &CardVerifyArgs, context: &Context) -> Result<Exit, Failur
     for wanted in trust.wanted(&card.bytes) {
         let keys = KeySet::read(&web.get(&wanted.url).await?);
         let keys = keys.map_err(|error| {
-            let message = format!("`{}` holds no public key: {error}", wanted.url);
-            failed("KEY", message).hint("it has to be a JWKS with keys for ES256, EdDSA or RS256")
+            let message = format!("`{}` contains no usable public key: {error}", wanted.url);
+            failed("KEY", message).hint("expected a JWKS with ES256, EdDSA or RS256 keys")
         })?;
         trust.learn(wanted, Some(keys));
     }
@@ -79,8 +79,11 @@ fn trust(args: &CardVerifyArgs, card: &Card, context: &Context) -> Result<Trust,
             KeySource::File(file) => {
                 let bytes = source::file(&context.environment.current_dir, Path::new(file))?;
                 let keys = KeySet::read(&bytes).map_err(|error| {
-                    failed("KEY", format!("`{file}` holds no public key: {error}"))
-                        .hint("give a JWK, a JWKS or a PEM for ES256, EdDSA or RS256")
+                    failed(
+                        "KEY",
+                        format!("`{file}` contains no usable public key: {error}"),
+                    )
+                    .hint("expected a JWK, JWKS or PEM file with an ES256, EdDSA or RS256 key")
                 })?;
                 SignerKeys::Known(keys)
             }
@@ -105,9 +108,9 @@ fn of_mesh(context: &Context) -> Result<(mesh_file::Cards, Option<std::path::Pat
         None => MeshFile::default(),
     };
     if mesh.cards.signers.is_empty() && mesh.cards.issuers.is_empty() {
-        let message = "nobody's signatures count here: mesh.yaml names no signers";
+        let message = "no trusted signers are configured in mesh.yaml";
         return Err(failed("NO_SIGNERS", message)
-            .hint("give their public key with --key, or name them under `cards.signers`"));
+            .hint("pass the signer's public key with --key, or add it under `cards.signers`"));
     }
     Ok((mesh.cards, dir))
 }
@@ -128,7 +131,7 @@ fn verdict(card: &str, standing: &Standing, style: &Style) -> String {
             if !verified.not_covered.is_empty() {
                 let members = one_line(&verified.not_covered.join(", "));
                 text.push_str(&format!(
-                    "\n{}  {members}: anybody can have changed that",
+                    "\n{}  {members}: these fields could have been modified",
                     style.yellow("not covered")
                 ));
             }
@@ -147,8 +150,13 @@ fn signing(args: &CardSignArgs, context: &Context) -> Result<Exit, Failure> {
     let dir = &context.environment.current_dir;
     let key = source::file(dir, &args.key)?;
     let mut key = PrivateKey::of_pem(&String::from_utf8_lossy(&key)).map_err(|error| {
-        failed("KEY", format!("`{}` cannot sign: {error}", args.key.display())).hint(
-            "make a key: openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out card.key",
+        failed(
+            "KEY",
+            format!("cannot sign with `{}`: {error}", args.key.display()),
+        )
+        .hint(
+            "generate a key: openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 \
+             -out card.key",
         )
     })?;
     if let Some(id) = &args.key_id {
@@ -161,13 +169,13 @@ fn signing(args: &CardSignArgs, context: &Context) -> Result<Exit, Failure> {
     let signed = signatures.and_then(|signatures| with_signatures(&card, &signatures));
     let signed = signed.map_err(|error| {
         failed("CARD", format!("`{}`: {error}", args.card.display()))
-            .hint("give an A2A card as JSON, as the agent serves it")
+            .hint("expected an A2A card in JSON, as the agent serves it")
     })?;
     if let Some(file) = &args.jwks {
         std::fs::write(dir.join(file), jwks([&key]) + "\n").map_err(|error| {
             failed(
                 "FILE",
-                format!("`{}` cannot be written: {error}", file.display()),
+                format!("cannot write `{}`: {error}", file.display()),
             )
         })?;
     }
@@ -209,8 +217,11 @@ fn described(bytes: &[u8], from: &str) -> Result<Value, Failure> {
             Err(fault) => json!({ "code": fault.code(), "reason": fault.to_string() }),
         })
         .collect();
-    let left_out = signed(&json, Form::Sdk)
-        .map_err(|member| unreadable(format!("`{member}` can be taken for another member")))?;
+    let left_out = signed(&json, Form::Sdk).map_err(|member| {
+        unreadable(format!(
+            "field `{member}` is ambiguous: it can be mistaken for another field"
+        ))
+    })?;
     let original: Value =
         serde_json::from_slice(bytes).map_err(|error| unreadable(error.to_string()))?;
     Ok(
@@ -292,10 +303,10 @@ fn shown_text(shown: &Value, style: &Style) -> String {
             .collect();
         fact(
             "left out",
-            format!("{} (by the SDKs, when they sign)", names.join(", ")),
+            format!("{} (not covered by SDK signatures)", names.join(", ")),
         );
     }
-    lines.push(style.dim("nothing was verified: kgents card verify does that"));
+    lines.push(style.dim("signatures were not verified; use `kgents card verify`"));
     lines.join("\n")
 }
 

@@ -37,36 +37,32 @@ impl Web {
         let poster = Poster::new(PATIENCE);
         poster
             .map(Self)
-            .map_err(|error| failed("TLS", format!("TLS cannot be set up: {error}")))
+            .map_err(|error| failed("TLS", format!("cannot initialize TLS: {error}")))
     }
 
     /// What is at `url`.
     pub async fn get(&self, url: &str) -> Result<Vec<u8>, Failure> {
         let unavailable = |why: String| {
             Failure::new(Exit::Unavailable, "UNREACHABLE", format!("`{url}`: {why}"))
-                .hint("is that where it is, and does it answer without a login?")
+                .hint("check that the URL is correct and needs no authentication")
         };
         let getting = self.0.get(url.to_owned(), BYTES_MAX);
         match tokio::time::timeout(PATIENCE, getting).await {
             Err(_) => Err(unavailable(format!(
-                "no answer within {} s",
+                "timed out after {} s",
                 PATIENCE.as_secs()
             ))),
             Ok(Err(error)) => Err(unavailable(error.to_string())),
             Ok(Ok((StatusCode::OK, body))) => Ok(body.to_vec()),
-            Ok(Ok((status, _))) => Err(unavailable(format!("it answered {status}"))),
+            Ok(Ok((status, _))) => Err(unavailable(format!("the server returned {status}"))),
         }
     }
 }
 
 /// Reads a file, relative to `dir`.
 pub fn file(dir: &Path, file: &Path) -> Result<Vec<u8>, Failure> {
-    let unreadable = |why: String| {
-        failed(
-            "FILE",
-            format!("`{}` cannot be read: {why}", file.display()),
-        )
-    };
+    let unreadable =
+        |why: String| failed("FILE", format!("cannot read `{}`: {why}", file.display()));
     let bytes = std::fs::read(dir.join(file)).map_err(|error| unreadable(error.to_string()))?;
     let text =
         kgents_document::decode(&bytes).map_err(|mistake| unreadable(mistake.to_string()))?;
@@ -83,14 +79,14 @@ pub fn documents(card: &Card) -> Result<Vec<Vec<u8>>, Failure> {
     let json = |node: Result<Node, Mistake>| match node {
         Ok(node) if matches!(node.value, Value::Map(_)) => Ok(node.to_json().into_bytes()),
         Ok(node) => Err(invalid(format!(
-            "it is {}, not a card in JSON or YAML",
+            "expected a card in JSON or YAML, found {}",
             node.kind()
         ))),
         Err(mistake) => Err(invalid(mistake.to_string())),
     };
     let nodes = kgents_document::kubernetes::resources(&text);
     if nodes.is_empty() {
-        return Err(invalid("it is empty".to_owned()));
+        return Err(invalid("the document is empty".to_owned()));
     }
     nodes.into_iter().map(json).collect()
 }
@@ -113,7 +109,7 @@ pub async fn read(args: &CardShowArgs, context: &Context, web: &Web) -> Result<C
         }
     }
     let Ok(name) = given.parse::<Label>() else {
-        let message = format!("`{given}` is no file here, no URL, and no name of an agent");
+        let message = format!("`{given}` is not an existing file, a URL or a valid agent name");
         return Err(Failure::new(Exit::Usage, "NO_CARD", message)
             .hint("`kgents agents list` shows the names"));
     };

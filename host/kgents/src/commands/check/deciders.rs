@@ -14,11 +14,14 @@ pub fn elsewhere(folder: &Folder) -> Option<Finding> {
 fn found(url: &str, checked: Result<(), String>) -> Finding {
     let subject = "deciders";
     match checked {
-        Ok(()) => Finding::ok(subject, format!("those at {url} answer")),
+        Ok(()) => Finding::ok(
+            subject,
+            format!("the remote deciders at {url} are reachable"),
+        ),
         Err(why) => Finding::fail(
             subject,
-            format!("those at {url} cannot be asked: {why}"),
-            "start the component `decide` there, or take `deciders` out of mesh.yaml",
+            format!("cannot call the remote deciders at {url}: {why}"),
+            "start the `decide` component at that URL, or remove `deciders` from mesh.yaml",
         ),
     }
 }
@@ -34,7 +37,7 @@ mod tests {
         assert_eq!(finding.level, Level::Fail);
         assert_eq!(
             finding.message,
-            "those at http://d.example cannot be asked: refused"
+            "cannot call the remote deciders at http://d.example: refused"
         );
         assert_eq!(found("http://d.example", Ok(())).level, Level::Ok);
     }

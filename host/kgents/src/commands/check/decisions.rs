@@ -17,12 +17,15 @@ pub fn shared(folder: &Folder) -> Option<Finding> {
 fn found(server: &RedisUrl, asked: Result<(), String>) -> Finding {
     let subject = "decisions";
     match asked {
-        Ok(()) => Finding::ok(subject, format!("{server} keeps them")),
+        Ok(()) => Finding::ok(
+            subject,
+            format!("the shared route cache at {server} is reachable"),
+        ),
         Err(why) => Finding::warn(
             subject,
-            format!("they are not shared on {server}: {why}"),
-            "start that server, or correct `decisions.shared` in mesh.yaml; the mesh decides by \
-             itself meanwhile",
+            format!("cannot use the shared route cache at {server}: {why}"),
+            "start the Redis server, or correct `decisions.shared` in mesh.yaml; until then the \
+             mesh routes without the shared cache",
         ),
     }
 }
@@ -39,7 +42,7 @@ mod tests {
         assert_eq!(finding.level, Level::Warn);
         assert_eq!(
             finding.message,
-            "they are not shared on redis://r.example:6379/1: it cannot be reached"
+            "cannot use the shared route cache at redis://r.example:6379/1: it cannot be reached"
         );
         assert_eq!(found(&server, Ok(())).level, Level::Ok);
     }

@@ -23,12 +23,15 @@ pub fn endpoint(folder: &Folder) -> Option<Finding> {
 fn found(file: &EncoderFile, asked: Result<String, String>) -> Finding {
     let subject = "encoder";
     match asked {
-        Ok(name) => Finding::ok(subject, format!("{name} gives vectors")),
+        Ok(name) => Finding::ok(subject, format!("{name} returns embeddings")),
         Err(why) => Finding::fail(
             subject,
-            format!("`{}` at {} gives no vectors: {why}", file.model, file.url),
-            "correct `encoder` in mesh.yaml, or start what it names; questions are routed by words \
-             alone meanwhile",
+            format!(
+                "cannot get embeddings from `{}` at {}: {why}",
+                file.model, file.url
+            ),
+            "correct `encoder` in mesh.yaml, or start the endpoint; until then routing uses \
+             keywords only",
         ),
     }
 }
@@ -48,7 +51,7 @@ mod tests {
         assert_eq!(finding.level, Level::Fail);
         assert_eq!(
             finding.message,
-            "`m` at http://e.example/v1 gives no vectors: refused"
+            "cannot get embeddings from `m` at http://e.example/v1: refused"
         );
         let finding = found(&file, Ok("openai:e.example/m/4".to_owned()));
         assert_eq!(finding.level, Level::Ok);

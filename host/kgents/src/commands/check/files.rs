@@ -28,20 +28,20 @@ pub fn data_dir(dir: &Path) -> Vec<Finding> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             return vec![Finding::ok(
                 subject,
-                format!("{shown} is made at the first `kgents up`"),
+                format!("{shown} will be created by the first `kgents up`"),
             )];
         }
         Err(error) => {
-            let mend = "name another folder with --data or KGENTS_DATA";
+            let mend = "choose another folder with --data or KGENTS_DATA";
             return vec![Finding::fail(
                 subject,
-                format!("{shown} cannot be read: {error}"),
+                format!("cannot read {shown}: {error}"),
                 mend,
             )];
         }
     };
     if !facts.is_dir() {
-        let mend = "name another folder with --data or KGENTS_DATA";
+        let mend = "choose another folder with --data or KGENTS_DATA";
         return vec![Finding::fail(
             subject,
             format!("{shown} is not a folder"),
@@ -54,20 +54,20 @@ pub fn data_dir(dir: &Path) -> Vec<Finding> {
         Ok(()) => {}
         Err(error) => findings.push(Finding::fail(
             subject,
-            format!("{shown} cannot be written: {error}"),
+            format!("cannot write to {shown}: {error}"),
             format!("chown -R \"$(id -un)\" {shown}"),
         )),
     }
     let mode = mode(&facts);
     if mode & 0o022 != 0 {
-        let message = format!("others may write {shown} (mode {mode:03o})");
+        let message = format!("{shown} is writable by other users (mode {mode:03o})");
         findings.push(Finding::fail(
             subject,
             message,
             format!("chmod 700 {shown}"),
         ));
     } else if mode & 0o055 != 0 {
-        let message = format!("others may look into {shown} (mode {mode:03o})");
+        let message = format!("{shown} is accessible to other users (mode {mode:03o})");
         findings.push(Finding::warn(
             subject,
             message,
@@ -95,7 +95,7 @@ fn open_parts(dir: &Path) -> Vec<Finding> {
             let shown = path.display();
             Finding::warn(
                 "data folder",
-                format!("others may look into {shown} (mode {mode:03o})"),
+                format!("{shown} is accessible to other users (mode {mode:03o})"),
                 format!("chmod {right} {shown}"),
             )
         })
@@ -124,7 +124,12 @@ pub fn state(data_dir: &Path) -> Option<Finding> {
         Ok(_) => Some(Finding::ok(subject, "can be opened")),
         Err(error) if error.is_in_use() => None,
         Err(error) => {
-            let unusable = || format!("see that you may read and write {}", path.display());
+            let unusable = || {
+                format!(
+                    "check that you have read and write permission on {}",
+                    path.display()
+                )
+            };
             let mend = error.mend().unwrap_or_else(unusable);
             Some(Finding::fail(subject, chain(&error), mend))
         }
@@ -144,7 +149,10 @@ pub fn keys(data_dir: &Path) -> Vec<Finding> {
         let Ok(facts) = path.metadata() else { continue };
         let mode = mode(&facts);
         if mode & 0o077 != 0 {
-            let message = format!("others may use {} (mode {mode:03o})", path.display());
+            let message = format!(
+                "{} is accessible to other users (mode {mode:03o})",
+                path.display()
+            );
             findings.push(Finding::fail(
                 subject,
                 message,
@@ -154,8 +162,8 @@ pub fn keys(data_dir: &Path) -> Vec<Finding> {
     }
     if findings.is_empty() {
         let message = match count {
-            0 => "made at the first `kgents up`".to_owned(),
-            _ => format!("{count}, for their owner alone"),
+            0 => "will be created by the first `kgents up`".to_owned(),
+            _ => format!("{count}, accessible only to their owner"),
         };
         findings.push(Finding::ok(subject, message));
     }
@@ -191,7 +199,7 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
                 Finding::fail(
                     "mesh folder",
                     mistake.to_string(),
-                    "correct that line; `kgents schema` prints what is allowed",
+                    "correct that line; `kgents schema` prints the schema",
                 )
             };
             return (mistakes.iter().map(finding).collect(), None);
@@ -209,7 +217,9 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
             counted(config.budgets.len(), "budget file"),
             counted(config.cards.len(), "card"),
         ),
-        None => "none here; the built-in defaults count (kgents init DIR writes them)".to_owned(),
+        None => {
+            "none found; using the built-in defaults (`kgents init DIR` writes them)".to_owned()
+        }
     };
     let (finding, policies) = policies(&config.policies);
     let mut findings = vec![Finding::ok("mesh folder", read)];
@@ -244,18 +254,18 @@ fn policies(files: &[PolicyFile]) -> (Finding, Option<Vec<String>>) {
     if files.is_empty() {
         let finding = Finding::warn(
             "policies",
-            "there are none, so nobody may do anything",
-            "write policies/operator.cedar (kgents init shows one)",
+            "no policies found, so every request is denied",
+            "create policies/operator.cedar (`kgents init` writes an example)",
         );
         return (finding, Some(Vec::new()));
     }
     match crate::up::validate_policies(files) {
         Ok(ids) => {
-            let message = format!("{} load: {}", ids.len(), ids.join(", "));
+            let message = format!("{} loaded: {}", ids.len(), ids.join(", "));
             (Finding::ok("policies", message), Some(ids))
         }
         Err(problems) => {
-            let mend = "correct the policy; a mesh that runs takes it as it is saved";
+            let mend = "correct the policy; a running mesh reloads it on save";
             (Finding::fail("policies", problems.join("\n"), mend), None)
         }
     }
@@ -275,24 +285,24 @@ pub fn history(folder: &Folder, data_dir: &Path) -> Vec<Finding> {
     if dir.exists()
         && let Err(error) = dir.read_dir()
     {
-        let message = format!("{shown} cannot be used, so nothing is kept of questions: {error}");
-        let mend = format!("mv {shown} {shown}.damaged, and start the mesh anew");
+        let message = format!("cannot use {shown}, so no routing history is recorded: {error}");
+        let mend = format!("mv {shown} {shown}.damaged, then restart the mesh");
         return vec![Finding::warn(subject, message, mend)];
     }
     let mut findings = Vec::new();
     if let Err(why) = legible(&dir) {
-        let message = format!("{shown}: {why}, so `kgents router replay` goes without them");
+        let message = format!("{shown}: {why}; `kgents router replay` skips them");
         let mend = format!(
-            "nothing else needs them, and they go within {}; at once: stop the mesh and mv {shown} \
-             {shown}.damaged",
+            "nothing else needs these records, and they expire within {}; to remove them now, \
+             stop the mesh and run: mv {shown} {shown}.damaged",
             counted(usize::try_from(days).unwrap_or(usize::MAX), "day")
         );
         findings.push(Finding::warn(subject, message, mend));
     }
     if history.text {
         let message = format!(
-            "questions' words are kept for {days} days, encrypted for each caller; \
-             `kgents router forget CALLER` erases them"
+            "question text is stored for {days} days, encrypted per caller; `kgents router \
+             forget CALLER` erases it"
         );
         findings.push(Finding::ok(subject, message));
     }
@@ -301,7 +311,7 @@ pub fn history(folder: &Folder, data_dir: &Path) -> Vec<Finding> {
 
 /// Reads all that is kept of the past, or says how much cannot be.
 fn legible(history: &Path) -> Result<(), String> {
-    let unread = |error: std::io::Error| format!("records cannot be read: {error}");
+    let unread = |error: std::io::Error| format!("cannot read records: {error}");
     let mut lines = kgents_history::read(history).map_err(unread)?;
     for line in lines.by_ref() {
         line.map_err(unread)?;
@@ -324,7 +334,7 @@ pub fn model(context: &Context) -> Finding {
         None if status.installed => Finding::ok("model", format!("{} at {path}", status.name)),
         None => Finding::warn(
             "model",
-            "not installed; agents are found by words, not by meaning",
+            "not installed; routing uses keywords only, without semantic search",
             "kgents model install",
         ),
     }
@@ -334,7 +344,7 @@ pub fn model(context: &Context) -> Finding {
 pub fn audit(data_dir: &Path) -> Finding {
     let dir = audit::dir(data_dir);
     if !dir.exists() {
-        return Finding::ok("audit trail", "begins at the first `kgents up`");
+        return Finding::ok("audit trail", "will be created by the first `kgents up`");
     }
     match audit::report(&dir, None) {
         Ok(report) if report.ok && report.unknown == 0 => Finding::ok(
@@ -344,14 +354,14 @@ pub fn audit(data_dir: &Path) -> Finding {
         Ok(report) if report.ok => Finding::ok(
             "audit trail",
             format!(
-                "{} events, none changed; {} began and were cut off by a crash, or are under way",
+                "{} events, none changed; {} were interrupted by a crash or are still running",
                 report.events, report.unknown
             ),
         ),
         Ok(report) => Finding::fail(
             "audit trail",
             report.first_bad.map_or_else(
-                || "it does not verify".to_owned(),
+                || "verification failed".to_owned(),
                 |bad| {
                     format!(
                         "record {} ({}): {}",
@@ -362,8 +372,8 @@ pub fn audit(data_dir: &Path) -> Finding {
                 },
             ),
             format!(
-                "see `kgents audit verify`; a mesh that does not start with it begins a new one \
-                 after: mv {0} {0}.damaged (keep that for whoever investigates)",
+                "see `kgents audit verify`; if the mesh does not start, begin a new trail with: \
+                 mv {0} {0}.damaged (keep the old one for investigation)",
                 dir.display()
             ),
         ),

@@ -22,7 +22,8 @@ fn embedding(metrics: &str) -> Option<Finding> {
         .lines()
         .filter_map(|line| line.strip_prefix(WAITING));
     let waiting = counts.next().filter(|count| *count != "0")?;
-    let message = format!("under way; agents that words alone find until then: {waiting}");
+    let message =
+        format!("in progress; agents matched by keywords only until it finishes: {waiting}");
     Some(Finding::ok("embedding", message))
 }
 
@@ -31,22 +32,26 @@ fn standing(metrics: &str) -> Option<Finding> {
         .lines()
         .filter_map(|line| line.strip_prefix(STATE)?.strip_suffix("\"} 1"));
     Some(match states.next()? {
-        "learnt" => Finding::ok(SUBJECT, "cards, examples and feedback are learnt"),
-        "waiting" | "learning" => Finding::ok(SUBJECT, "under way"),
+        "learnt" => Finding::ok(
+            SUBJECT,
+            "the model is trained on the current cards, examples and feedback",
+        ),
+        "waiting" | "learning" => Finding::ok(SUBJECT, "training is in progress"),
         "kept" => Finding::warn(
             SUBJECT,
-            "with the newest cards, examples and feedback fewer questions are led right, so the \
-             last good model stays",
-            "kgents router lint shows what contradicts what; the mesh's log has the figures",
+            "the newest cards, examples and feedback lower routing accuracy, so the last good \
+             model stays active",
+            "run `kgents router lint` to find conflicting examples; the mesh's log has the \
+             metrics",
         ),
         "too-large" => Finding::warn(
             SUBJECT,
-            "there are more skills or examples than can be learnt from, so the search decides",
-            "take out what nobody asks for",
+            "too many skills or examples to train a classifier, so routing uses search only",
+            "remove unused skills or examples",
         ),
         _ => Finding::fail(
             SUBJECT,
-            "it failed; what was learnt before stays",
+            "training failed; the previous model stays active",
             "see the mesh's log",
         ),
     })

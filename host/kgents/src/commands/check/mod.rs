@@ -158,16 +158,16 @@ fn text(findings: &[Finding], style: &Style) -> String {
             lines.push(format!(
                 "      {:wide$}  {} {}",
                 "",
-                style.cyan("mend:"),
+                style.cyan("fix:"),
                 safe(mend)
             ));
         }
     }
     let count = |level: Level| findings.iter().filter(|one| one.level == level).count();
     lines.push(match (count(Level::Fail), count(Level::Warn)) {
-        (0, 0) => style.green("everything is as it should be"),
-        (0, warnings) => format!("it works; {warnings} could be better"),
-        (failures, _) => style.red(&format!("{failures} wrong")),
+        (0, 0) => style.green("all checks passed"),
+        (0, warnings) => format!("no failures; warnings: {warnings}"),
+        (failures, _) => style.red(&format!("{failures} failed")),
     });
     lines.join("\n")
 }
@@ -184,7 +184,7 @@ mod tests {
         ];
         assert_eq!(
             text(&findings, &Style::plain()),
-            "ok    data       fine\nfail  mesh.yaml  two\n                 lines\n                 mend: do this\n1 wrong"
+            "ok    data       fine\nfail  mesh.yaml  two\n                 lines\n                 fix: do this\n1 failed"
         );
         assert_eq!(
             serde_json::to_value(&findings[1]).unwrap(),

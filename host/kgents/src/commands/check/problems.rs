@@ -13,10 +13,10 @@ pub async fn known(mesh: &Mesh) -> Vec<Finding> {
     match problems {
         Ok(problems) => problems.into_iter().map(finding).collect(),
         Err(why) => {
-            let fix = "see whether the address under `admin` in mesh.yaml answers";
+            let fix = "check that the `admin` address in mesh.yaml is reachable";
             vec![Finding::warn(
                 "mesh",
-                format!("its problems cannot be read: {why}"),
+                format!("cannot get the mesh's problem list: {why}"),
                 fix,
             )]
         }

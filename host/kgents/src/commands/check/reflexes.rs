@@ -16,7 +16,7 @@ use crate::client::{Mesh, chain};
 use crate::config::folder::{self, RuleFile};
 
 const SUBJECT: &str = "reflexes";
-const MEND: &str = "correct it; in a mesh that runs the last good version stays until then";
+const MEND: &str = "correct the file; until then a running mesh keeps the last valid version";
 
 /// What of the admin listener's `/reflexes` is read here.
 #[derive(Deserialize)]
@@ -60,7 +60,7 @@ pub fn in_folder(mesh_dir: &Path, is_asked: bool) -> (Vec<Finding>, Vec<PathBuf>
     }
     if found.is_empty() && !files.is_empty() {
         let count = super::files::counted(files.len(), "file");
-        found.push(Finding::ok(SUBJECT, format!("{count}, no mistake found")));
+        found.push(Finding::ok(SUBJECT, format!("{count}, no errors")));
     }
     (found, misread)
 }
@@ -93,7 +93,11 @@ fn taken(named: Vec<(String, &Path)>) -> Vec<Finding> {
                 free.insert(path);
             }
             Entry::Occupied(held) => {
-                let why = format!("`{}` is in {} already", held.key(), held.get().display());
+                let why = format!(
+                    "`{}` is already defined in {}",
+                    held.key(),
+                    held.get().display()
+                );
                 found.push(wrong(path, &why));
             }
         }
@@ -119,8 +123,8 @@ pub async fn in_force(mesh: &Mesh, misread: &[PathBuf]) -> Vec<Finding> {
     match told {
         Ok(told) => found(told, misread),
         Err(why) => {
-            let message = format!("which are in force cannot be told: {why}");
-            let mend = "see whether the address under `admin` in mesh.yaml answers";
+            let message = format!("cannot get the active reflexes: {why}");
+            let mend = "check that the `admin` address in mesh.yaml is reachable";
             vec![Finding::warn(SUBJECT, message, mend)]
         }
     }
@@ -137,18 +141,21 @@ fn found(told: Told, misread: &[PathBuf]) -> Vec<Finding> {
         (files, MEND),
         (
             told.troubles,
-            "`kgents reflex explain NAME` tells what it did; correct it and save it again",
+            "`kgents reflex explain NAME` shows its recent runs; correct the reflex and save it \
+             again",
         ),
         (
             told.elsewhere,
-            "start the application there, or take it out of `reflexes.elsewhere` in mesh.yaml",
+            "start the application at that URL, or remove it from `reflexes.elsewhere` in \
+             mesh.yaml",
         ),
     ];
     let wrong = wrong.into_iter().filter(|(lines, _)| !lines.is_empty());
     let wrong = wrong.map(|(lines, mend)| Finding::fail(SUBJECT, lines.join("\n"), mend));
     // A caller's odd request may be enough for one.
     let faults = (!told.faults.is_empty()).then(|| {
-        let mend = "have the rule ask first whether it is there, and save it again";
+        let mend =
+            "make the reflex check that the value exists before reading it, then save it again";
         Finding::warn(SUBJECT, told.faults.join("\n"), mend)
     });
     wrong.chain(faults).collect()
@@ -204,7 +211,7 @@ mod tests {
             include_bytes!("../../../../../reflexes/heartbeat.yaml"),
         );
         let (found, misread) = in_folder(dir.path(), false);
-        assert_eq!(found[0].message, "2 files, no mistake found");
+        assert_eq!(found[0].message, "2 files, no errors");
         assert!(misread.is_empty());
 
         let mut imports = shell::around(IMPORTS);
@@ -227,7 +234,10 @@ mod tests {
             "{found:?}"
         );
         assert!(
-            told("e.wasm", "`route-by-rule` is in reflexes/a.wasm already"),
+            told(
+                "e.wasm",
+                "`route-by-rule` is already defined in reflexes/a.wasm"
+            ),
             "{found:?}"
         );
         assert!(told("f.yaml", ""), "{found:?}");

@@ -36,8 +36,8 @@ pub async fn in_force(mesh: &Mesh, has_encoder: bool) -> Vec<Finding> {
     match told {
         Ok(told) => found(told, has_encoder),
         Err(why) => {
-            let message = format!("how the mesh routes cannot be told: {why}");
-            let mend = "see whether the address under `admin` in mesh.yaml answers";
+            let message = format!("cannot get the routing status: {why}");
+            let mend = "check that the `admin` address in mesh.yaml is reachable";
             vec![Finding::warn(SUBJECT, message, mend)]
         }
     }
@@ -48,21 +48,24 @@ fn found(told: Told, has_encoder: bool) -> Vec<Finding> {
     if let Some(name) = told.fallback {
         findings.push(Finding::fail(
             SUBJECT,
-            format!("mesh.yaml: fallback: there is no agent `{name}`, so nobody takes the rest"),
-            "add it, or name one that `kgents agents list` shows and start the mesh anew",
+            format!(
+                "mesh.yaml: fallback: there is no agent `{name}`, so unmatched questions have \
+                 no fallback"
+            ),
+            "add the agent, or choose one from `kgents agents list` and restart the mesh",
         ));
     }
     if !told.unknown.is_empty() {
         findings.push(Finding::warn(
             SUBJECT,
             told.unknown.join("\n"),
-            "correct the name, or add the agent; `kgents agents list` shows who is there",
+            "correct the name, or add the agent; `kgents agents list` shows the registered agents",
         ));
     }
     let heirless = told.heirless.iter().map(|(agent, successor)| {
         format!(
-            "`{agent}` is deprecated, and nobody takes over: its successor `{successor}` is \
-             missing, or deprecated without one itself"
+            "`{agent}` is deprecated and has no replacement: its successor `{successor}` is \
+             missing, or is itself deprecated without a successor"
         )
     });
     let heirless: Vec<String> = heirless.collect();
@@ -70,26 +73,29 @@ fn found(told: Told, has_encoder: bool) -> Vec<Finding> {
         findings.push(Finding::warn(
             SUBJECT,
             heirless.join("\n"),
-            "name an agent that stays as `successor` on the card; `kgents agents list` shows who \
-             is there",
+            "set `successor` on the card to an active agent; `kgents agents list` shows the \
+             registered agents",
         ));
     }
     let refused = told.refused.iter().map(|(agent, why)| {
-        format!("the newest card of `{agent}` is refused, and the one before stays: {why}")
+        format!(
+            "the newest card of `{agent}` was rejected, so the previous card stays active: {why}"
+        )
     });
     let refused: Vec<String> = refused.collect();
     if !refused.is_empty() {
         findings.push(Finding::warn(
             "cards",
             refused.join("\n"),
-            "have the card mended, or take it as it is: kgents agents add URL --name NAME",
+            "have the card corrected, or accept it as is: kgents agents add URL --name NAME",
         ));
     }
     if has_encoder && !told.encoder {
         findings.push(Finding::warn(
             SUBJECT,
-            "by words alone: the mesh was started before there was a language model",
-            "stop it and start it again with `kgents up`",
+            "routing uses keywords only: the mesh started before the embedding model was \
+             available",
+            "restart the mesh with `kgents up`",
         ));
     }
     findings

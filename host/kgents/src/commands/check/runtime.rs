@@ -48,23 +48,23 @@ pub async fn mesh(context: &Context, found: &Found, on_disk: OnDisk<'_>) -> Vec<
         Found::Stopped => {
             let mut findings = vec![Finding::warn(
                 subject,
-                "none is running on this data folder",
+                "no mesh is running on this data folder",
                 "kgents up",
             )];
             findings.extend(config.map(port));
             findings
         }
         Found::Stale(run) => {
-            let message = format!("the last one (process {}) was killed", run.pid);
+            let message = format!("the last mesh (process {}) was killed", run.pid);
             let mut findings = vec![Finding::warn(subject, message, "kgents up")];
             findings.extend(config.map(port));
             findings
         }
         Found::Unreadable(why) => vec![Finding::fail(
             subject,
-            format!("its run.json cannot be read: {why}"),
+            format!("cannot read run.json: {why}"),
             format!(
-                "stop the mesh, delete {}, start it again",
+                "stop the mesh, delete {}, and start it again",
                 context.data_dir.join("run.json").display()
             ),
         )],
@@ -76,14 +76,17 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
     let mut findings = Vec::new();
     let ours = env!("CARGO_PKG_VERSION");
     if run.version == ours {
-        let message = format!("runs at {} (process {})", run.listen, run.pid);
+        let message = format!("running at {} (process {})", run.listen, run.pid);
         findings.push(Finding::ok(subject, message));
     } else {
-        let message = format!("runs version {}, this command is {ours}", run.version);
+        let message = format!(
+            "the mesh runs version {}, but this CLI is version {ours}",
+            run.version
+        );
         findings.push(Finding::warn(
             subject,
             message,
-            "stop it and start it again with `kgents up`",
+            "restart the mesh with `kgents up`",
         ));
     }
     let operator = format!("/users/{}", context.environment.operator());
@@ -91,7 +94,7 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
     let probed = match &mesh {
         Ok(mesh) => mesh.probe("/readyz").await,
         Err(error) => {
-            let mend = format!("see what process {} does", run.pid);
+            let mend = format!("check the state of process {}", run.pid);
             findings.push(Finding::fail("readiness", chain(error), mend));
             return findings;
         }
@@ -99,17 +102,17 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
     findings.push(match probed {
         Ok((status, body)) if status.is_success() => ready(&String::from_utf8_lossy(&body)),
         Ok((status, body)) => {
-            let mend = "correct what is named there; the mesh's log has the details";
+            let mend = "fix the reported problem; the mesh's log has the details";
             Finding::fail(
                 "readiness",
-                format!("it answers {status}{}", why(&body)),
+                format!("/readyz returned {status}{}", why(&body)),
                 mend,
             )
         }
         Err(error) => Finding::fail(
             "readiness",
             chain(&error),
-            format!("see what process {} does", run.pid),
+            format!("check the state of process {}", run.pid),
         ),
     });
     if let (Ok(mesh), Some(folder)) = (&mesh, on_disk.folder)
@@ -159,14 +162,14 @@ async fn in_force(mesh: &Mesh, ids: &[String]) -> Finding {
 }
 
 fn unknown(why: &str) -> Finding {
-    let message = format!("which are in force cannot be told: {why}");
-    let mend = "see whether the address under `admin` in mesh.yaml answers";
+    let message = format!("cannot get the active policies: {why}");
+    let mend = "check that the `admin` address in mesh.yaml is reachable";
     Finding::warn("policies", message, mend)
 }
 
 fn compared(wanted: &BTreeSet<String>, known: &InForce) -> Finding {
     if known.ids == *wanted {
-        return Finding::ok("policies", "those of the folder are in force");
+        return Finding::ok("policies", "the active policies match the mesh folder");
     }
     let named = |some: Vec<&str>, what: &str| {
         (!some.is_empty()).then(|| format!("{what}: {}", some.join(", ")))
@@ -174,25 +177,25 @@ fn compared(wanted: &BTreeSet<String>, known: &InForce) -> Finding {
     let missing = wanted.difference(&known.ids).map(String::as_str).collect();
     let gone = known.ids.difference(wanted).map(String::as_str).collect();
     let mut lines: Vec<String> = [
-        named(missing, "in the folder, but not in force"),
-        named(gone, "in force, but not in the folder"),
+        named(missing, "in the folder, but not active"),
+        named(gone, "active, but not in the folder"),
     ]
     .into_iter()
     .flatten()
     .collect();
     lines.extend(known.problems.iter().cloned());
-    let mend = "look at the mesh's log, or stop it and start it again with `kgents up`";
+    let mend = "see the mesh's log, or restart the mesh with `kgents up`";
     Finding::fail("policies", lines.join("\n"), mend)
 }
 
 /// A mesh that takes requests, perhaps with something to say about itself.
 fn ready(body: &str) -> Finding {
     match body.trim() {
-        "" | "ready" => Finding::ok("readiness", "it takes requests"),
+        "" | "ready" => Finding::ok("readiness", "accepting requests"),
         remark => Finding::warn(
             "readiness",
             remark,
-            "correct what is named there; what was in force before stays until then",
+            "fix the reported problem; until then the previous configuration stays active",
         ),
     }
 }
@@ -219,8 +222,9 @@ fn port(config: &Config) -> Finding {
         Ok(_) => Finding::ok("port", format!("{address} is free")),
         Err(error) => Finding::warn(
             "port",
-            format!("{address} cannot be listened on: {error}"),
-            "stop what uses it, or choose another with `kgents up --listen 127.0.0.1:0`",
+            format!("cannot listen on {address}: {error}"),
+            "stop the process that uses the port, or choose another with `kgents up --listen \
+             127.0.0.1:0`",
         ),
     }
 }
@@ -250,7 +254,7 @@ mod tests {
         assert_eq!(finding.level, super::super::Level::Fail);
         assert_eq!(
             finding.message,
-            "in the folder, but not in force: a\nin force, but not in the folder: c\nwhy"
+            "in the folder, but not active: a\nactive, but not in the folder: c\nwhy"
         );
         assert!(finding.mend.unwrap().contains("kgents up"));
     }

@@ -29,7 +29,8 @@ fn looked_at(path: &Path, file: &Path) -> Option<Finding> {
     Some(Finding::fail(
         "secrets",
         format!("{path}: `{file}` {why}"),
-        "put the secret there and nothing else, or correct `credentials`; the agent cannot be called meanwhile",
+        "put only the secret in that file, or correct `credentials`; until then the agent \
+         cannot be called",
     ))
 }
 
@@ -41,7 +42,7 @@ fn flaw(secret: &str) -> Option<&'static str> {
     let is_unfit = |c: char| c.is_ascii_control() && c != '\t';
     secret
         .contains(is_unfit)
-        .then_some("has several lines, or characters that no header may")
+        .then_some("has several lines, or characters that are invalid in an HTTP header")
 }
 
 #[cfg(test)]

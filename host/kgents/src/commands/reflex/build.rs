@@ -33,16 +33,21 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         return spin::run(folder, args, context);
     }
     let [file] = &args.files[..] else {
-        let message = "one rule is built at a time";
-        return Err(Failure::new(Exit::Usage, "REFLEX_FILES", message)
-            .hint("`kgents reflex test` tries many, `--spin DIR` puts them into one application"));
+        let message = "only one reflex can be built at a time";
+        return Err(Failure::new(Exit::Usage, "REFLEX_FILES", message).hint(
+            "use `kgents reflex test` to test several, or `--spin DIR` to build them into \
+                 one application",
+        ));
     };
     if let Some(out) = &args.out
         && is_same(&context.environment.current_dir, file, out)
     {
-        let message = format!("`{}` is the rule itself, and would be lost", out.display());
+        let message = format!(
+            "the output `{}` would overwrite the source file",
+            out.display()
+        );
         return Err(Failure::new(Exit::Usage, "REFLEX_OUT", message)
-            .hint("name another file for the result, for example `-o rule.wasm`"));
+            .hint("choose another output file, for example `-o rule.wasm`"));
     }
     let rule = Rule::read(file, context)?;
     let checked = rule.checked(context)?;
@@ -70,13 +75,13 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         let (bytes, cost) = (made.bytes, made.cost);
         let examples = counted(made.examples, "example");
         let mut text = format!(
-            "{} {}: {bytes} bytes, at most {cost} steps a run, {examples} passed",
+            "{} {}: {bytes} bytes, at most {cost} steps per run, {examples} passed",
             style.green("built"),
             style.bold(&made.name),
         );
         text.push_str(&match &made.out {
             Some(out) => format!("\nwritten to {}", safe(out)),
-            None => style.dim("\nnothing was written; -o FILE keeps the component"),
+            None => style.dim("\nnothing was written; use -o FILE to save the component"),
         });
         text
     });
@@ -93,9 +98,9 @@ pub(super) fn proven(
     match prove(&reflex, &checked.examples).first() {
         None => Ok(built),
         Some(unmet) => {
-            let message = format!("example `{}` fails: {}", unmet.name, unmet.reason);
+            let message = format!("example `{}` failed: {}", unmet.name, unmet.reason);
             Err(Failure::new(Exit::Failed, "REFLEX_EXAMPLE", message)
-                .hint(format!("it is in line {} of {}", unmet.line, rule.shown)))
+                .hint(format!("see line {} of {}", unmet.line, rule.shown)))
         }
     }
 }

@@ -50,7 +50,7 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
     }
     let wrong: usize = said.iter().map(|file| file.more.mistakes.len()).sum();
     if wrong > 0 {
-        text.push_str(&style.red(&counted(wrong, "mistake")));
+        text.push_str(&style.red(&counted(wrong, "error")));
     }
     context.output.show(&said, |_| text);
     Ok(if wrong == 0 { Exit::Done } else { Exit::Failed })
@@ -59,8 +59,8 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
 /// The optional values that a rule reads without checking for them, a sentence each.
 fn warned(checked: &Checked) -> Vec<String> {
     let outcome = match checked.manifest.may.contains(&Deed::Deny) {
-        true => "is refused",
-        false => "makes it fault",
+        true => "is denied",
+        false => "causes a fault",
     };
     let headers = assumed::headers(&checked.program).into_iter();
     let headers = headers.map(|name| (name, format!("\"{name}\" in request.headers")));
@@ -68,7 +68,8 @@ fn warned(checked: &Checked) -> Vec<String> {
     let fields = fields.map(|name| (name, format!("has({name})")));
     let warning = |(name, test)| {
         format!(
-            "a request without `{name}` {outcome}, as the rule has no value for it; ask `{test}` first"
+            "a request without `{name}` {outcome}, because the reflex reads the missing value; \
+             check `{test}` first"
         )
     };
     headers.chain(fields).map(warning).collect()

@@ -86,22 +86,22 @@ pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Fa
 fn component(file: &Path, context: &Context) -> Result<Manifest, Failure> {
     let shown = file.display();
     let bytes = std::fs::read(context.environment.current_dir.join(file)).map_err(|error| {
-        let message = format!("`{shown}` cannot be read: {error}");
+        let message = format!("cannot read `{shown}`: {error}");
         Failure::new(Exit::Usage, "REFLEX_FILE", message)
     })?;
     Manifest::read(&bytes).map_err(|error| {
         let message = format!("`{shown}`: {error}");
         Failure::new(Exit::Failed, "REFLEX_COMPONENT", message)
-            .hint("give the rule's .yaml, or what `kgents reflex build` made of it")
+            .hint("pass the reflex's .yaml file, or a component from `kgents reflex build`")
     })
 }
 
 async fn live(name: &str, context: &Context) -> Result<Exit, Failure> {
     let told: Value = context.mesh()?.get(&format!("/v1/reflexes/{name}")).await?;
     let live: Live = serde_json::from_value(told.clone()).map_err(|error| {
-        let message = format!("the mesh told of `{name}` in a way unknown here: {error}");
+        let message = format!("cannot parse the mesh's response for `{name}`: {error}");
         Failure::new(Exit::Failed, "REFLEX_ANSWER", message)
-            .hint("use the version of kgents that the mesh runs")
+            .hint("use the same kgents version as the mesh")
     })?;
     context.output.show(&told, |style| live_text(&live, style));
     Ok(Exit::Done)
@@ -156,8 +156,8 @@ fn live_text(live: &Live, style: &Style) -> String {
     ];
     if live.forgotten > 0 {
         lines.push(style.yellow(&format!(
-            "it has more groups than it remembers: {} were forgotten, and are new to it when they \
-             come again",
+            "group limit exceeded: {} groups were evicted, and start with empty state if they \
+             recur",
             live.forgotten
         )));
     }
@@ -206,7 +206,7 @@ mod tests {
              may       emit pheromones; nothing else, and only what policies permit\n  \
              costs     at most 1,200 steps a run\n  version   0a\n\n\
              running: 3 runs, fired 1 times, 1 faults\nits condition did not hold\n\
-             it has more groups than it remembers: 7 were forgotten, and are new to it when they come again\n  \
+             group limit exceeded: 7 groups were evicted, and start with empty state if they recur\n  \
              2026-01-01T00:00:01Z fault: `when` has no value: no such key\n  \
              2026-01-01T00:00:00Z (a) emit WARNING"
         );

@@ -8,7 +8,7 @@ pub async fn run(args: &ReflexForgetArgs, context: &Context) -> Result<Exit, Fai
     let path = format!("/v1/reflexes/{}/memory", args.name);
     let forgotten = context.mesh()?.delete(&path).await?;
     context.output.show(&forgotten, |style| {
-        format!("{} what {} remembered", style.green("forgotten"), args.name)
+        format!("{} the state of {}", style.green("cleared"), args.name)
     });
     Ok(Exit::Done)
 }

@@ -68,9 +68,9 @@ impl Rule {
         let decoded = kgents_document::decode(&bytes);
         let bytes = decoded.as_deref().map_or(bytes.as_slice(), str::as_bytes);
         let garbled = if bytes.starts_with(COMPILED) {
-            let message = "this is a compiled reflex, and its YAML is wanted here";
+            let message = "expected YAML source, found a compiled reflex";
             let mistake = Mistake::from(kgents_document::Mistake::whole("", message));
-            Some(mistake.hint("a mesh runs it: put it into reflexes/ of the mesh folder"))
+            Some(mistake.hint("to run it, put it in reflexes/ in the mesh folder"))
         } else {
             kgents_reflex::text(bytes).err()
         };
@@ -115,11 +115,7 @@ impl Rule {
     /// The same with the mistakes as a failure.
     fn checked(&self, context: &Context) -> Result<Checked, Failure> {
         self.told(context).map_err(|mistakes| {
-            let message = format!(
-                "`{}` has {}",
-                self.shown,
-                counted(mistakes.len(), "mistake")
-            );
+            let message = format!("`{}` has {}", self.shown, counted(mistakes.len(), "error"));
             Failure::new(Exit::Failed, "REFLEX_WRONG", message)
         })
     }
@@ -151,7 +147,7 @@ fn files(named: &[PathBuf], context: &Context) -> Result<Vec<PathBuf>, Failure> 
             continue;
         }
         let entries = files_below(&path, |_| true).map_err(|(folder, error)| {
-            let message = format!("`{}` cannot be read: {error}", name.join(folder).display());
+            let message = format!("cannot read `{}`: {error}", name.join(folder).display());
             Failure::new(Exit::Usage, "REFLEX_FILE", message)
         })?;
         let before = files.len();
@@ -162,9 +158,9 @@ fn files(named: &[PathBuf], context: &Context) -> Result<Vec<PathBuf>, Failure> 
                 .map(|file| name.join(file)),
         );
         if files.len() == before {
-            let message = format!("there is no .yaml in `{}`", name.display());
+            let message = format!("no .yaml files in `{}`", name.display());
             return Err(Failure::new(Exit::Usage, "REFLEX_FILE", message)
-                .hint("write a rule: kgents reflex new"));
+                .hint("create a reflex: kgents reflex new"));
         }
     }
     Ok(files)
@@ -199,7 +195,7 @@ fn painted(shown: &str, style: &Style) -> String {
     lines.join("\n") + "\n"
 }
 
-/// `1 mistake`, `2 mistakes`
+/// `1 error`, `2 errors`
 fn counted(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")

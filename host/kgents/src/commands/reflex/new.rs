@@ -30,11 +30,7 @@ const fn start(on: Wake) -> &'static str {
 pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
     let name = match &args.name {
         Some(name) => name.clone(),
-        None => asked(
-            context,
-            "What is the rule called, in a-z, 0-9 and `-`?",
-            "NAME",
-        )?,
+        None => asked(context, "Reflex name (a-z, 0-9 and `-`):", "NAME")?,
     };
     kgents_reflex::formats::check("kgents-label", &name)
         .map_err(|message| Failure::new(Exit::Usage, "REFLEX_NAME", message))?;
@@ -42,7 +38,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
         Some(on) => on,
         None => wake(&asked(
             context,
-            "What wakes it: `sense` (pheromones), `request`, `schedule` or `health`?",
+            "Trigger (`sense` for pheromones, `request`, `schedule` or `health`):",
             "--on",
         )?)?,
     };
@@ -52,7 +48,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
         None if args.name.is_some() && args.on.is_some() => None,
         None => Some(asked(
             context,
-            "What does it do, in one sentence?",
+            "Description (one sentence):",
             "--description",
         )?),
     };
@@ -88,7 +84,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
 /// Asks on the terminal; elsewhere what is missing is a mistake of the command line.
 fn asked(context: &Context, question: &str, argument: &str) -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
-        let message = format!("{argument} is missing, and nobody is there to be asked");
+        let message = format!("{argument} is required when stdin is not a terminal");
         return Err(Failure::new(Exit::Usage, "REFLEX_NEW", message)
             .hint("kgents reflex new NAME --on request"));
     }
@@ -100,16 +96,16 @@ fn asked(context: &Context, question: &str, argument: &str) -> Result<String, Fa
         _ => Err(Failure::new(
             Exit::Usage,
             "REFLEX_NEW",
-            "that was no answer",
+            "no value was entered",
         )),
     }
 }
 
 fn wake(answer: &str) -> Result<Wake, Failure> {
     <Wake as clap::ValueEnum>::from_str(answer, true).map_err(|_| {
-        let message = format!("`{answer}` wakes no rule");
+        let message = format!("unknown trigger `{answer}`");
         Failure::new(Exit::Usage, "REFLEX_NEW", message)
-            .hint("it is one of sense, request, schedule and health")
+            .hint("expected sense, request, schedule or health")
     })
 }
 
@@ -134,7 +130,7 @@ fn rule(start: &str, name: &str, description: Option<&str>) -> String {
 fn write(path: PathBuf, text: &str) -> Result<(), Failure> {
     let failed = |error: std::io::Error| {
         let exists = error.kind() == std::io::ErrorKind::AlreadyExists;
-        let message = format!("`{}` cannot be written: {error}", path.display());
+        let message = format!("cannot write `{}`: {error}", path.display());
         let failure = Failure::new(Exit::Failed, "REFLEX_FILE", message);
         if exists {
             failure.hint("choose another name")

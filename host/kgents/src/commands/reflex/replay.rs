@@ -28,7 +28,7 @@ pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> 
     let name = &checked.manifest.name;
     let in_force = up::in_force(&context.data_dir, name, workshop.engine());
     let in_force = in_force.unwrap_or_else(|error| {
-        let note = format!("the one in force is not tried beside it: {error:#}");
+        let note = format!("cannot compare with the active version: {error:#}");
         context.output.note(&note);
         None
     });
@@ -49,7 +49,7 @@ pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> 
     if told.begins.is_none() && !matches!(trigger, Trigger::Schedule(_)) {
         // Garbage without an end of line counts as no line, and is there all the same.
         let is_there = kgents_history::read(&history).is_ok_and(|lines| lines.progress().1 > 0);
-        return Err(no_history(&history, "notes of the past", is_there));
+        return Err(no_history(&history, "recorded events", is_there));
     }
     let columns = context.output.columns;
     context
@@ -60,10 +60,10 @@ pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> 
 
 fn text(told: &Rehearsal, trigger: &Trigger, columns: Option<usize>, style: &Style) -> String {
     let what = match trigger {
-        Trigger::Sense { .. } => "look",
+        Trigger::Sense { .. } => "pheromone check",
         Trigger::Request { .. } => "request",
-        Trigger::Schedule(Schedule::Every(_) | Schedule::Cron(_)) => "time",
-        Trigger::Health { .. } => "change",
+        Trigger::Schedule(Schedule::Every(_) | Schedule::Cron(_)) => "scheduled run",
+        Trigger::Health { .. } => "health change",
     };
     let fired = match told.fired {
         0 => "it would have done nothing".to_owned(),
@@ -83,10 +83,10 @@ fn text(told: &Rehearsal, trigger: &Trigger, columns: Option<usize>, style: &Sty
     if let Some(beside) = &told.beside {
         let version = safe(&beside.version);
         if beside.differences.is_empty() {
-            lines.push(style.green(&format!("the one in force ({version}) does the same")));
+            lines.push(style.green(&format!("the active version ({version}) behaves the same")));
         } else {
             lines.push(format!(
-                "the one in force ({version}) acts {}; where they differ:",
+                "the active version ({version}) acts {}; differences:",
                 often(beside.fired)
             ));
             let rows: Vec<_> = beside
@@ -101,15 +101,18 @@ fn text(told: &Rehearsal, trigger: &Trigger, columns: Option<usize>, style: &Sty
         }
     }
     for open in &told.untold {
-        let line = format!("{} cannot be told: {}", open.count, open.why.words());
+        let line = format!("{} could not be replayed: {}", open.count, open.why.words());
         lines.push(style.yellow(&line));
     }
     if told.left_out > 0 {
-        let line = format!("{} notes were left out: too much at once", told.left_out);
+        let line = format!(
+            "{} events were not recorded because of overload",
+            told.left_out
+        );
         lines.push(style.yellow(&line));
     }
     if told.damaged > 0 {
-        let line = format!("{} lines of history are damaged", told.damaged);
+        let line = format!("{} history records are damaged", told.damaged);
         lines.push(style.yellow(&line));
     }
     if let Some(begins) = told.begins.as_ref().filter(|begins| **begins > told.since) {
@@ -135,7 +138,10 @@ fn more(kept: usize, others: u64, style: &Style) -> Option<String> {
     let more = kept.saturating_sub(SHOWN);
     let mut line = format!("{more} more: --output json");
     if others > 0 {
-        line.push_str(&format!("; and {} something else again", often(others)));
+        line.push_str(&format!(
+            "; other outcomes, not listed, occurred {}",
+            often(others)
+        ));
     }
     (more > 0).then(|| style.dim(&line))
 }
@@ -165,7 +171,7 @@ fn difference(case: &Case<Difference>) -> Vec<String> {
 fn came(came: &Came) -> String {
     let text = match came {
         Came::Nothing => "do nothing".to_owned(),
-        Came::Did(actions) if actions.is_empty() => "remember".to_owned(),
+        Came::Did(actions) if actions.is_empty() => "update state".to_owned(),
         Came::Did(actions) => {
             let actions: Vec<_> = actions
                 .iter()
@@ -229,7 +235,7 @@ mod tests {
             "70 requests since 2026-01-01T00:00:00.000Z: it would have acted 2 times\n\
              TIMES  IT WOULD                 FIRST                     LAST\n\
              2      deny with reason `busy`  2026-01-01T00:00:00.000Z  2026-01-01T00:01:00.000Z\n\
-             the one in force (0a) acts once; where they differ:\n\
+             the active version (0a) acts once; differences:\n\
              TIMES  IT WOULD                 IN FORCE    FIRST\n\
              1      deny with reason `busy`  do nothing  2026-01-01T00:00:00.000Z"
         );
@@ -243,7 +249,7 @@ mod tests {
         assert_eq!(line(21, 0).unwrap(), "1 more: --output json");
         assert_eq!(
             line(1_000, 2_600).unwrap(),
-            "980 more: --output json; and 2600 times something else again"
+            "980 more: --output json; other outcomes, not listed, occurred 2600 times"
         );
     }
 }

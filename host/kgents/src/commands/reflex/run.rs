@@ -101,9 +101,10 @@ pub fn run(args: &ReflexRunArgs, context: &Context) -> Result<Exit, Failure> {
         exit: Exit::Done,
     };
     talk.load(&args.file)?;
-    context
-        .output
-        .note("say what happens, as under `given` in an example; {} is the usual, Ctrl-D ends");
+    context.output.note(
+        "enter one input per line, in the format of an example's `given`; {} uses the \
+             defaults, Ctrl-D exits",
+    );
     let (heard, hearing) = channel();
     // Dropping it would end the watching.
     let _watcher = if args.watch {
@@ -124,7 +125,7 @@ pub fn run(args: &ReflexRunArgs, context: &Context) -> Result<Exit, Failure> {
 
 fn watch(file: &Path, context: &Context, heard: Sender<Heard>) -> Result<impl Sized, Failure> {
     let failed = |error: notify::Error| {
-        let message = format!("`{}` cannot be watched: {error}", file.display());
+        let message = format!("cannot watch `{}`: {error}", file.display());
         Failure::new(Exit::Failed, "REFLEX_WATCH", message)
     };
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
@@ -149,7 +150,9 @@ impl Talk<'_> {
             Look::Other(rule) => rule,
             Look::Same => return Ok(false),
             Look::Back => {
-                self.context.output.note("it is there again, as it was");
+                self.context
+                    .output
+                    .note("the file is readable again and unchanged");
                 return Ok(false);
             }
         };
@@ -189,7 +192,7 @@ impl Talk<'_> {
                     ready.extend(typed.filter(|heard| !matches!(heard, Heard::Saved)));
                     match self.load(file) {
                         Ok(true) => {
-                            self.context.output.note("built again");
+                            self.context.output.note("rebuilt");
                             last.iter().for_each(|line| self.say(line));
                         }
                         Ok(false) => {}
@@ -213,7 +216,7 @@ impl Talk<'_> {
             Err(mistakes) => {
                 self.exit = Exit::Failed;
                 for mistake in mistakes {
-                    let shown = mistake.shown("what you said", line);
+                    let shown = mistake.shown("<stdin>", line);
                     tell(&painted(&shown, &output.error_style));
                 }
                 return;
@@ -248,7 +251,7 @@ impl Talk<'_> {
 fn text(came: &Result<Reaction, Fault>, style: &Style) -> String {
     let reaction = match came {
         Ok(reaction) if reaction.fired => reaction,
-        Ok(_) => return style.dim("nothing: its condition does not hold"),
+        Ok(_) => return style.dim("not fired: the condition is false"),
         Err(fault) => {
             let what = format!("`{}` has no value: {}", fault.place, fault.reason);
             return style.yellow(&safe(&what));
@@ -263,7 +266,7 @@ fn text(came: &Result<Reaction, Fault>, style: &Style) -> String {
         .map(|seen| safe(&seen.to_string()))
         .collect();
     if done.is_empty() {
-        return style.green("it fires, and does nothing that shows");
+        return style.green("fired, with no visible effect");
     }
     done.join("\n")
 }
@@ -323,12 +326,9 @@ mod tests {
         for (came, expected) in [
             (
                 reaction(false, Vec::new()),
-                "nothing: its condition does not hold",
+                "not fired: the condition is false",
             ),
-            (
-                reaction(true, Vec::new()),
-                "it fires, and does nothing that shows",
-            ),
+            (reaction(true, Vec::new()), "fired, with no visible effect"),
             (
                 reaction(true, vec![Action::Allow, Action::Deny("busy".into())]),
                 "allow\ndeny with reason `busy`",

@@ -40,11 +40,11 @@ pub fn run(folder: &Path, args: &ReflexBuildArgs, context: &Context) -> Result<E
         .is_some_and(|there| !there.starts_with(OURS))
     {
         let message = format!(
-            "`{}` holds another application",
+            "`{}` belongs to another application",
             folder.join(MANIFEST).display()
         );
         return Err(Failure::new(Exit::Usage, "REFLEX_FOLDER", message)
-            .hint("name a folder of its own; it is made if it is not there"));
+            .hint("choose a separate folder; it is created if it does not exist"));
     }
     let mut reflexes = Vec::new();
     let mut workshop = None;
@@ -101,7 +101,7 @@ fn component(
 ) -> Result<Vec<u8>, Failure> {
     if crate::config::walk::has_extension(file, &["wasm"]) {
         return fs::read(context.environment.current_dir.join(file)).map_err(|error| {
-            let message = format!("`{}` cannot be read: {error}", file.display());
+            let message = format!("cannot read `{}`: {error}", file.display());
             Failure::new(Exit::Usage, "REFLEX_FILE", message)
         });
     }

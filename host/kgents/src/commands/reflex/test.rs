@@ -80,7 +80,7 @@ fn text(said: &[Said<Tried>], style: &Style) -> String {
         let (file, tried) = (safe(&one.file), &one.more);
         if one.ok {
             let examples = match tried.examples {
-                0 => style.yellow("it has no examples"),
+                0 => style.yellow("no examples"),
                 many => counted(many, "example"),
             };
             lines.push(format!("{}  {file} ({examples})", style.green("ok")));
@@ -91,7 +91,7 @@ fn text(said: &[Said<Tried>], style: &Style) -> String {
                 let examples = counted(tried.examples, "example");
                 format!("{} of {examples}", tried.failed.len())
             }
-            mistakes => counted(mistakes, "mistake"),
+            mistakes => counted(mistakes, "error"),
         };
         lines.push(format!("{}  {file} ({count})", style.red("failed")));
         for failed in &tried.failed {
@@ -132,7 +132,7 @@ mod tests {
                 ],
                 &Style::plain()
             ),
-            "ok  a.yaml (2 examples)\nok  a.yaml (it has no examples)\n\
+            "ok  a.yaml (2 examples)\nok  a.yaml (no examples)\n\
              failed  a.yaml (1 of 3 examples)\n  at night a.yaml:12\n    it does not act"
         );
     }

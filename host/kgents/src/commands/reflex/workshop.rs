@@ -58,6 +58,6 @@ pub fn failed(code: &str, error: &dyn std::error::Error) -> Failure {
 
 /// A file or folder that the operating system does not let be written.
 pub fn not_written(path: &Path, error: &std::io::Error) -> Failure {
-    let message = format!("`{}` cannot be written: {error}", path.display());
+    let message = format!("cannot write `{}`: {error}", path.display());
     Failure::new(Exit::Failed, "REFLEX_FILE", message)
 }

@@ -63,9 +63,12 @@ fn text(evaluation: &Evaluation, columns: Option<usize>, style: &Style) -> Strin
 
 fn headline(evaluation: &Evaluation, style: &Style) -> String {
     let counts = &evaluation.counts;
-    let encoder = evaluation.encoder.as_deref().unwrap_or("no language model");
+    let encoder = evaluation
+        .encoder
+        .as_deref()
+        .unwrap_or("no embedding model");
     format!(
-        "{} lines, {} of them with a route of {}; tier {}, {encoder}",
+        "{} questions, {} in scope, {} routes; tier {}, {encoder}",
         count(counts.lines),
         count(counts.in_scope),
         count(counts.routes),
@@ -79,7 +82,7 @@ fn rows(evaluation: &Evaluation) -> Vec<Vec<String>> {
     let from = match evaluation.threshold.from {
         From::Calibrate => "fitted on --calibrate",
         From::CrossValidation => "by cross-validation",
-        From::Default => "more likely than not: nothing to fit it on",
+        From::Default => "default: no data to fit it on",
     };
     let at = evaluation.threshold.in_scope;
     let accepted = &evaluation.accepted;
@@ -89,38 +92,38 @@ fn rows(evaluation: &Evaluation) -> Vec<Vec<String>> {
         row(
             "accuracy",
             figure(evaluation.accuracy),
-            "right route first, of lines that have one, before any threshold".to_owned(),
+            "top-1 accuracy on in-scope questions, before any threshold".to_owned(),
         ),
         row(
             "macro F1",
             figure(evaluation.macro_f1),
-            "the same with every route counting alike".to_owned(),
+            "F1 averaged over routes, each weighted equally".to_owned(),
         ),
         row(
             "AUROC",
             figure(evaluation.oos_auroc),
-            "a line with a route scores higher than one without".to_owned(),
+            "chance that an in-scope question outscores an out-of-scope one".to_owned(),
         ),
         row(
             "F1",
             figure(evaluation.oos_f1),
-            format!("of lines without a route, below {at:.3} ({from})"),
+            format!("out-of-scope detection at threshold {at:.3} ({from})"),
         ),
         row(
             "FPR95",
             figure(evaluation.fpr95),
-            "of those accepted where 95 % of the others are".to_owned(),
+            "out-of-scope questions accepted at 95 % in-scope recall".to_owned(),
         ),
         row(
             "ECE",
             figure(evaluation.ece),
-            "how far confidences are from the truth, on average".to_owned(),
+            "expected calibration error of the confidences".to_owned(),
         ),
         row(
             "time",
             format!("{:.0} µs", evaluation.us_per_query),
             format!(
-                "language model {:.0}, all else {:.0}; p99 {:.0}",
+                "embedding {:.0}, other {:.0}; p99 {:.0}",
                 us.encode, us.decide, us.p99
             ),
         ),
@@ -128,7 +131,7 @@ fn rows(evaluation: &Evaluation) -> Vec<Vec<String>> {
             "accepted",
             part(accepted.coverage),
             format!(
-                "of lines with a route at {}, {} of all accepted right",
+                "of in-scope questions at threshold {}, with {} precision",
                 accepted.accept,
                 part(accepted.precision)
             ),
@@ -201,7 +204,7 @@ mod tests {
     fn people_read_figures_with_what_they_say() {
         let text = text(&evaluation(), None, &Style::plain());
         for part in [
-            "3,100 lines, 3,000 of them with a route of 150; tier static, no language model",
+            "3,100 questions, 3,000 in scope, 150 routes; tier static, no embedding model",
             "0.9500",
             "90.0 %",
             "97.5 %",

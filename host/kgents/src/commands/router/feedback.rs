@@ -27,7 +27,7 @@ pub async fn run(args: &FeedbackArgs, context: &Context) -> Result<Exit, Failure
     if args.undo {
         let gone = mesh.delete(&format!("{PATH}/{id}")).await?;
         context.output.show(&gone, |style| {
-            format!("{} {}", style.green("taken back"), sentence(&gone))
+            format!("{} {}", style.green("withdrawn"), sentence(&gone))
         });
         return Ok(Exit::Done);
     }
@@ -36,8 +36,8 @@ pub async fn run(args: &FeedbackArgs, context: &Context) -> Result<Exit, Failure
     let given: Value = mesh.post(PATH, draft).await?;
     context.output.show(&given, |style| {
         let id = text(&given, "id");
-        let undo = format!("take it back: kgents router feedback {id} --undo");
-        let told = format!("{} {}", style.green("learnt"), sentence(&given));
+        let undo = format!("to undo: kgents router feedback {id} --undo");
+        let told = format!("{} {}", style.green("recorded"), sentence(&given));
         format!("{told}\n{}", style.dim(&undo))
     });
     Ok(Exit::Done)
@@ -92,7 +92,7 @@ fn listed(said: &Value, now_ms: u64, columns: Option<usize>, style: &Style) -> S
         })
         .collect();
     if rows.is_empty() {
-        return "nobody has said anything of a decision".to_owned();
+        return "no feedback yet".to_owned();
     }
     let head = ["ID", "WHEN", "WHO", "WHAT"];
     table(
@@ -148,6 +148,6 @@ mod tests {
         );
         assert!(!shown.contains('\u{1b}'));
         let none = listed(&json!({"feedback": []}), 0, None, &Style::plain());
-        assert_eq!(none, "nobody has said anything of a decision");
+        assert_eq!(none, "no feedback yet");
     }
 }

@@ -26,14 +26,15 @@ fn text(fit: &Fit, style: &Style) -> String {
     let mut lines = Vec::new();
     match &fit.mesh_yaml {
         Some(yaml) => {
-            lines.push(format!("write in mesh.yaml, for {target} right:"));
+            lines.push(format!("for {target} precision, add to mesh.yaml:"));
             let indented = yaml.lines().map(|line| format!("  {}", style.bold(line)));
             lines.extend(indented);
         }
         None => {
             lines.push(style.red(&format!("no threshold reaches {target}")));
             lines.push(format!(
-                "{} more examples on the cards (kgents router lint tells which), or a lower target",
+                "{} add examples to the cards (`kgents router lint` shows which), or lower the \
+                 target",
                 style.cyan("hint:")
             ));
         }
@@ -44,7 +45,7 @@ fn text(fit: &Fit, style: &Style) -> String {
         lines.push(style.dim(&at(&fit.default)));
     }
     let warnings = fit.warnings.iter();
-    lines.extend(warnings.map(|warning| format!("{} {warning}", style.yellow("careful:"))));
+    lines.extend(warnings.map(|warning| format!("{} {warning}", style.yellow("warning:"))));
     lines.join("\n")
 }
 
@@ -54,7 +55,7 @@ fn at(figures: &Figures) -> String {
         format!("{part} ({} to {})", share(low), share(high))
     };
     format!(
-        "at {}: {} of {} accepted lines right, {}; {} of lines with a route get an agent",
+        "at {}: {} of {} accepted questions correct, precision {}; coverage {}",
         figures.accept,
         count(figures.right),
         count(figures.accepted),
@@ -93,12 +94,12 @@ mod tests {
         };
         assert_eq!(
             text(&fit, &Style::plain()),
-            "write in mesh.yaml, for 95.0 % right:\n  thresholds:\n    accept: 0.734\n\n\
-             at 0.734: 960 of 1,000 accepted lines right, 96.0 % (94.6 % to 97.0 %); \
-             90.0 % (88.1 % to 91.6 %) of lines with a route get an agent\n\
-             at 0.8: 960 of 1,000 accepted lines right, 96.0 % (94.6 % to 97.0 %); \
-             90.0 % (88.1 % to 91.6 %) of lines with a route get an agent\n\
-             careful: few lines"
+            "for 95.0 % precision, add to mesh.yaml:\n  thresholds:\n    accept: 0.734\n\n\
+             at 0.734: 960 of 1,000 accepted questions correct, precision 96.0 % (94.6 % to 97.0 %); \
+             coverage 90.0 % (88.1 % to 91.6 %)\n\
+             at 0.8: 960 of 1,000 accepted questions correct, precision 96.0 % (94.6 % to 97.0 %); \
+             coverage 90.0 % (88.1 % to 91.6 %)\n\
+             warning: few lines"
         );
         (fit.accept, fit.mesh_yaml) = (None, None);
         let text = text(&fit, &Style::plain());

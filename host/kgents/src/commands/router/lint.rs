@@ -56,15 +56,13 @@ fn text(lint: &Lint, style: &Style) -> String {
         count(lint.skills)
     );
     last.push_str(&match lint.findings.len() {
-        0 => style.green("nothing to mend"),
-        1 => style.yellow("1 thing to mend"),
-        many => style.yellow(&format!("{} things to mend", count(many))),
+        0 => style.green("no problems"),
+        1 => style.yellow("1 problem"),
+        many => style.yellow(&format!("{} problems", count(many))),
     });
     if let Some(accuracy) = lint.accuracy {
         let accuracy = share(accuracy);
-        last.push_str(&format!(
-            "; {accuracy} of what the cards say finds its agent when held out"
-        ));
+        last.push_str(&format!("; {accuracy} accuracy on held-out card text"));
     }
     lines.push(last);
     lines.join("\n")
@@ -124,14 +122,14 @@ mod tests {
         assert_eq!(
             text(&lint, &Style::plain()),
             "out of reach  atlas (plan): 3 of its 4 examples go to `b`\n  fix: add examples\n\
-             2 agents with 3 skills: 1 thing to mend; \
-             91.2 % of what the cards say finds its agent when held out"
+             2 agents with 3 skills: 1 problem; \
+             91.2 % accuracy on held-out card text"
         );
         lint.findings.clear();
         lint.accuracy = None;
         assert_eq!(
             text(&lint, &Style::plain()),
-            "2 agents with 3 skills: nothing to mend"
+            "2 agents with 3 skills: no problems"
         );
     }
 }

@@ -111,7 +111,7 @@ impl Bench {
         if let Some(why) = trial.unlearnt() {
             context
                 .output
-                .note(&format!("the search alone decides: {why}"));
+                .note(&format!("routing uses search only: {why}"));
         }
         Ok(Self {
             trial,
@@ -131,8 +131,8 @@ fn note_overlap(questions: &[Labelled], calibrate: &[Labelled], context: &Contex
         .count();
     if both * 100 > questions.len() {
         context.output.note(&format!(
-            "{both} of the {} questions are lines of --calibrate too: the figures are better, \
-             and the times shorter, than for new ones",
+            "{both} of the {} questions are also in --calibrate, so the scores and timings are \
+             better than for unseen questions",
             questions.len()
         ));
     }
@@ -143,11 +143,10 @@ fn held_out(agents: &mut [(String, Card)], context: &Context) -> Result<Vec<Labe
     if lines.is_empty() {
         let message = "no skill has four examples, so none can be held out";
         let failure = Failure::new(Exit::Failed, "NO_EXAMPLES", message);
-        return Err(failure.hint("give labelled questions with --data"));
+        return Err(failure.hint("pass labeled questions with --data"));
     }
     context.output.note(
-        "without --data a fifth of the examples is held out and asked; what people really ask \
-         is harder",
+        "no --data given: testing on a held-out fifth of the examples; real questions are harder",
     );
     Ok(lines)
 }
@@ -164,14 +163,14 @@ async fn agents(
             let without = lines.iter().filter(|line| line.route.is_none()).count();
             if without > 0 {
                 context.output.note(&format!(
-                    "{without} lines of --train have no route, and teach nothing; \
-                     --calibrate takes such lines"
+                    "ignoring {without} lines of --train that have no route; pass out-of-scope \
+                     questions with --calibrate"
                 ));
             }
             if lines.len() - without > LINES_MAX {
                 context.output.note(&format!(
-                    "--train has more lines than the {LINES_MAX} that a model is trained for: of \
-                     each route the last ones teach"
+                    "--train exceeds the limit of {LINES_MAX} training examples; using the last \
+                     examples of each route"
                 ));
             }
             fleet::of_examples(&lines)
@@ -198,10 +197,10 @@ async fn of_mesh(context: &Context) -> Result<(Vec<(String, Card)>, Said), Failu
         // `--data` is the file of questions here.
         let hint = match &failure.hint {
             Some(hint) if !is_none => hint.clone(),
-            _ => "start one with `kgents up`, or name its data folder in KGENTS_DATA".to_owned(),
+            _ => "start a mesh with `kgents up`, or set KGENTS_DATA to its data folder".to_owned(),
         };
         failure.hint(format!(
-            "{hint}, or give --train or --cards, which need no mesh"
+            "{hint}, or pass --train or --cards, which need no mesh"
         ))
     })?;
     let listing: Value = mesh.get("/v1/agents").await?;
@@ -214,7 +213,7 @@ async fn of_mesh(context: &Context) -> Result<(Vec<(String, Card)>, Said), Failu
         let path = format!("/agents/{name}/.well-known/agent-card.json");
         let card: Value = mesh.get(&path).await?;
         let mut card = Card::parse(Payload::of(&card)).map_err(|failure| {
-            let message = format!("the card of `{name}` cannot be read: {}", failure.message);
+            let message = format!("cannot read the card of `{name}`: {}", failure.message);
             Failure::new(Exit::Failed, "CARD", message)
         })?;
         // Policies may go by them, and no card that is served has them.
@@ -237,7 +236,7 @@ async fn said(mesh: &client::Mesh, context: &Context) -> Said {
                 let first = first.unwrap_or_default();
                 context
                     .output
-                    .note(&format!("this is without the examples in files: {first}"));
+                    .note(&format!("continuing without the example files: {first}"));
             }
         }
     }
@@ -252,7 +251,7 @@ async fn said(mesh: &client::Mesh, context: &Context) -> Said {
         Ok(feedback) => said.feedback = feedback,
         Err(why) => context
             .output
-            .note(&format!("this is without feedback on decisions: {why}")),
+            .note(&format!("continuing without routing feedback: {why}")),
     }
     said
 }
@@ -297,7 +296,9 @@ fn endpoint(file: EncoderFile, dir: &Path) -> Result<Arc<dyn Encode>, Error> {
     let asked = endpoint.encode(&["which agent does this?"]);
     asked.map_err(|error| {
         let (model, url) = (&file.model, &file.url);
-        Error::Less(format!("`{model}` at {url} gives no vectors: {error}"))
+        Error::Less(format!(
+            "cannot get embeddings from `{model}` at {url}: {error}"
+        ))
     })?;
     Ok(Arc::new(endpoint))
 }
@@ -308,7 +309,7 @@ fn installed(context: &Context) -> Option<Arc<dyn Encode>> {
     let Some(path) = path.filter(|path| path.is_file()) else {
         context
             .output
-            .note("no language model is installed, so this is without it: kgents model install");
+            .note("continuing without an embedding model; install it with `kgents model install`");
         return None;
     };
     match Encoder::open(&path) {
@@ -316,8 +317,8 @@ fn installed(context: &Context) -> Option<Arc<dyn Encode>> {
         Err(error) => {
             let why = chain(&error);
             context.output.note(&format!(
-                "the language model cannot be used, so this is without it: {why}; \
-                 kgents model install"
+                "continuing without the embedding model, which failed to load: {why}; reinstall \
+                 it with `kgents model install`"
             ));
             None
         }

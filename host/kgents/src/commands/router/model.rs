@@ -25,8 +25,9 @@ struct Learning {
 pub async fn run(context: &Context) -> Result<Exit, Failure> {
     let page = context.mesh()?.admin("/model").await?;
     let learning: Learning = serde_json::from_str(&page).map_err(|error| {
-        let message = format!("the mesh tells of its model in another form: {error}");
-        Failure::new(Exit::Failed, "MODEL", message).hint("restart it with this version of kgents")
+        let message = format!("cannot parse the mesh's model report: {error}");
+        Failure::new(Exit::Failed, "MODEL", message)
+            .hint("restart the mesh with this version of kgents")
     })?;
     let columns = context.output.columns;
     context
@@ -38,12 +39,15 @@ pub async fn run(context: &Context) -> Result<Exit, Failure> {
 fn text(learning: &Learning, columns: Option<usize>, style: &Style) -> String {
     let mut parts = vec![match &learning.model {
         Some(model) => headline(model, style),
-        None => "no model is in force: the search decides".to_owned(),
+        None => "no active model: routing uses search only".to_owned(),
     }];
     if let Some(problem) = &learning.problem {
-        parts.push(style.yellow(&format!("the newest is not in force: {}", safe(problem))));
+        parts.push(style.yellow(&format!(
+            "the newest model is not active: {}",
+            safe(problem)
+        )));
     } else if learning.state != "learnt" {
-        parts.push(style.dim("a training is under way"));
+        parts.push(style.dim("training is in progress"));
     }
     if let Some(model) = &learning.model {
         let plain = |_: usize, _: usize, cell: &str| cell.to_owned();
@@ -60,12 +64,13 @@ fn text(learning: &Learning, columns: Option<usize>, style: &Style) -> String {
 
 fn headline(model: &Report, style: &Style) -> String {
     let calibrated = match model.calibrated {
-        Calibrated::Shipped => "as shipped, since too few lines can be held out",
-        Calibrated::Folds => "on lines held out from it",
-        Calibrated::Lines => "on labelled lines",
+        Calibrated::Shipped => "with the built-in defaults (too few examples to hold out)",
+        Calibrated::Folds => "by cross-validation",
+        Calibrated::Lines => "on labeled questions",
     };
     let mut text = format!(
-        "model {}: {} lines of {} skills, {} of them taught by examples\ncalibrated {calibrated}",
+        "model {}: {} training texts for {} skills, {} of them with examples\ncalibrated \
+         {calibrated}",
         style.bold(&safe(&model.version)),
         count(model.lines),
         count(model.routes),
@@ -73,7 +78,9 @@ fn headline(model: &Report, style: &Style) -> String {
     );
     if model.changes > 0 {
         let changes = count(model.changes);
-        text.push_str(&format!("; small changes since it was measured: {changes}"));
+        text.push_str(&format!(
+            "; incremental updates since it was measured: {changes}"
+        ));
     }
     text
 }
@@ -121,7 +128,7 @@ mod tests {
         };
         assert_eq!(
             text(&learning, None, &Style::plain()),
-            "no model is in force: the search decides\n\nthe newest is not in force: 5,000 routes"
+            "no active model: routing uses search only\n\nthe newest model is not active: 5,000 routes"
         );
     }
 }

@@ -90,15 +90,15 @@ pub fn forget(args: &ForgetArgs, context: &Context) -> Result<Exit, Failure> {
     };
     let history = context.data_dir.join(HISTORY);
     let erased = Secrets::of(&history).destroy(&caller).map_err(|error| {
-        let message = format!("the key of `{caller}` cannot be destroyed: {error}");
+        let message = format!("cannot destroy the key of `{caller}`: {error}");
         Failure::new(Exit::Failed, "HISTORY", message)
     })?;
     let told = serde_json::json!({ "caller": caller, "erased": erased });
     context.output.show(&told, |_| {
         let caller = safe(&caller);
         match erased {
-            true => format!("erased: nobody can read the words of {caller} any more"),
-            false => format!("no words of {caller} are kept"),
+            true => format!("erased the question text of {caller}"),
+            false => format!("no question text is stored for {caller}"),
         }
     });
     Ok(Exit::Done)
@@ -258,7 +258,7 @@ fn config(context: &Context) -> Result<Config, Failure> {
 /// The agents of a mesh that does not run, and what people taught it.
 fn stored(data_dir: &Path, config: &Config) -> Result<(Vec<(String, Card)>, Said), Failure> {
     let wrong = |error: &dyn std::fmt::Display| {
-        let message = format!("the agents of the mesh cannot be read: {error}");
+        let message = format!("cannot read the mesh's agents: {error}");
         Failure::new(Exit::Failed, "STATE", message).hint("kgents check")
     };
     let own = kgents_mesh::own::cards().map_err(|failure| wrong(&failure.message))?;
@@ -286,18 +286,18 @@ fn stored(data_dir: &Path, config: &Config) -> Result<(Vec<(String, Card)>, Said
 fn invalid(mistakes: &[FileMistake]) -> Failure {
     let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
     Failure::new(Exit::Failed, "CANDIDATE_INVALID", lines.join("\n"))
-        .hint("correct the lines named; `kgents schema candidate` prints what is allowed")
+        .hint("correct these lines; `kgents schema candidate` prints the schema")
 }
 
 fn text(replay: &Replay, columns: Option<usize>, style: &Style) -> String {
     let number = |number: u64| count(usize::try_from(number).unwrap_or(usize::MAX));
     let differ = match replay.differ {
-        0 if replay.replayed == 0 => style.yellow("nothing can be told"),
-        0 => style.green("none would have gone elsewhere"),
-        some => style.bold(&format!("{} would have gone elsewhere", number(some))),
+        0 if replay.replayed == 0 => style.yellow("no comparison is possible"),
+        0 => style.green("none would be routed differently"),
+        some => style.bold(&format!("{} would be routed differently", number(some))),
     };
     let mut lines = vec![format!(
-        "{} of {} questions decided again: {differ}",
+        "{} of {} questions replayed: {differ}",
         number(replay.replayed),
         number(replay.questions),
     )];
@@ -337,18 +337,18 @@ fn text(replay: &Replay, columns: Option<usize>, style: &Style) -> String {
     }
     for open in &replay.untold {
         let why = open.why.words();
-        let line = format!("{} cannot be told: {why}", number(open.count));
+        let line = format!("{} could not be replayed: {why}", number(open.count));
         lines.push(style.yellow(&line));
     }
     if replay.left_out > 0 {
         let line = format!(
-            "{} were not kept: too much at once",
+            "{} were not recorded because of overload",
             number(replay.left_out)
         );
         lines.push(style.yellow(&line));
     }
     if replay.damaged > 0 {
-        let line = format!("{} lines of history are damaged", number(replay.damaged));
+        let line = format!("{} history records are damaged", number(replay.damaged));
         lines.push(style.yellow(&line));
     }
     if let Some(begins) = replay
@@ -396,11 +396,11 @@ mod tests {
         };
         assert_eq!(
             text(&replay, None, &Style::plain()),
-            "5,000 of 5,003 questions decided again: 1,200 would have gone elsewhere\n\
+            "5,000 of 5,003 questions replayed: 1,200 would be routed differently\n\
              TIMES  WENT TO  SURE  WOULD GO TO  SURE  BY        FOR EXAMPLE\n\
              1,200  planner  84 %  nobody       0 %   fallback  evt-1\n\
-             3 cannot be told: what decided them the first time is not in history any more\n\
-             2 were not kept: too much at once\n\
+             3 could not be replayed: what decided them the first time is not in history any more\n\
+             2 were not recorded because of overload\n\
              history begins at 2026-01-02T00:00:00.000Z"
         );
         replay.differ = 0;
@@ -410,9 +410,9 @@ mod tests {
         replay.begins = None;
         assert_eq!(
             text(&replay, None, &Style::plain()),
-            "5,000 of 5,003 questions decided again: none would have gone elsewhere"
+            "5,000 of 5,003 questions replayed: none would be routed differently"
         );
         replay.replayed = 0;
-        assert!(text(&replay, None, &Style::plain()).ends_with(": nothing can be told"));
+        assert!(text(&replay, None, &Style::plain()).ends_with(": no comparison is possible"));
     }
 }

@@ -19,9 +19,9 @@ use crate::templates;
 pub async fn run(args: &TeachArgs, context: &Context) -> Result<Exit, Failure> {
     let mesh = context.mesh()?;
     let Some(folder) = &mesh.run().mesh_dir else {
-        let message = "examples are written into the mesh folder, and this mesh runs without one";
+        let message = "examples are stored in the mesh folder, and this mesh has none";
         return Err(Failure::new(Exit::Failed, "NO_MESH_DIR", message)
-            .hint("run it from one: kgents init my-mesh && kgents up my-mesh"));
+            .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh"));
     };
     let agent = args.agent.get();
     // A file may name an agent that comes later; here it is more likely misspelt.
@@ -39,7 +39,8 @@ pub async fn run(args: &TeachArgs, context: &Context) -> Result<Exit, Failure> {
     context.output.show(&told, |style| {
         let (is, is_not) = (taught.examples.len(), taught.counter_examples.len());
         format!(
-            "{} {file} has {} examples and {} counter-examples for {agent}, and counts in a moment",
+            "{} {file} has {} examples and {} counter-examples for {agent}; the mesh will load \
+             them shortly",
             style.green("written:"),
             count(is),
             count(is_not)
