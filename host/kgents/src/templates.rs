@@ -1,5 +1,5 @@
-//! What `kgents init` writes. The texts are files under `templates/`, so that
-//! they can be read as what they are.
+//! The file templates of `kgents init` and `kgents agents add`, and atomic file writes. The
+//! texts are under `templates/`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! The arguments of each command.
+//! Arguments of the commands that have no module of their own.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -210,7 +210,7 @@ pub enum PheromonesCommand {
     #[command(
         after_help = "Examples:\n  kgents pheromones list --type WARNING --min-intensity 0.5"
     )]
-    List(SenseArgs),
+    List(PheromoneListArgs),
     /// Emit a pheromone
     #[command(
         after_help = "Examples:\n  kgents pheromones emit WARNING --intensity 0.9 --target planner --payload '{\"about\": \"rail strike\"}'"
@@ -220,7 +220,7 @@ pub enum PheromonesCommand {
 
 /// `kgents pheromones list`
 #[derive(Debug, Args)]
-pub struct SenseArgs {
+pub struct PheromoneListArgs {
     /// Filter by type
     #[arg(long = "type", value_name = "TYPE")]
     pub kind: Option<String>,

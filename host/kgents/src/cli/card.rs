@@ -1,4 +1,4 @@
-//! The arguments of what is done with signed cards.
+//! The arguments of `kgents card`.
 
 use std::path::PathBuf;
 

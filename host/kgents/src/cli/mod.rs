@@ -1,5 +1,5 @@
-//! The command line: every command, its arguments and help. What they do is in
-//! `commands`.
+//! The clap definitions of every command, its arguments and its help. `commands` implements
+//! them.
 
 mod add;
 mod args;

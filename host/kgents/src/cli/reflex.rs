@@ -1,4 +1,4 @@
-//! The arguments of what is done with reflexes.
+//! The arguments of `kgents reflex`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -79,7 +79,7 @@ pub struct ReflexNewArgs {
     pub name: Option<String>,
     /// Trigger type
     #[arg(long, value_enum)]
-    pub on: Option<Wake>,
+    pub on: Option<TriggerKind>,
     /// One-sentence description
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
@@ -87,7 +87,7 @@ pub struct ReflexNewArgs {
 
 /// The trigger of a new reflex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Wake {
+pub enum TriggerKind {
     /// Active pheromones
     Sense,
     /// A request, before it is routed

@@ -1,4 +1,4 @@
-//! The arguments of what an operator does with routing.
+//! The arguments of `kgents router`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The arguments of what is done with Spin applications.
+//! The arguments of `kgents app` and `kgents up -f`, for Spin applications.
 
 use std::path::PathBuf;
 

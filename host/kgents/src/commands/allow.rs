@@ -1,5 +1,5 @@
-//! The policy behind `agents add --allow everyone`: written into the mesh
-//! folder, which the running mesh watches, and seen to be in force.
+//! Writes the policy for `agents add --allow everyone` to the mesh folder, and waits until the
+//! running mesh has loaded it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::exit::{Exit, Failure};
 use crate::{config::folder::POLICIES, templates};
 
 /// How long the mesh may take to notice: its watcher needs well below a second.
-pub const NOTICE_MS: u64 = 5_000;
+pub const RELOAD_TIMEOUT_MS: u64 = 5_000;
 /// Between two looks.
-pub const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Where policies are written.
 ///
@@ -66,10 +66,10 @@ pub fn write(policies: &Path, agent: &str) -> Result<PathBuf, Failure> {
 /// When the mesh cannot be asked.
 pub async fn is_in_force(mesh: &Mesh, agent: &str) -> Result<bool, Failure> {
     let wanted = templates::allow_policy_id(agent);
-    let until_ms = clock::now_ms().saturating_add(NOTICE_MS);
+    let until_ms = clock::now_ms().saturating_add(RELOAD_TIMEOUT_MS);
     loop {
         let page = mesh.admin("/policies").await?;
-        let known: InForce = serde_json::from_str(&page)
+        let known: ActivePolicies = serde_json::from_str(&page)
             .map_err(|error| Error::Malformed(format!("/policies: {error}")))?;
         if known.ids.contains(&wanted) {
             return Ok(true);
@@ -77,12 +77,12 @@ pub async fn is_in_force(mesh: &Mesh, agent: &str) -> Result<bool, Failure> {
         if clock::now_ms() >= until_ms {
             return Ok(false);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// What of the admin listener's `/policies` is read here.
 #[derive(Deserialize)]
-struct InForce {
+struct ActivePolicies {
     ids: Vec<String>,
 }

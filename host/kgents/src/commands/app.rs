@@ -16,7 +16,7 @@ const CACHE_DIR: &str = "apps/oci";
 
 /// What was pushed or pulled.
 #[derive(Serialize)]
-struct Moved {
+struct TransferReport {
     /// As it was named.
     reference: String,
     /// The artefact: `REGISTRY/NAME@DIGEST` is this one for ever.
@@ -42,7 +42,7 @@ async fn push(args: &AppPushArgs, context: &Context) -> Result<Exit, Failure> {
     let digest = kgents_oci::push(&packed, &reference, &settings)
         .await
         .map_err(|error| failure_of_registry(&error))?;
-    told(&reference, digest.to_string(), &packed, "pushed", context);
+    show_report(&reference, digest.to_string(), &packed, "pushed", context);
     Ok(Exit::Done)
 }
 
@@ -50,7 +50,7 @@ async fn pull(args: &AppPullArgs, context: &Context) -> Result<Exit, Failure> {
     let reference = reference(&args.reference)?;
     let pulled = fetch(&reference, args.insecure, context).await?;
     let digest = pulled.digest.to_string();
-    told(&reference, digest, &pulled.packed, "pulled", context);
+    show_report(&reference, digest, &pulled.packed, "pulled", context);
     Ok(Exit::Done)
 }
 
@@ -66,8 +66,14 @@ fn check_is_no_digest(reference: &Reference) -> Result<(), Failure> {
     ))
 }
 
-fn told(reference: &Reference, digest: String, packed: &Packed, done: &str, context: &Context) {
-    let moved = Moved {
+fn show_report(
+    reference: &Reference,
+    digest: String,
+    packed: &Packed,
+    done: &str,
+    context: &Context,
+) {
+    let moved = TransferReport {
         reference: reference.to_string(),
         digest,
         components: packed

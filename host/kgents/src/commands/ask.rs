@@ -1,5 +1,4 @@
-//! `kgents ask` and `kgents call`: a message out, an answer in, whole or as it
-//! comes.
+//! `kgents ask` and `kgents call`: send a message and print the answer, whole or streamed.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -79,11 +78,11 @@ async fn deliver(
 async fn finished(head: &Head, id: &str, context: &Context) -> Result<Value, Failure> {
     let answer = tasks::wait(head.agent.as_deref(), id, context).await;
     Ok(answer
-        .map_err(|failure| failure.hint(may_go_on(id)))?
+        .map_err(|failure| failure.hint(watch_hint(id)))?
         .result)
 }
 
-fn may_go_on(id: &str) -> String {
+fn watch_hint(id: &str) -> String {
     format!(
         "the task may still be running: kgents tasks watch {}",
         shell_word(&one_line(id))
@@ -177,7 +176,9 @@ async fn show_stream(mut stream: Stream, waits: bool, context: &Context) -> Resu
         // Some frameworks stream only a task's states, and keep its answer for GetTask.
         let task = tasks::request("GetTask", head.agent.as_deref(), &id, context).await;
         print(
-            &task.map_err(|failure| failure.hint(may_go_on(&id)))?.result,
+            &task
+                .map_err(|failure| failure.hint(watch_hint(&id)))?
+                .result,
             &mut last,
         );
     }
@@ -189,7 +190,7 @@ async fn show_stream(mut stream: Stream, waits: bool, context: &Context) -> Resu
         return Ok(exit(&head, &last));
     };
     let message = "the stream ended before the task finished, so the answer may be incomplete";
-    Err(Failure::new(Exit::Failed, "STREAM_CUT", message).hint(may_go_on(&id)))
+    Err(Failure::new(Exit::Failed, "STREAM_CUT", message).hint(watch_hint(&id)))
 }
 
 /// What is on the terminal already, so that pieces of one artifact are joined

@@ -9,7 +9,7 @@ use crate::exit::{Exit, Failure};
 use crate::templates;
 
 #[derive(Serialize)]
-struct Made {
+struct InitReport {
     dir: String,
     operator: String,
     files: Vec<String>,
@@ -27,7 +27,7 @@ pub fn run(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
             templates::Error::Io { .. } => failure,
         }
     })?;
-    let made = Made {
+    let made = InitReport {
         dir: args.dir.display().to_string(),
         operator,
         files: files

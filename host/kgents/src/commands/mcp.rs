@@ -27,14 +27,14 @@ use crate::client::{Error, Events, MCP_PATH, chain};
 use crate::exit::{Exit, Failure};
 
 /// Before the stream of changes is opened again that ended.
-const PAUSE: Duration = Duration::from_secs(2);
+const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs a command of `kgents mcp`.
 pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure> {
     let McpCommand::Serve(McpServeArgs { stdio }) = command;
     let mesh = context.mesh()?;
     if stdio {
-        return Carrier::new(context).serve().await;
+        return StdioProxy::new(context).serve().await;
     }
     let url = format!("{}{MCP_PATH}", mesh.run().listen);
     let program = context.environment.program.clone();
@@ -54,24 +54,24 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
 }
 
 /// Carries the messages of one client.
-struct Carrier<'a> {
+struct StdioProxy<'a> {
     context: &'a Context,
     /// Of a client of an earlier revision.
     session: RefCell<Option<HeaderValue>>,
     /// What that client began with, to begin anew where the mesh was restarted.
-    opening: RefCell<Bytes>,
+    initialize_request: RefCell<Bytes>,
     /// Schemas of tools of which some arguments go beside the message over HTTP, by name.
-    mirrored: RefCell<HashMap<String, Object>>,
+    tool_schemas: RefCell<HashMap<String, Object>>,
     out: Mutex<Stdout>,
 }
 
-impl<'a> Carrier<'a> {
+impl<'a> StdioProxy<'a> {
     fn new(context: &'a Context) -> Self {
         Self {
             context,
             session: RefCell::default(),
-            opening: RefCell::default(),
-            mirrored: RefCell::default(),
+            initialize_request: RefCell::default(),
+            tool_schemas: RefCell::default(),
             out: Mutex::new(tokio::io::stdout()),
         }
     }
@@ -98,17 +98,17 @@ impl<'a> Carrier<'a> {
             let body = Bytes::from(line);
             match Message::read(&body) {
                 Err(_) if message::is_batch(&body) && self.has_batches() => {
-                    waiting.push(Box::pin(self.carry(None, HeaderMap::new(), body)));
+                    waiting.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
                 }
                 Err(unread) => {
-                    self.say(&message::response(unread.id.as_ref(), &Err(unread.fault)))
+                    self.write_message(&message::response(unread.id.as_ref(), &Err(unread.fault)))
                         .await
                 }
                 Ok(Message::Request { id, method, .. }) if method == "initialize" => {
                     // What comes next belongs to the session that this one begins.
                     self.session.replace(None);
-                    self.opening.replace(body.clone());
-                    self.carry(Some(id), HeaderMap::new(), body).await;
+                    self.initialize_request.replace(body.clone());
+                    self.forward(Some(id), HeaderMap::new(), body).await;
                 }
                 Ok(Message::Request { id, method, params }) => {
                     let (cancel, cancelled) = oneshot::channel();
@@ -117,7 +117,7 @@ impl<'a> Carrier<'a> {
                     let headers = self.headers(&method, &params);
                     let carrying = Box::pin(async move {
                         tokio::select! {
-                            () = self.carry(Some(id), headers, body) => {}
+                            () = self.forward(Some(id), headers, body) => {}
                             _ = cancelled => {}
                         }
                     });
@@ -138,10 +138,10 @@ impl<'a> Carrier<'a> {
                     if method == "notifications/initialized" {
                         listening.push(Box::pin(self.listen()));
                     }
-                    waiting.push(Box::pin(self.carry(None, HeaderMap::new(), body)));
+                    waiting.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
                 }
                 Ok(Message::Response { .. }) => {
-                    waiting.push(Box::pin(self.carry(None, HeaderMap::new(), body)));
+                    waiting.push(Box::pin(self.forward(None, HeaderMap::new(), body)));
                 }
             }
         }
@@ -151,33 +151,34 @@ impl<'a> Carrier<'a> {
 
     /// Whether the client began in the revision that has batches.
     fn has_batches(&self) -> bool {
-        let opening = Message::read(&self.opening.borrow());
-        let Ok(Message::Request { params, .. }) = opening else {
+        let initialize_request = Message::read(&self.initialize_request.borrow());
+        let Ok(Message::Request { params, .. }) = initialize_request else {
             return false;
         };
         params.text("protocolVersion").as_deref() == Some(version::BATCHES)
     }
 
     /// Sends a message, or a batch, and says what comes back.
-    async fn carry(&self, id: Option<Id>, headers: HeaderMap, body: Bytes) {
+    async fn forward(&self, id: Option<Id>, headers: HeaderMap, body: Bytes) {
         let is_request = id.is_some() || message::is_batch(&body);
         let mut answered = self.send(Method::POST, headers.clone(), body.clone()).await;
         let status = answered.as_ref().map(Response::status).ok();
         let has_session = self.session.borrow().is_some();
-        if has_session && status == Some(StatusCode::NOT_FOUND) && self.begin_anew().await {
+        if has_session && status == Some(StatusCode::NOT_FOUND) && self.reinitialize().await {
             answered = self.send(Method::POST, headers, body).await;
         } else if status == Some(StatusCode::BAD_REQUEST)
-            && let Some(headers) = self.completed(&headers, &body).await
+            && let Some(headers) = self.refreshed_headers(&headers, &body).await
         {
             answered = self.send(Method::POST, headers, body).await;
         }
         let said = match answered {
-            Ok(answer) => self.tell(answer, is_request).await,
+            Ok(answer) => self.relay_response(answer, is_request).await,
             Err(error) => Err(chain(&error)),
         };
         if let (Err(why), true) = (said, is_request) {
             let fault = Fault::new(fault::INTERNAL, why);
-            self.say(&message::response(id.as_ref(), &Err(fault))).await;
+            self.write_message(&message::response(id.as_ref(), &Err(fault)))
+                .await;
         }
     }
 
@@ -199,15 +200,21 @@ impl<'a> Carrier<'a> {
     }
 
     /// A session that the mesh does not know any more.
-    async fn begin_anew(&self) -> bool {
+    async fn reinitialize(&self) -> bool {
         self.session.replace(None);
-        let opening = self.opening.borrow().clone();
-        let begun = self.send(Method::POST, HeaderMap::new(), opening).await;
+        let initialize_request = self.initialize_request.borrow().clone();
+        let begun = self
+            .send(Method::POST, HeaderMap::new(), initialize_request)
+            .await;
         begun.is_ok_and(|answer| answer.status().is_success())
     }
 
     /// Says what is in an answer. An answer to no request has nothing to say.
-    async fn tell(&self, answer: Response<Incoming>, is_request: bool) -> Result<(), String> {
+    async fn relay_response(
+        &self,
+        answer: Response<Incoming>,
+        is_request: bool,
+    ) -> Result<(), String> {
         let status = answer.status();
         let kind = answer.headers().get(header::CONTENT_TYPE);
         let streams = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
@@ -224,7 +231,7 @@ impl<'a> Carrier<'a> {
             }
             return match Message::read(&body) {
                 Ok(Message::Response { id: Some(_), .. }) => {
-                    self.say(&body).await;
+                    self.write_message(&body).await;
                     Ok(())
                 }
                 Ok(Message::Response {
@@ -240,7 +247,7 @@ impl<'a> Carrier<'a> {
             for event in events.push(frame.data_ref().map_or(&[], |data| data))? {
                 // One without data only tells where a stream can be taken up.
                 if !event.is_empty() {
-                    self.say(&event.into()).await;
+                    self.write_message(&event.into()).await;
                 }
             }
         }
@@ -253,9 +260,9 @@ impl<'a> Carrier<'a> {
             if let Ok(answer) = self.send(Method::GET, HeaderMap::new(), Bytes::new()).await
                 && answer.status().is_success()
             {
-                let _ = self.tell(answer, false).await;
+                let _ = self.relay_response(answer, false).await;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }
 
@@ -264,7 +271,7 @@ impl<'a> Carrier<'a> {
         let own = mirror::of(method, params).into_iter();
         let own = own.map(|(name, value)| (name.to_owned(), value));
         let tool = params.text("name").filter(|_| method == "tools/call");
-        let schemas = self.mirrored.borrow();
+        let schemas = self.tool_schemas.borrow();
         let schema = tool.and_then(|name| schemas.get(&name));
         let arguments = schema.map(|schema| mirror::arguments(schema, &params.object("arguments")));
         let pair = |(name, value): (String, String)| {
@@ -277,7 +284,7 @@ impl<'a> Carrier<'a> {
 
     /// Remembers which arguments tools want beside the message: clients over standard streams
     /// need not know of that.
-    fn learn(&self, message: &Bytes) {
+    fn cache_tool_schemas(&self, message: &Bytes) {
         let is_marked = std::str::from_utf8(message).is_ok_and(|text| text.contains(mirror::MARK));
         if !is_marked {
             return;
@@ -294,12 +301,12 @@ impl<'a> Carrier<'a> {
             let name = tool.text("name")?;
             Some((name, tool.object("inputSchema")))
         });
-        self.mirrored.borrow_mut().extend(schemas);
+        self.tool_schemas.borrow_mut().extend(schemas);
     }
 
     /// Other headers for a tool's call that was refused with these. Whoever calls over standard
     /// streams need not have listed the tools, or not since one wants other arguments there.
-    async fn completed(&self, refused: &HeaderMap, call: &Bytes) -> Option<HeaderMap> {
+    async fn refreshed_headers(&self, refused: &HeaderMap, call: &Bytes) -> Option<HeaderMap> {
         let Ok(Message::Request { id, method, params }) = Message::read(call) else {
             return None;
         };
@@ -312,13 +319,13 @@ impl<'a> Carrier<'a> {
         let list = message::request(Some(&id), "tools/list", &asked);
         let answer = self.send(Method::POST, headers, list).await.ok()?;
         let tools = answer.into_body().collect().await.ok()?.to_bytes();
-        self.learn(&tools);
+        self.cache_tool_schemas(&tools);
         let headers = self.headers(&method, &params);
         (headers != *refused).then_some(headers)
     }
 
-    async fn say(&self, message: &Bytes) {
-        self.learn(message);
+    async fn write_message(&self, message: &Bytes) {
+        self.cache_tool_schemas(message);
         let mut line = one_line(message).to_vec();
         line.push(b'\n');
         let mut out = self.out.lock().await;

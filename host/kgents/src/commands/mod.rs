@@ -1,4 +1,5 @@
-//! What each command does: arguments in, a result shown, an exit code out.
+//! Command implementations. Each takes parsed arguments, prints a result and returns an exit
+//! code.
 
 mod add;
 mod agents;

@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::Context;
-use crate::cli::{EmitArgs, PheromonesCommand, SenseArgs};
+use crate::cli::{EmitArgs, PheromoneListArgs, PheromonesCommand};
 use crate::clock;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, ago, parse_rfc3339, percent, safe, table};
@@ -16,7 +16,7 @@ pub async fn run(command: PheromonesCommand, context: &Context) -> Result<Exit, 
     }
 }
 
-async fn list(args: &SenseArgs, context: &Context) -> Result<Exit, Failure> {
+async fn list(args: &PheromoneListArgs, context: &Context) -> Result<Exit, Failure> {
     let sensed: Value = context.mesh()?.get(&path(args)).await?;
     let now_ms = clock::now_ms();
     context.output.show(&sensed, |style| {
@@ -25,7 +25,7 @@ async fn list(args: &SenseArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn path(args: &SenseArgs) -> String {
+fn path(args: &PheromoneListArgs) -> String {
     let mut path = format!("/v1/pheromones?limit={}", args.limit);
     for (name, value) in [("type", &args.kind), ("target", &args.target)] {
         if let Some(value) = value {
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_filter_becomes_a_query() {
-        let args = SenseArgs {
+        let args = PheromoneListArgs {
             kind: Some("MY OWN&TYPE".into()),
             target: Some("planner".into()),
             min_intensity: Some(0.5),

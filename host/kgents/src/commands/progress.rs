@@ -10,15 +10,15 @@ use kgents_evaluation::{Step, Told};
 use crate::output::tell;
 
 /// What is done sooner is not worth a bar.
-const PATIENCE: Duration = Duration::from_secs(1);
+const BAR_DELAY: Duration = Duration::from_secs(1);
 /// How a bar looks. The template is fixed, and one that is wrong leaves indicatif's.
 const TEMPLATE: &str = "{msg} {bar:30} {percent:>3} %  {eta} left";
 
 /// Shows the step that is under way.
 #[derive(Default)]
-pub struct Progress(Mutex<Option<Shown>>);
+pub struct Progress(Mutex<Option<CurrentStep>>);
 
-struct Shown {
+struct CurrentStep {
     step: Step,
     began: Instant,
     bar: Option<ProgressBar>,
@@ -31,14 +31,14 @@ impl Told for Progress {
             Some(shown) if shown.step == step => shown,
             other => {
                 clear(other);
-                other.insert(Shown {
+                other.insert(CurrentStep {
                     step,
                     began: Instant::now(),
                     bar: None,
                 })
             }
         };
-        if shown.bar.is_none() && shown.began.elapsed() >= PATIENCE {
+        if shown.bar.is_none() && shown.began.elapsed() >= BAR_DELAY {
             shown.bar = Some(bar(step, of));
         }
         if let Some(bar) = &shown.bar {
@@ -55,7 +55,7 @@ impl Progress {
     }
 }
 
-fn clear(shown: &mut Option<Shown>) {
+fn clear(shown: &mut Option<CurrentStep>) {
     if let Some(bar) = shown.take().and_then(|shown| shown.bar) {
         bar.finish_and_clear();
     }
@@ -83,7 +83,7 @@ mod tests {
         for done in 0..100 {
             progress.at(Step::Routing, done, 100);
         }
-        let is_bare = |shown: &Option<Shown>| shown.as_ref().is_none_or(|s| s.bar.is_none());
+        let is_bare = |shown: &Option<CurrentStep>| shown.as_ref().is_none_or(|s| s.bar.is_none());
         assert!(is_bare(&progress.0.lock().unwrap()));
         progress.finish();
         assert!(progress.0.lock().unwrap().is_none());

@@ -40,7 +40,7 @@ pub struct Route {
 /// What is asked.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Question<'a> {
+struct RouteRequest<'a> {
     text: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     context_id: Option<&'a str>,
@@ -52,7 +52,7 @@ struct Question<'a> {
 #[derive(Debug, Deserialize, Serialize)]
 struct Explanation {
     accept: f64,
-    rungs: Vec<Rung>,
+    rungs: Vec<Stage>,
     #[serde(default)]
     otherwise: Vec<String>,
     #[serde(flatten)]
@@ -60,7 +60,7 @@ struct Explanation {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Rung {
+struct Stage {
     rung: String,
     decided: bool,
     says: String,
@@ -89,7 +89,7 @@ struct Policy {
 }
 
 pub async fn run(args: &RouteArgs, context: &Context) -> Result<Exit, Failure> {
-    let question = Question {
+    let question = RouteRequest {
         text: words(&args.text.join(" "))?,
         context_id: args.context.as_deref(),
         explain: args.explain,
@@ -173,17 +173,17 @@ pub fn explanation(route: &Route, style: &Style) -> String {
         }
     }
     if let Some(explanation) = &route.explanation {
-        lines.extend(ladder(explanation, style));
+        lines.extend(stage_lines(explanation, style));
     }
     lines.join("\n")
 }
 
 /// What each rung said, and what would have changed the answer.
-fn ladder(explanation: &Explanation, style: &Style) -> Vec<String> {
+fn stage_lines(explanation: &Explanation, style: &Style) -> Vec<String> {
     let accept = percent(explanation.accept);
     let title = format!("routing stages; the first to decide wins (threshold {accept})");
     let mut lines = vec![style.dim(&title)];
-    let name = |rung: &Rung| safe(&rung.rung);
+    let name = |rung: &Stage| safe(&rung.rung);
     let widths = explanation.rungs.iter().map(|r| name(r).chars().count());
     let width = widths.max().unwrap_or(0);
     let mut is_open = true;

@@ -11,14 +11,14 @@ use serde_json::Value;
 use crate::client::{Error, chain};
 use crate::commands::Context;
 use crate::commands::agents::{Registered, server_status};
-use crate::commands::allow::{LOOK_EVERY, NOTICE_MS};
+use crate::commands::allow::{POLL_INTERVAL, RELOAD_TIMEOUT_MS};
 use crate::config::folder::AGENTS;
 use crate::exit::{Exit, Failure};
 use crate::templates;
 use crate::up::Problem;
 
 /// How long the mesh may take to notice a file.
-const NOTICE: Duration = Duration::from_millis(NOTICE_MS);
+const RELOAD_TIMEOUT: Duration = Duration::from_millis(RELOAD_TIMEOUT_MS);
 
 /// Writes the card and waits until the mesh has the agent and, of an MCP server, its tools.
 ///
@@ -90,13 +90,13 @@ async fn wait_for(
     is_wanted: bool,
     context: &Context,
 ) -> Result<Option<Value>, Failure> {
-    let deadline = Instant::now() + NOTICE;
+    let deadline = Instant::now() + RELOAD_TIMEOUT;
     loop {
         let agent = described(name, context).await?;
         if agent.is_some() == is_wanted || Instant::now() >= deadline {
             return Ok(agent);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -132,16 +132,16 @@ async fn wait_for_tools(
                 "timed out after {timeout} waiting for `{name}` to list its tools (--timeout)"
             );
         }
-        if started.elapsed() >= NOTICE && !std::mem::replace(&mut is_told, true) {
+        if started.elapsed() >= RELOAD_TIMEOUT && !std::mem::replace(&mut is_told, true) {
             context.output.note(&format!(
                 "wrote {}; waiting for `{name}` to start",
                 path.display()
             ));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     // A program's last lines may arrive after its exit has been noticed.
-    tokio::time::sleep(LOOK_EVERY).await;
+    tokio::time::sleep(POLL_INTERVAL).await;
     let output = server_status(&mesh, name).await?.output;
     let lines: Vec<String> = std::iter::once(why).chain(output).collect();
     let failure = Failure::new(Exit::Failed, "MCP_START", lines.join("\n  "));

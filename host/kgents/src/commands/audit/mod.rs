@@ -1,5 +1,5 @@
-//! `kgents audit`: reads and verifies the trail in the data folder, whether a
-//! mesh runs or not.
+//! `kgents audit`: reads and verifies the audit trail in the data folder. Needs no running
+//! mesh.
 
 mod trail;
 
@@ -109,7 +109,7 @@ pub fn verdict(report: &Report, style: &Style) -> String {
 }
 
 /// The folder of a trail that exists.
-fn there(dir: PathBuf) -> Result<PathBuf, Failure> {
+fn require_trail(dir: PathBuf) -> Result<PathBuf, Failure> {
     if dir.is_dir() {
         return Ok(dir);
     }
@@ -126,7 +126,7 @@ struct Tail<'a> {
 }
 
 async fn tail(args: &TailArgs, context: &Context) -> Result<Exit, Failure> {
-    let dir = there(dir(&context.data_dir))?;
+    let dir = require_trail(dir(&context.data_dir))?;
     let mut latest = Latest::new(args.count);
     latest.read(&dir).map_err(failure)?;
     let now_ms = clock::now_ms();
@@ -213,7 +213,7 @@ mod tests {
     fn a_trail_that_never_began_is_told_alike_by_tail_and_verify() {
         let data = tempfile::tempdir().unwrap();
         let dir = dir(data.path());
-        let tailed = there(dir.clone()).unwrap_err();
+        let tailed = require_trail(dir.clone()).unwrap_err();
         let verified = super::report(&dir, None).unwrap_err();
         assert_eq!(tailed.code, "AUDIT_ABSENT");
         assert_eq!(tailed.message, verified.message);

@@ -1,4 +1,4 @@
-//! The latest entries of the trail, and how one is told.
+//! Reads the latest entries of the audit trail and formats them for `kgents audit tail`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;

@@ -10,7 +10,7 @@ use kgents_signing::{
 };
 use serde::Serialize;
 use serde_json::{Value, json};
-use source::{Card, Web};
+use source::{Card, Fetcher};
 
 use super::Context;
 use crate::cli::{CardCommand, CardShowArgs, CardSignArgs, CardVerifyArgs};
@@ -38,11 +38,11 @@ struct Answer<'a> {
 }
 
 async fn verify(args: &CardVerifyArgs, context: &Context) -> Result<Exit, Failure> {
-    let web = Web::new()?;
-    let card = source::read(&args.card, context, &web).await?;
+    let fetcher = Fetcher::new()?;
+    let card = source::read(&args.card, context, &fetcher).await?;
     let trust = trust(args, &card, context)?;
     for wanted in trust.wanted(&card.bytes) {
-        let keys = KeySet::read(&web.get(&wanted.url).await?);
+        let keys = KeySet::read(&fetcher.get(&wanted.url).await?);
         let keys = keys.map_err(|error| {
             let message = format!("`{}` contains no usable public key: {error}", wanted.url);
             failed("KEY", message).hint("expected a JWKS with ES256, EdDSA or RS256 keys")
@@ -185,7 +185,7 @@ fn signing(args: &CardSignArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 async fn show(args: &CardShowArgs, context: &Context) -> Result<Exit, Failure> {
-    let card = source::read(args, context, &Web::new()?).await?;
+    let card = source::read(args, context, &Fetcher::new()?).await?;
     let documents = source::documents(&card)?;
     let all: Vec<Value> = documents
         .iter()

@@ -1,4 +1,4 @@
-//! Where a card comes from: a file, the web, or the running mesh.
+//! Loads an agent card from a file, a URL or the running mesh.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::exit::{Exit, Failure};
 /// Bytes of a card, or of keys, at most.
 const BYTES_MAX: usize = 1024 * 1024;
 /// Whoever serves a card does so at once.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A card as it came.
 pub struct Card {
@@ -30,11 +30,11 @@ pub struct Card {
 }
 
 /// Addresses that the user typed: they are called wherever they are.
-pub struct Web(Poster);
+pub struct Fetcher(Poster);
 
-impl Web {
+impl Fetcher {
     pub fn new() -> Result<Self, Failure> {
-        let poster = Poster::new(PATIENCE);
+        let poster = Poster::new(TIMEOUT);
         poster
             .map(Self)
             .map_err(|error| failed("TLS", format!("cannot initialize TLS: {error}")))
@@ -47,10 +47,10 @@ impl Web {
                 .hint("check that the URL is correct and needs no authentication")
         };
         let getting = self.0.get(url.to_owned(), BYTES_MAX);
-        match tokio::time::timeout(PATIENCE, getting).await {
+        match tokio::time::timeout(TIMEOUT, getting).await {
             Err(_) => Err(unavailable(format!(
                 "timed out after {} s",
-                PATIENCE.as_secs()
+                TIMEOUT.as_secs()
             ))),
             Ok(Err(error)) => Err(unavailable(error.to_string())),
             Ok(Ok((StatusCode::OK, body))) => Ok(body.to_vec()),
@@ -92,7 +92,11 @@ pub fn documents(card: &Card) -> Result<Vec<Vec<u8>>, Failure> {
 }
 
 /// Finds the card that is meant.
-pub async fn read(args: &CardShowArgs, context: &Context, web: &Web) -> Result<Card, Failure> {
+pub async fn read(
+    args: &CardShowArgs,
+    context: &Context,
+    fetcher: &Fetcher,
+) -> Result<Card, Failure> {
     let given = args.card.as_str();
     let card = |bytes: Vec<u8>| Card {
         bytes,
@@ -101,7 +105,7 @@ pub async fn read(args: &CardShowArgs, context: &Context, web: &Web) -> Result<C
     };
     if !args.served {
         if given.contains("://") {
-            return web.get(given).await.map(card);
+            return fetcher.get(given).await.map(card);
         }
         let dir = &context.environment.current_dir;
         if dir.join(given).is_file() {

@@ -1,11 +1,11 @@
-//! The deciders that mesh.yaml says are elsewhere.
+//! Checks that the remote deciders (`deciders` in mesh.yaml) are reachable.
 
 use super::Finding;
 use super::files::Folder;
 use crate::up::OverHttp;
 
 /// Whether they answer; nothing where the mesh asks its own.
-pub fn elsewhere(folder: &Folder) -> Option<Finding> {
+pub fn remote(folder: &Folder) -> Option<Finding> {
     let url = folder.config.mesh.deciders.as_ref()?.get();
     let checked = OverHttp::new(url).and_then(|remote| remote.check());
     Some(found(url, checked))

@@ -32,20 +32,20 @@ pub fn data_dir(dir: &Path) -> Vec<Finding> {
             )];
         }
         Err(error) => {
-            let mend = "choose another folder with --data or KGENTS_DATA";
+            let fix = "choose another folder with --data or KGENTS_DATA";
             return vec![Finding::fail(
                 subject,
                 format!("cannot read {shown}: {error}"),
-                mend,
+                fix,
             )];
         }
     };
     if !facts.is_dir() {
-        let mend = "choose another folder with --data or KGENTS_DATA";
+        let fix = "choose another folder with --data or KGENTS_DATA";
         return vec![Finding::fail(
             subject,
             format!("{shown} is not a folder"),
-            mend,
+            fix,
         )];
     }
     let mut findings = Vec::new();
@@ -75,7 +75,7 @@ pub fn data_dir(dir: &Path) -> Vec<Finding> {
         ));
     }
     if mode & 0o077 != 0 {
-        findings.extend(open_parts(dir));
+        findings.extend(exposed_entries(dir));
     }
     if findings.is_empty() {
         findings.push(Finding::ok(subject, shown.to_string()));
@@ -84,7 +84,7 @@ pub fn data_dir(dir: &Path) -> Vec<Finding> {
 }
 
 /// What others who may enter the data folder may look into.
-fn open_parts(dir: &Path) -> Vec<Finding> {
+fn exposed_entries(dir: &Path) -> Vec<Finding> {
     let names = PRIVATE_DIRS.into_iter().chain([STATE_FILE]);
     let open = names.filter_map(|name| {
         let path = dir.join(name);
@@ -130,8 +130,8 @@ pub fn state(data_dir: &Path) -> Option<Finding> {
                     path.display()
                 )
             };
-            let mend = error.mend().unwrap_or_else(unusable);
-            Some(Finding::fail(subject, chain(&error), mend))
+            let fix = error.mend().unwrap_or_else(unusable);
+            Some(Finding::fail(subject, chain(&error), fix))
         }
     }
 }
@@ -265,8 +265,8 @@ fn policies(files: &[PolicyFile]) -> (Finding, Option<Vec<String>>) {
             (Finding::ok("policies", message), Some(ids))
         }
         Err(problems) => {
-            let mend = "correct the policy; a running mesh reloads it on save";
-            (Finding::fail("policies", problems.join("\n"), mend), None)
+            let fix = "correct the policy; a running mesh reloads it on save";
+            (Finding::fail("policies", problems.join("\n"), fix), None)
         }
     }
 }
@@ -286,18 +286,18 @@ pub fn history(folder: &Folder, data_dir: &Path) -> Vec<Finding> {
         && let Err(error) = dir.read_dir()
     {
         let message = format!("cannot use {shown}, so no routing history is recorded: {error}");
-        let mend = format!("mv {shown} {shown}.damaged, then restart the mesh");
-        return vec![Finding::warn(subject, message, mend)];
+        let fix = format!("mv {shown} {shown}.damaged, then restart the mesh");
+        return vec![Finding::warn(subject, message, fix)];
     }
     let mut findings = Vec::new();
-    if let Err(why) = legible(&dir) {
+    if let Err(why) = check_readable(&dir) {
         let message = format!("{shown}: {why}; `kgents router replay` skips them");
-        let mend = format!(
+        let fix = format!(
             "nothing else needs these records, and they expire within {}; to remove them now, \
              stop the mesh and run: mv {shown} {shown}.damaged",
             counted(usize::try_from(days).unwrap_or(usize::MAX), "day")
         );
-        findings.push(Finding::warn(subject, message, mend));
+        findings.push(Finding::warn(subject, message, fix));
     }
     if history.text {
         let message = format!(
@@ -310,7 +310,7 @@ pub fn history(folder: &Folder, data_dir: &Path) -> Vec<Finding> {
 }
 
 /// Reads all that is kept of the past, or says how much cannot be.
-fn legible(history: &Path) -> Result<(), String> {
+fn check_readable(history: &Path) -> Result<(), String> {
     let unread = |error: std::io::Error| format!("cannot read records: {error}");
     let mut lines = kgents_history::read(history).map_err(unread)?;
     for line in lines.by_ref() {
@@ -434,7 +434,7 @@ mod tests {
         let findings = data_dir(dir.path());
         assert_eq!(levels(&findings), [Level::Warn, Level::Warn]);
         assert_eq!(
-            findings[1].mend.as_deref(),
+            findings[1].fix.as_deref(),
             Some(format!("chmod 700 {}", audit.display()).as_str())
         );
     }
@@ -454,19 +454,22 @@ mod tests {
             let finding = state(dir.path()).unwrap();
             assert_eq!(finding.level, Level::Fail);
             assert!(finding.message.contains(STATE_FILE), "{finding:?}");
-            assert!(finding.mend.unwrap().contains("audit trail"));
+            assert!(finding.fix.unwrap().contains("audit trail"));
         }
     }
 
     #[test]
     fn records_of_the_past_that_cannot_be_read_are_counted() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(legible(&dir.path().join("none")), Ok(()));
+        assert_eq!(check_readable(&dir.path().join("none")), Ok(()));
         let file = dir.path().join(format!("{:020}.jsonl", 1));
         std::fs::write(&file, "").unwrap();
-        assert_eq!(legible(dir.path()), Ok(()));
+        assert_eq!(check_readable(dir.path()), Ok(()));
         std::fs::write(&file, "no record\nnor this\n").unwrap();
-        assert_eq!(legible(dir.path()), Err("2 records damaged".to_owned()));
+        assert_eq!(
+            check_readable(dir.path()),
+            Err("2 records damaged".to_owned())
+        );
     }
 
     #[test]
@@ -481,7 +484,7 @@ mod tests {
         let findings = keys(dir.path());
         assert_eq!(levels(&findings), [Level::Fail]);
         assert_eq!(
-            findings[0].mend.as_deref(),
+            findings[0].fix.as_deref(),
             Some(format!("chmod 600 {}", key.display()).as_str())
         );
     }

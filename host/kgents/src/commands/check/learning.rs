@@ -12,7 +12,7 @@ const WAITING: &str = "kgents_agents_without_vectors ";
 /// What the mesh says; nothing where it does not answer, which is told elsewhere.
 pub async fn learnt(mesh: &Mesh) -> Vec<Finding> {
     let metrics = mesh.admin("/metrics").await.unwrap_or_default();
-    let found = [standing(&metrics), embedding(&metrics)];
+    let found = [training_status(&metrics), embedding(&metrics)];
     found.into_iter().flatten().collect()
 }
 
@@ -27,7 +27,7 @@ fn embedding(metrics: &str) -> Option<Finding> {
     Some(Finding::ok("embedding", message))
 }
 
-fn standing(metrics: &str) -> Option<Finding> {
+fn training_status(metrics: &str) -> Option<Finding> {
     let mut states = metrics
         .lines()
         .filter_map(|line| line.strip_prefix(STATE)?.strip_suffix("\"} 1"));
@@ -73,10 +73,10 @@ mod tests {
             ("failed", Level::Fail),
         ] {
             let page = format!("# TYPE x gauge\n{STATE}other\"}} 0\n{STATE}{state}\"}} 1\n");
-            let found = standing(&page).unwrap();
+            let found = training_status(&page).unwrap();
             assert_eq!(found.level, level, "{state}");
         }
-        assert_eq!(standing("ready\n"), None);
+        assert_eq!(training_status("ready\n"), None);
     }
 
     #[test]

@@ -1,14 +1,14 @@
-//! `kgents check`: what is wrong with this installation, and how to mend it.
+//! `kgents check`: what is wrong with this installation, and how to fix it.
 //! Each finding is one line: ok, warn or fail, what was looked at, what was
 //! found, and the command that mends it.
 
 mod deciders;
-mod decisions;
 mod encoder;
 mod files;
 mod learning;
 mod problems;
 mod reflexes;
+mod route_cache;
 mod routing;
 mod runtime;
 mod secrets;
@@ -44,9 +44,9 @@ pub struct Finding {
     pub subject: &'static str,
     /// What was found.
     pub message: String,
-    /// What mends it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mend: Option<String>,
+    /// How to fix it.
+    #[serde(rename = "mend", skip_serializing_if = "Option::is_none")]
+    pub fix: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -61,25 +61,25 @@ impl Finding {
             level: Level::Ok,
             subject,
             message: message.into(),
-            mend: None,
+            fix: None,
         }
     }
 
-    fn warn(subject: &'static str, message: impl Into<String>, mend: impl Into<String>) -> Self {
+    fn warn(subject: &'static str, message: impl Into<String>, fix: impl Into<String>) -> Self {
         Self {
             level: Level::Warn,
             subject,
             message: message.into(),
-            mend: Some(mend.into()),
+            fix: Some(fix.into()),
         }
     }
 
-    fn fail(subject: &'static str, message: impl Into<String>, mend: impl Into<String>) -> Self {
+    fn fail(subject: &'static str, message: impl Into<String>, fix: impl Into<String>) -> Self {
         Self {
             level: Level::Fail,
             subject,
             message: message.into(),
-            mend: Some(mend.into()),
+            fix: Some(fix.into()),
         }
     }
 }
@@ -101,8 +101,8 @@ pub async fn run(args: CheckArgs, context: &Context) -> Result<Exit, Failure> {
         findings.extend(dir.as_deref().and_then(files::policies_alone));
     }
     let runs = |folder| matches!(&found, Found::Running(run) if runtime::is_of(run, folder));
-    let is_asked = mesh.as_ref().is_some_and(runs);
-    let rules = dir.map(|dir| reflexes::in_folder(&dir, is_asked));
+    let is_running = mesh.as_ref().is_some_and(runs);
+    let rules = dir.map(|dir| reflexes::in_folder(&dir, is_running));
     let (rules, misread) = rules.unwrap_or_default();
     findings.extend(rules);
     // An endpoint stands in for the model.
@@ -117,7 +117,7 @@ pub async fn run(args: CheckArgs, context: &Context) -> Result<Exit, Failure> {
     let trust = |folder: &files::Folder| trust::refused(&folder.config);
     findings.extend(mesh.as_ref().map(trust).unwrap_or_default());
     findings.extend(mesh.as_ref().and_then(deciders::elsewhere));
-    findings.extend(mesh.as_ref().and_then(decisions::shared));
+    findings.extend(mesh.as_ref().and_then(route_cache::shared));
     let on_disk = runtime::OnDisk {
         folder: mesh.as_ref(),
         misread: &misread,
@@ -154,12 +154,12 @@ fn text(findings: &[Finding], style: &Style) -> String {
         let indent = format!("\n      {:wide$}  ", "");
         let message = safe(&one.message).replace('\n', &indent);
         lines.push(format!("{level}  {:wide$}  {message}", one.subject));
-        if let Some(mend) = &one.mend {
+        if let Some(fix) = &one.fix {
             lines.push(format!(
                 "      {:wide$}  {} {}",
                 "",
                 style.cyan("fix:"),
-                safe(mend)
+                safe(fix)
             ));
         }
     }

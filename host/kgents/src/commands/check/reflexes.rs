@@ -16,11 +16,11 @@ use crate::client::{Mesh, chain};
 use crate::config::folder::{self, RuleFile};
 
 const SUBJECT: &str = "reflexes";
-const MEND: &str = "correct the file; until then a running mesh keeps the last valid version";
+const FIX: &str = "correct the file; until then a running mesh keeps the last valid version";
 
 /// What of the admin listener's `/reflexes` is read here.
 #[derive(Deserialize)]
-struct Told {
+struct ReflexStatus {
     /// Of files.
     problems: Vec<String>,
     /// Of reflexes that are deployed.
@@ -38,12 +38,12 @@ type Engine = LazyCell<Result<ReflexEngine, Error>>;
 /// Checks the files of a mesh folder, without compiling any rule; nothing to say where there
 /// are none. Where a mesh that runs `is_asked` as well, it tells of what is compiled, and of
 /// names. Beside what was found: the files in which something is wrong.
-pub fn in_folder(mesh_dir: &Path, is_asked: bool) -> (Vec<Finding>, Vec<PathBuf>) {
+pub fn in_folder(mesh_dir: &Path, is_running: bool) -> (Vec<Finding>, Vec<PathBuf>) {
     let mut files = match folder::read_rules(mesh_dir) {
         Ok(files) => files,
-        Err(why) => return (vec![Finding::fail(SUBJECT, why, MEND)], Vec::new()),
+        Err(why) => return (vec![Finding::fail(SUBJECT, why, FIX)], Vec::new()),
     };
-    files.retain(|file| !(is_asked && file.is_component && file.read.is_ok()));
+    files.retain(|file| !(is_running && file.is_component && file.read.is_ok()));
     let engine = Engine::new(|| ReflexEngine::new(ReflexConfig::default()));
     let (mut found, mut misread, mut named) = (Vec::new(), Vec::new(), Vec::new());
     for file in &files {
@@ -55,8 +55,8 @@ pub fn in_folder(mesh_dir: &Path, is_asked: bool) -> (Vec<Finding>, Vec<PathBuf>
             }
         }
     }
-    if !is_asked {
-        found.extend(taken(named));
+    if !is_running {
+        found.extend(duplicate_names(named));
     }
     if found.is_empty() && !files.is_empty() {
         let count = super::files::counted(files.len(), "file");
@@ -84,7 +84,7 @@ fn name(file: &RuleFile, engine: &Engine) -> Result<String, String> {
 }
 
 /// Tells of each file whose reflex is called like that of a file before it.
-fn taken(named: Vec<(String, &Path)>) -> Vec<Finding> {
+fn duplicate_names(named: Vec<(String, &Path)>) -> Vec<Finding> {
     let mut holders = BTreeMap::new();
     let mut found = Vec::new();
     for (name, path) in named {
@@ -106,7 +106,7 @@ fn taken(named: Vec<(String, &Path)>) -> Vec<Finding> {
 }
 
 fn wrong(path: &Path, why: &str) -> Finding {
-    Finding::fail(SUBJECT, format!("{}: {why}", path.display()), MEND)
+    Finding::fail(SUBJECT, format!("{}: {why}", path.display()), FIX)
 }
 
 fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
@@ -117,20 +117,20 @@ fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
 /// already.
 pub async fn in_force(mesh: &Mesh, misread: &[PathBuf]) -> Vec<Finding> {
     let told = match mesh.admin("/reflexes").await {
-        Ok(page) => serde_json::from_str::<Told>(&page).map_err(|error| error.to_string()),
+        Ok(page) => serde_json::from_str::<ReflexStatus>(&page).map_err(|error| error.to_string()),
         Err(error) => Err(chain(&error)),
     };
     match told {
         Ok(told) => found(told, misread),
         Err(why) => {
             let message = format!("cannot get the active reflexes: {why}");
-            let mend = "check that the `admin` address in mesh.yaml is reachable";
-            vec![Finding::warn(SUBJECT, message, mend)]
+            let fix = "check that the `admin` address in mesh.yaml is reachable";
+            vec![Finding::warn(SUBJECT, message, fix)]
         }
     }
 }
 
-fn found(told: Told, misread: &[PathBuf]) -> Vec<Finding> {
+fn found(told: ReflexStatus, misread: &[PathBuf]) -> Vec<Finding> {
     let known: Vec<String> = misread
         .iter()
         .map(|path| format!("{}: ", path.display()))
@@ -138,7 +138,7 @@ fn found(told: Told, misread: &[PathBuf]) -> Vec<Finding> {
     let mut files = told.problems;
     files.retain(|problem| !known.iter().any(|file| problem.starts_with(file)));
     let wrong = [
-        (files, MEND),
+        (files, FIX),
         (
             told.troubles,
             "`kgents reflex explain NAME` shows its recent runs; correct the reflex and save it \
@@ -151,12 +151,12 @@ fn found(told: Told, misread: &[PathBuf]) -> Vec<Finding> {
         ),
     ];
     let wrong = wrong.into_iter().filter(|(lines, _)| !lines.is_empty());
-    let wrong = wrong.map(|(lines, mend)| Finding::fail(SUBJECT, lines.join("\n"), mend));
+    let wrong = wrong.map(|(lines, fix)| Finding::fail(SUBJECT, lines.join("\n"), fix));
     // A caller's odd request may be enough for one.
     let faults = (!told.faults.is_empty()).then(|| {
-        let mend =
+        let fix =
             "make the reflex check that the value exists before reading it, then save it again";
-        Finding::warn(SUBJECT, told.faults.join("\n"), mend)
+        Finding::warn(SUBJECT, told.faults.join("\n"), fix)
     });
     wrong.chain(faults).collect()
 }
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn what_was_stopped_rolled_back_faulted_or_is_down_elsewhere_is_told_beside_files() {
-        let told = || Told {
+        let told = || ReflexStatus {
             problems: vec!["a.yaml: why".into(), "b.wasm: no component".into()],
             troubles: vec!["`b`: stopped".into(), "`c`: taken back".into()],
             faults: vec!["`e`: no such key".into()],

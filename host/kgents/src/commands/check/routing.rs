@@ -12,7 +12,7 @@ const SUBJECT: &str = "routing";
 
 /// What of the admin listener's `/routing` is read here.
 #[derive(Deserialize)]
-struct Told {
+struct RoutingStatus {
     /// The `fallback` of mesh.yaml, where no agent has that name.
     fallback: Option<String>,
     /// What files of examples name that is not there, a sentence each.
@@ -30,20 +30,20 @@ struct Told {
 /// What is wrong with it. `has_encoder`: whether there is one to be used.
 pub async fn in_force(mesh: &Mesh, has_encoder: bool) -> Vec<Finding> {
     let told = match mesh.admin("/routing").await {
-        Ok(page) => serde_json::from_str::<Told>(&page).map_err(|error| error.to_string()),
+        Ok(page) => serde_json::from_str::<RoutingStatus>(&page).map_err(|error| error.to_string()),
         Err(error) => Err(chain(&error)),
     };
     match told {
         Ok(told) => found(told, has_encoder),
         Err(why) => {
             let message = format!("cannot get the routing status: {why}");
-            let mend = "check that the `admin` address in mesh.yaml is reachable";
-            vec![Finding::warn(SUBJECT, message, mend)]
+            let fix = "check that the `admin` address in mesh.yaml is reachable";
+            vec![Finding::warn(SUBJECT, message, fix)]
         }
     }
 }
 
-fn found(told: Told, has_encoder: bool) -> Vec<Finding> {
+fn found(told: RoutingStatus, has_encoder: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(name) = told.fallback {
         findings.push(Finding::fail(

@@ -17,13 +17,13 @@ use crate::config::Config;
 use crate::config::run::{Found, Run};
 
 /// How often a mesh is asked again that has not yet seen what was just saved,
-const LOOKS: u32 = 20;
+const POLLS_MAX: u32 = 20;
 /// and how long after the last time.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What of the admin listener's `/policies` is read here.
 #[derive(Deserialize)]
-struct InForce {
+struct ActivePolicies {
     ids: BTreeSet<String>,
     problems: Vec<String>,
 }
@@ -94,19 +94,19 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
     let probed = match &mesh {
         Ok(mesh) => mesh.probe("/readyz").await,
         Err(error) => {
-            let mend = format!("check the state of process {}", run.pid);
-            findings.push(Finding::fail("readiness", chain(error), mend));
+            let fix = format!("check the state of process {}", run.pid);
+            findings.push(Finding::fail("readiness", chain(error), fix));
             return findings;
         }
     };
     findings.push(match probed {
         Ok((status, body)) if status.is_success() => ready(&String::from_utf8_lossy(&body)),
         Ok((status, body)) => {
-            let mend = "fix the reported problem; the mesh's log has the details";
+            let fix = "fix the reported problem; the mesh's log has the details";
             Finding::fail(
                 "readiness",
                 format!("/readyz returned {status}{}", why(&body)),
-                mend,
+                fix,
             )
         }
         Err(error) => Finding::fail(
@@ -149,25 +149,25 @@ async fn in_force(mesh: &Mesh, ids: &[String]) -> Finding {
             Ok(page) => page,
             Err(error) => return unknown(&chain(&error)),
         };
-        let known: InForce = match serde_json::from_str(&page) {
+        let known: ActivePolicies = match serde_json::from_str(&page) {
             Ok(known) => known,
             Err(error) => return unknown(&format!("/policies: {error}")),
         };
         looks += 1;
-        if known.ids == wanted || looks >= LOOKS {
+        if known.ids == wanted || looks >= POLLS_MAX {
             return compared(&wanted, &known);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 fn unknown(why: &str) -> Finding {
     let message = format!("cannot get the active policies: {why}");
-    let mend = "check that the `admin` address in mesh.yaml is reachable";
-    Finding::warn("policies", message, mend)
+    let fix = "check that the `admin` address in mesh.yaml is reachable";
+    Finding::warn("policies", message, fix)
 }
 
-fn compared(wanted: &BTreeSet<String>, known: &InForce) -> Finding {
+fn compared(wanted: &BTreeSet<String>, known: &ActivePolicies) -> Finding {
     if known.ids == *wanted {
         return Finding::ok("policies", "the active policies match the mesh folder");
     }
@@ -184,8 +184,8 @@ fn compared(wanted: &BTreeSet<String>, known: &InForce) -> Finding {
     .flatten()
     .collect();
     lines.extend(known.problems.iter().cloned());
-    let mend = "see the mesh's log, or restart the mesh with `kgents up`";
-    Finding::fail("policies", lines.join("\n"), mend)
+    let fix = "see the mesh's log, or restart the mesh with `kgents up`";
+    Finding::fail("policies", lines.join("\n"), fix)
 }
 
 /// A mesh that takes requests, perhaps with something to say about itself.
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn policies_that_are_not_those_of_the_folder_fail_by_name() {
         let ids = |ids: &[&str]| ids.iter().map(ToString::to_string).collect::<BTreeSet<_>>();
-        let known = |known: &[&str]| InForce {
+        let known = |known: &[&str]| ActivePolicies {
             ids: ids(known),
             problems: vec!["why".into()],
         };
@@ -256,7 +256,7 @@ mod tests {
             finding.message,
             "in the folder, but not active: a\nactive, but not in the folder: c\nwhy"
         );
-        assert!(finding.mend.unwrap().contains("kgents up"));
+        assert!(finding.fix.unwrap().contains("kgents up"));
     }
 
     #[test]

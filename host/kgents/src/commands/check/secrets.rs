@@ -13,14 +13,14 @@ pub fn unusable(cards: &[Card]) -> Vec<Finding> {
             findings.extend(
                 secrets::files(json)
                     .iter()
-                    .filter_map(|file| looked_at(path, file)),
+                    .filter_map(|file| check_file(path, file)),
             );
         }
     }
     findings
 }
 
-fn looked_at(path: &Path, file: &Path) -> Option<Finding> {
+fn check_file(path: &Path, file: &Path) -> Option<Finding> {
     let why = match kgents_mesh::dial::secret_file(file) {
         Ok(secret) => flaw(secret.trim())?.to_owned(),
         Err(error) => format!("cannot be read: {error}"),

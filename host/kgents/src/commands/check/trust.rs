@@ -17,6 +17,6 @@ fn finding(failure: Failure) -> Finding {
         level: Level::Fail,
         subject: "trust",
         message: failure.message,
-        mend: failure.hint,
+        fix: failure.hint,
     }
 }

@@ -7,7 +7,7 @@ use kgents_reflex::examples::prove;
 use kgents_reflex::{Checked, emit};
 use serde::Serialize;
 
-use super::workshop::{Workshop, not_written};
+use super::build_env::{BuildEnv, not_written};
 use super::{Rule, counted, spin};
 use crate::cli::{Emit, ReflexBuildArgs};
 use crate::commands::Context;
@@ -15,7 +15,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
 #[derive(Serialize)]
-struct Made {
+struct BuildReport {
     name: String,
     version: String,
     /// Bytes of the component.
@@ -59,11 +59,11 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         }
         return Ok(Exit::Done);
     }
-    let built = proven(&rule, &checked, &Workshop::open(context)?)?;
+    let built = build_and_test(&rule, &checked, &BuildEnv::open(context)?)?;
     if let Some(out) = &args.out {
         write(out, &built.component, context)?;
     }
-    let made = Made {
+    let made = BuildReport {
         name: checked.manifest.name,
         version: checked.manifest.version,
         bytes: built.component.len(),
@@ -89,12 +89,12 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Builds a rule, and makes sure that it does what its examples say.
-pub(super) fn proven(
+pub(super) fn build_and_test(
     rule: &Rule,
     checked: &Checked,
-    workshop: &Workshop,
+    build_env: &BuildEnv,
 ) -> Result<Built, Failure> {
-    let (built, reflex) = workshop.build(checked)?;
+    let (built, reflex) = build_env.build(checked)?;
     match prove(&reflex, &checked.examples).first() {
         None => Ok(built),
         Some(unmet) => {

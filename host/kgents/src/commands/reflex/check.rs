@@ -4,14 +4,14 @@ use kgents_engine::reflexes::Deed;
 use kgents_reflex::{Checked, Mistake, assumed};
 use serde::Serialize;
 
-use super::{Said, counted, painted, rules};
+use super::{FileReport, counted, painted, rules};
 use crate::cli::ReflexFilesArgs;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
 #[derive(Serialize)]
-struct Looked {
+struct Diagnostics {
     mistakes: Vec<Mistake>,
     /// What is no mistake, and still hardly meant.
     warnings: Vec<String>,
@@ -24,7 +24,7 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
         let mut warnings = Vec::new();
         let mistakes = match rule.check() {
             Ok(checked) => {
-                warnings = warned(&checked);
+                warnings = missing_value_warnings(&checked);
                 let examples = counted(checked.examples.len(), "example");
                 text.push_str(&format!(
                     "{}  {} ({examples})\n",
@@ -42,10 +42,10 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
             text.push_str(&painted(&mistake.shown(&rule.shown, &rule.text), &style));
             text.push('\n');
         }
-        said.push(Said {
+        said.push(FileReport {
             ok: mistakes.is_empty(),
             file: rule.shown,
-            more: Looked { mistakes, warnings },
+            more: Diagnostics { mistakes, warnings },
         });
     }
     let wrong: usize = said.iter().map(|file| file.more.mistakes.len()).sum();
@@ -57,7 +57,7 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// The optional values that a rule reads without checking for them, a sentence each.
-fn warned(checked: &Checked) -> Vec<String> {
+fn missing_value_warnings(checked: &Checked) -> Vec<String> {
     let outcome = match checked.manifest.may.contains(&Deed::Deny) {
         true => "is denied",
         false => "causes a fault",

@@ -25,7 +25,7 @@ struct Explained {
 
 /// What a mesh tells of a reflex that it runs; `/v1/reflexes/NAME`.
 #[derive(Deserialize)]
-struct Live {
+struct ReflexStatus {
     name: String,
     description: String,
     version: String,
@@ -57,7 +57,7 @@ struct Reaction {
 }
 
 /// Reactions that are told; JSON has all that the mesh keeps.
-const LATELY: usize = 5;
+const RECENT_RUNS_SHOWN: usize = 5;
 
 pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Failure> {
     let file = Path::new(&args.what);
@@ -98,7 +98,7 @@ fn component(file: &Path, context: &Context) -> Result<Manifest, Failure> {
 
 async fn live(name: &str, context: &Context) -> Result<Exit, Failure> {
     let told: Value = context.mesh()?.get(&format!("/v1/reflexes/{name}")).await?;
-    let live: Live = serde_json::from_value(told.clone()).map_err(|error| {
+    let live: ReflexStatus = serde_json::from_value(told.clone()).map_err(|error| {
         let message = format!("cannot parse the mesh's response for `{name}`: {error}");
         Failure::new(Exit::Failed, "REFLEX_ANSWER", message)
             .hint("use the same kgents version as the mesh")
@@ -117,18 +117,18 @@ fn text(manifest: &Manifest, when: Option<&str>, style: &Style) -> String {
         told.insert(1, ("when", when.to_owned()));
     }
     told.push(("version", manifest.version.clone()));
-    let line = |(question, answer): (&str, String)| told_line(question, &answer, style);
+    let line = |(question, answer): (&str, String)| labeled_line(question, &answer, style);
     lines.extend(told.into_iter().map(line));
     lines.join("\n")
 }
 
-fn told_line(question: &str, answer: &str, style: &Style) -> String {
+fn labeled_line(question: &str, answer: &str, style: &Style) -> String {
     let indent = format!("\n{:12}", "");
     let answer = safe(answer).replace('\n', &indent);
     format!("  {} {answer}", style.dim(&format!("{question:9}")))
 }
 
-fn live_text(live: &Live, style: &Style) -> String {
+fn live_text(live: &ReflexStatus, style: &Style) -> String {
     let manifest = Manifest {
         name: live.name.clone(),
         description: live.description.clone(),
@@ -161,7 +161,7 @@ fn live_text(live: &Live, style: &Style) -> String {
             live.forgotten
         )));
     }
-    for reaction in live.lately.iter().take(LATELY) {
+    for reaction in live.lately.iter().take(RECENT_RUNS_SHOWN) {
         let group = reaction.group.as_ref();
         let group = group.map_or_else(String::new, |group| format!(" ({group})"));
         let what = match &reaction.why {
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_reflex_that_runs_is_told_with_what_it_did_and_why_not() {
-        let live: Live = serde_json::from_value(json!({
+        let live: ReflexStatus = serde_json::from_value(json!({
             "name": "check-health",
             "version": "0a",
             "trigger": {"health": {}},

@@ -1,6 +1,7 @@
 //! `kgents reflex …`: what an author of rules does with them.
 
 mod build;
+mod build_env;
 mod check;
 mod explain;
 mod forget;
@@ -9,7 +10,6 @@ mod replay;
 mod run;
 mod spin;
 mod test;
-mod workshop;
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,7 @@ pub async fn run(command: ReflexCommand, context: &Context) -> Result<Exit, Fail
 }
 
 /// How WebAssembly begins.
-const COMPILED: &[u8] = b"\0asm";
+const WASM_MAGIC: &[u8] = b"\0asm";
 
 /// A rule's file as it was read.
 struct Rule {
@@ -46,7 +46,7 @@ struct Rule {
     /// What is no text in it is replaced by signs that say so.
     text: String,
     /// Why it cannot be read, or not as text.
-    garbled: Option<Mistake>,
+    read_error: Option<Mistake>,
 }
 
 impl Rule {
@@ -67,7 +67,7 @@ impl Rule {
             .map_err(|why| Failure::new(Exit::Usage, "REFLEX_FILE", format!("`{shown}` {why}")))?;
         let decoded = kgents_document::decode(&bytes);
         let bytes = decoded.as_deref().map_or(bytes.as_slice(), str::as_bytes);
-        let garbled = if bytes.starts_with(COMPILED) {
+        let read_error = if bytes.starts_with(WASM_MAGIC) {
             let message = "expected YAML source, found a compiled reflex";
             let mistake = Mistake::from(kgents_document::Mistake::whole("", message));
             Some(mistake.hint("to run it, put it in reflexes/ in the mesh folder"))
@@ -76,7 +76,7 @@ impl Rule {
         };
         Ok(Self {
             shown,
-            garbled,
+            read_error,
             text: String::from_utf8_lossy(bytes).into_owned(),
         })
     }
@@ -84,26 +84,26 @@ impl Rule {
     /// One rule for each reflex of the file.
     fn split(self) -> Vec<Self> {
         let texts = kgents_reflex::split(self.text.as_bytes());
-        let Some(texts) = texts.filter(|texts| texts.len() > 1 && self.garbled.is_none()) else {
+        let Some(texts) = texts.filter(|texts| texts.len() > 1 && self.read_error.is_none()) else {
             return vec![self];
         };
         let rule = |text| Self {
             shown: self.shown.clone(),
             text,
-            garbled: None,
+            read_error: None,
         };
         texts.into_iter().map(rule).collect()
     }
 
     fn check(&self) -> Result<Checked, Vec<Mistake>> {
-        match &self.garbled {
+        match &self.read_error {
             None => kgents_reflex::check(&self.text),
             Some(mistake) => Err(vec![mistake.clone()]),
         }
     }
 
     /// The rule, or all of its mistakes, which are shown on stderr.
-    fn told(&self, context: &Context) -> Result<Checked, Vec<Mistake>> {
+    fn check_and_report(&self, context: &Context) -> Result<Checked, Vec<Mistake>> {
         self.check().inspect_err(|mistakes| {
             let style = &context.output.error_style;
             for mistake in mistakes {
@@ -114,7 +114,7 @@ impl Rule {
 
     /// The same with the mistakes as a failure.
     fn checked(&self, context: &Context) -> Result<Checked, Failure> {
-        self.told(context).map_err(|mistakes| {
+        self.check_and_report(context).map_err(|mistakes| {
             let message = format!("`{}` has {}", self.shown, counted(mistakes.len(), "error"));
             Failure::new(Exit::Failed, "REFLEX_WRONG", message)
         })
@@ -129,7 +129,7 @@ fn rules(named: &[PathBuf], context: &Context) -> Result<Vec<Rule>, Failure> {
         Err(failure) if files.len() > 1 => Ok(Rule {
             shown: file.display().to_string(),
             text: String::new(),
-            garbled: Some(kgents_document::Mistake::whole("", failure.message).into()),
+            read_error: Some(kgents_document::Mistake::whole("", failure.message).into()),
         }),
         read => read,
     };
@@ -203,7 +203,7 @@ fn counted(count: usize, what: &str) -> String {
 
 /// What is said of one file.
 #[derive(Serialize)]
-struct Said<T> {
+struct FileReport<T> {
     file: String,
     ok: bool,
     #[serde(flatten)]

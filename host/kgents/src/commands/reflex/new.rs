@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use super::Rule;
-use crate::cli::{ReflexNewArgs, Wake};
+use crate::cli::{ReflexNewArgs, TriggerKind};
 use crate::commands::Context;
 use crate::config::folder::mesh_file;
 use crate::exit::{Exit, Failure};
@@ -18,25 +18,25 @@ struct Written {
 }
 
 /// The rule to start from.
-const fn start(on: Wake) -> &'static str {
+const fn template(on: TriggerKind) -> &'static str {
     match on {
-        Wake::Sense => include_str!("../../../../../reflexes/back-off-on-warnings.yaml"),
-        Wake::Request => include_str!("../../../../../reflexes/deny-by-header.yaml"),
-        Wake::Schedule => include_str!("../../../../../reflexes/heartbeat.yaml"),
-        Wake::Health => include_str!("../../../../../reflexes/call-for-help.yaml"),
+        TriggerKind::Sense => include_str!("../../../../../reflexes/back-off-on-warnings.yaml"),
+        TriggerKind::Request => include_str!("../../../../../reflexes/deny-by-header.yaml"),
+        TriggerKind::Schedule => include_str!("../../../../../reflexes/heartbeat.yaml"),
+        TriggerKind::Health => include_str!("../../../../../reflexes/call-for-help.yaml"),
     }
 }
 
 pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
     let name = match &args.name {
         Some(name) => name.clone(),
-        None => asked(context, "Reflex name (a-z, 0-9 and `-`):", "NAME")?,
+        None => prompt(context, "Reflex name (a-z, 0-9 and `-`):", "NAME")?,
     };
     kgents_reflex::formats::check("kgents-label", &name)
         .map_err(|message| Failure::new(Exit::Usage, "REFLEX_NAME", message))?;
     let on = match args.on {
         Some(on) => on,
-        None => wake(&asked(
+        None => parse_trigger(&prompt(
             context,
             "Trigger (`sense` for pheromones, `request`, `schedule` or `health`):",
             "--on",
@@ -46,7 +46,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
         Some(description) => Some(description.clone()),
         // A rule says something already: whoever gave the rest is not asked.
         None if args.name.is_some() && args.on.is_some() => None,
-        None => Some(asked(
+        None => Some(prompt(
             context,
             "Description (one sentence):",
             "--description",
@@ -61,8 +61,8 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
     let file = folder.join(format!("{name}.yaml"));
     let new = Rule {
         shown: file.display().to_string(),
-        text: rule(start(on), &name, description.as_deref()),
-        garbled: None,
+        text: rule(template(on), &name, description.as_deref()),
+        read_error: None,
     };
     // What is asked for here may be too long, or have signs in it that nobody sees.
     new.checked(context)
@@ -82,7 +82,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Asks on the terminal; elsewhere what is missing is a mistake of the command line.
-fn asked(context: &Context, question: &str, argument: &str) -> Result<String, Failure> {
+fn prompt(context: &Context, question: &str, argument: &str) -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
         let message = format!("{argument} is required when stdin is not a terminal");
         return Err(Failure::new(Exit::Usage, "REFLEX_NEW", message)
@@ -101,8 +101,8 @@ fn asked(context: &Context, question: &str, argument: &str) -> Result<String, Fa
     }
 }
 
-fn wake(answer: &str) -> Result<Wake, Failure> {
-    <Wake as clap::ValueEnum>::from_str(answer, true).map_err(|_| {
+fn parse_trigger(answer: &str) -> Result<TriggerKind, Failure> {
+    <TriggerKind as clap::ValueEnum>::from_str(answer, true).map_err(|_| {
         let message = format!("unknown trigger `{answer}`");
         Failure::new(Exit::Usage, "REFLEX_NEW", message)
             .hint("expected sense, request, schedule or health")
@@ -152,16 +152,22 @@ mod tests {
     #[test]
     fn a_name_is_text_whatever_it_looks_like() {
         for name in ["404", "true", "null", "1e3", "0x1f"] {
-            let checked = kgents_reflex::check(&rule(start(Wake::Request), name, None)).unwrap();
+            let checked =
+                kgents_reflex::check(&rule(template(TriggerKind::Request), name, None)).unwrap();
             assert_eq!(checked.program.name, name);
         }
     }
 
     #[test]
     fn every_start_is_a_rule_that_works_under_its_new_name() {
-        for on in [Wake::Sense, Wake::Request, Wake::Schedule, Wake::Health] {
+        for on in [
+            TriggerKind::Sense,
+            TriggerKind::Request,
+            TriggerKind::Schedule,
+            TriggerKind::Health,
+        ] {
             for description in [None, Some("It \"does\": what\\I want.")] {
-                let text = rule(start(on), "my-rule", description);
+                let text = rule(template(on), "my-rule", description);
                 let checked = kgents_reflex::check(&text).unwrap();
                 assert_eq!(checked.program.name, "my-rule");
                 assert!(!checked.examples.is_empty());

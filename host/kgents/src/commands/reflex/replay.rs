@@ -8,7 +8,7 @@ use kgents_evaluation::replay::Span;
 use kgents_mesh::nucleus::HISTORY;
 use kgents_reflex::examples::Seen;
 
-use super::workshop::{Workshop, failed};
+use super::build_env::{BuildEnv, failed};
 use super::{Rule, counted};
 use crate::cli::ReflexReplayArgs;
 use crate::clock;
@@ -23,10 +23,10 @@ const SHOWN: usize = 20;
 
 pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> {
     let checked = Rule::read(&args.file, context)?.checked(context)?;
-    let workshop = Workshop::open(context)?;
-    let (_, reflex) = workshop.build(&checked)?;
+    let build_env = BuildEnv::open(context)?;
+    let (_, reflex) = build_env.build(&checked)?;
     let name = &checked.manifest.name;
-    let in_force = up::in_force(&context.data_dir, name, workshop.engine());
+    let in_force = up::in_force(&context.data_dir, name, build_env.engine());
     let in_force = in_force.unwrap_or_else(|error| {
         let note = format!("cannot compare with the active version: {error:#}");
         context.output.note(&note);

@@ -13,7 +13,7 @@ use notify::{RecursiveMode, Watcher as _};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::workshop::Workshop;
+use super::build_env::BuildEnv;
 use super::{Rule, painted};
 use crate::cli::ReflexRunArgs;
 use crate::commands::Context;
@@ -21,10 +21,10 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe, tell};
 
 /// Editors save in several steps; they are taken for one.
-const SETTLE: Duration = Duration::from_millis(100);
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// What the loop waits for.
-enum Heard {
+enum Input {
     /// A line was typed.
     Line(String),
     /// Something in the rule's folder changed.
@@ -36,7 +36,7 @@ enum Heard {
 /// A situation and what came of it, in the words in which a Spin application of reflexes
 /// is asked and answers.
 #[derive(Serialize)]
-struct Said {
+struct RunRecord {
     asked: Value,
     answered: Value,
 }
@@ -50,22 +50,24 @@ struct Source {
 }
 
 /// What a look at the rule's file shows.
-enum Look {
+enum SourceChange {
     /// Nothing new.
-    Same,
+    Unchanged,
     /// It can be read again, and says what it said.
-    Back,
+    Restored,
     /// Another text.
-    Other(Rule),
+    Changed(Rule),
 }
 
 impl Source {
     /// Reads the file again. That it cannot be read is an error once: each change of another
     /// file in its folder leads here.
-    fn look(&mut self, file: &Path, context: &Context) -> Result<Look, Failure> {
+    fn look(&mut self, file: &Path, context: &Context) -> Result<SourceChange, Failure> {
         let rule = match Rule::read(file, context) {
             Ok(rule) => rule,
-            Err(failure) if self.unread.as_ref() == Some(&failure) => return Ok(Look::Same),
+            Err(failure) if self.unread.as_ref() == Some(&failure) => {
+                return Ok(SourceChange::Unchanged);
+            }
             Err(failure) => {
                 self.unread = Some(failure.clone());
                 return Err(failure);
@@ -74,15 +76,19 @@ impl Source {
         let was_unread = self.unread.take().is_some();
         if rule.text != self.text {
             self.text.clone_from(&rule.text);
-            return Ok(Look::Other(rule));
+            return Ok(SourceChange::Changed(rule));
         }
-        Ok(if was_unread { Look::Back } else { Look::Same })
+        Ok(if was_unread {
+            SourceChange::Restored
+        } else {
+            SourceChange::Unchanged
+        })
     }
 }
 
 /// The rule as it is now, and what it remembers.
-struct Talk<'a> {
-    workshop: Workshop,
+struct Repl<'a> {
+    build_env: BuildEnv,
     context: &'a Context,
     source: Source,
     rule: Option<(Checked, Reflex)>,
@@ -92,45 +98,45 @@ struct Talk<'a> {
 }
 
 pub fn run(args: &ReflexRunArgs, context: &Context) -> Result<Exit, Failure> {
-    let mut talk = Talk {
-        workshop: Workshop::open(context)?,
+    let mut repl = Repl {
+        build_env: BuildEnv::open(context)?,
         context,
         source: Source::default(),
         rule: None,
         memory: Vec::new(),
         exit: Exit::Done,
     };
-    talk.load(&args.file)?;
+    repl.load(&args.file)?;
     context.output.note(
         "enter one input per line, in the format of an example's `given`; {} uses the \
              defaults, Ctrl-D exits",
     );
-    let (heard, hearing) = channel();
+    let (input, inputs) = channel();
     // Dropping it would end the watching.
     let _watcher = if args.watch {
-        Some(watch(&args.file, context, heard.clone())?)
+        Some(watch(&args.file, context, input.clone())?)
     } else {
         None
     };
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
-            if heard.send(Heard::Line(line)).is_err() {
+            if input.send(Input::Line(line)).is_err() {
                 return;
             }
         }
-        let _ = heard.send(Heard::End);
+        let _ = input.send(Input::End);
     });
-    Ok(talk.go_on(&args.file, &hearing))
+    Ok(repl.event_loop(&args.file, &inputs))
 }
 
-fn watch(file: &Path, context: &Context, heard: Sender<Heard>) -> Result<impl Sized, Failure> {
+fn watch(file: &Path, context: &Context, input: Sender<Input>) -> Result<impl Sized, Failure> {
     let failed = |error: notify::Error| {
         let message = format!("cannot watch `{}`: {error}", file.display());
         Failure::new(Exit::Failed, "REFLEX_WATCH", message)
     };
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
         if event.is_ok_and(|event| !event.kind.is_access()) {
-            let _ = heard.send(Heard::Saved);
+            let _ = input.send(Input::Saved);
         }
     })
     .map_err(failed)?;
@@ -143,13 +149,13 @@ fn watch(file: &Path, context: &Context, heard: Sender<Heard>) -> Result<impl Si
     Ok(watcher)
 }
 
-impl Talk<'_> {
+impl Repl<'_> {
     /// Reads and builds the rule, if it is another than before.
     fn load(&mut self, file: &Path) -> Result<bool, Failure> {
         let rule = match self.source.look(file, self.context)? {
-            Look::Other(rule) => rule,
-            Look::Same => return Ok(false),
-            Look::Back => {
+            SourceChange::Changed(rule) => rule,
+            SourceChange::Unchanged => return Ok(false),
+            SourceChange::Restored => {
                 self.context
                     .output
                     .note("the file is readable again and unchanged");
@@ -157,7 +163,7 @@ impl Talk<'_> {
             }
         };
         let checked = rule.checked(self.context)?;
-        let (_, reflex) = self.workshop.build(&checked)?;
+        let (_, reflex) = self.build_env.build(&checked)?;
         // What it remembers stays, as in a mesh, where name and type are the same.
         let cells = self
             .rule
@@ -174,26 +180,26 @@ impl Talk<'_> {
         Ok(true)
     }
 
-    fn go_on(&mut self, file: &Path, hearing: &Receiver<Heard>) -> Exit {
+    fn event_loop(&mut self, file: &Path, inputs: &Receiver<Input>) -> Exit {
         let mut last = None;
         // What was typed while a change settled.
         let mut ready = std::collections::VecDeque::new();
-        while let Some(heard) = ready.pop_front().or_else(|| hearing.recv().ok()) {
-            match heard {
-                Heard::End => break,
-                Heard::Line(line) if line.trim().is_empty() => {}
-                Heard::Line(line) => {
-                    self.say(&line);
+        while let Some(input) = ready.pop_front().or_else(|| inputs.recv().ok()) {
+            match input {
+                Input::End => break,
+                Input::Line(line) if line.trim().is_empty() => {}
+                Input::Line(line) => {
+                    self.evaluate(&line);
                     last = Some(line);
                 }
-                Heard::Saved => {
-                    std::thread::sleep(SETTLE);
-                    let typed = hearing.try_iter();
-                    ready.extend(typed.filter(|heard| !matches!(heard, Heard::Saved)));
+                Input::Saved => {
+                    std::thread::sleep(DEBOUNCE);
+                    let typed = inputs.try_iter();
+                    ready.extend(typed.filter(|input| !matches!(input, Input::Saved)));
                     match self.load(file) {
                         Ok(true) => {
                             self.context.output.note("rebuilt");
-                            last.iter().for_each(|line| self.say(line));
+                            last.iter().for_each(|line| self.evaluate(line));
                         }
                         Ok(false) => {}
                         // The rule that worked stays.
@@ -206,7 +212,7 @@ impl Talk<'_> {
     }
 
     /// Lets the rule react to a situation, and shows what it does.
-    fn say(&mut self, line: &str) {
+    fn evaluate(&mut self, line: &str) {
         let output = &self.context.output;
         let Some((checked, reflex)) = &self.rule else {
             return;
@@ -233,7 +239,7 @@ impl Talk<'_> {
                 return;
             }
         };
-        let said = Said {
+        let said = RunRecord {
             asked: worded(&Ask::new(&stimulus, &self.memory)),
             answered: worded(&came),
         };
@@ -299,15 +305,15 @@ mod tests {
         let mut source = Source::default();
         let mut look = || source.look(file, &context);
         write("a: 1\n");
-        assert!(matches!(look(), Ok(Look::Other(_))));
+        assert!(matches!(look(), Ok(SourceChange::Changed(_))));
         std::fs::remove_file(folder.path().join(file)).unwrap();
         assert!(look().is_err());
-        assert!(matches!(look(), Ok(Look::Same)));
+        assert!(matches!(look(), Ok(SourceChange::Unchanged)));
         write("a: 1\n");
-        assert!(matches!(look(), Ok(Look::Back)));
-        assert!(matches!(look(), Ok(Look::Same)));
+        assert!(matches!(look(), Ok(SourceChange::Restored)));
+        assert!(matches!(look(), Ok(SourceChange::Unchanged)));
         write("a: 2\n");
-        assert!(matches!(look(), Ok(Look::Other(_))));
+        assert!(matches!(look(), Ok(SourceChange::Changed(_))));
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::path::Path;
 use kgents_reflex::spin::{Room, application};
 use serde::Serialize;
 
-use super::build::proven;
-use super::workshop::{Workshop, not_written};
+use super::build::build_and_test;
+use super::build_env::{BuildEnv, not_written};
 use super::{Rule, files};
 use crate::cli::ReflexBuildArgs;
 use crate::commands::Context;
@@ -19,12 +19,12 @@ const FACES: &[u8] = include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/reflexe
 /// The application's manifest.
 const MANIFEST: &str = "spin.toml";
 /// What a manifest of ours begins with; another is not written over.
-const OURS: &str = "# Reflexes of an agent mesh";
+const MANIFEST_HEADER: &str = "# Reflexes of an agent mesh";
 /// Name of the application where its folder's is none.
 const NAME: &str = "reflexes";
 
 #[derive(Serialize)]
-struct Made {
+struct AppReport {
     app: String,
     folder: String,
     reflexes: usize,
@@ -37,7 +37,7 @@ pub fn run(folder: &Path, args: &ReflexBuildArgs, context: &Context) -> Result<E
     let before = fs::read_to_string(path.join(MANIFEST)).ok();
     if before
         .as_ref()
-        .is_some_and(|there| !there.starts_with(OURS))
+        .is_some_and(|there| !there.starts_with(MANIFEST_HEADER))
     {
         let message = format!(
             "`{}` belongs to another application",
@@ -47,9 +47,9 @@ pub fn run(folder: &Path, args: &ReflexBuildArgs, context: &Context) -> Result<E
             .hint("choose a separate folder; it is created if it does not exist"));
     }
     let mut reflexes = Vec::new();
-    let mut workshop = None;
+    let mut build_env = None;
     for file in files(&args.files, context)? {
-        let component = component(&file, &mut workshop, context)?;
+        let component = component(&file, &mut build_env, context)?;
         reflexes.push((file.display().to_string(), component));
     }
     let name = name(&path);
@@ -66,7 +66,7 @@ pub fn run(folder: &Path, args: &ReflexBuildArgs, context: &Context) -> Result<E
         // Nothing names it any more: one that stays does no harm.
         let _ = fs::remove_file(path.join(name));
     }
-    let told = told(name, folder, made.room);
+    let told = report(name, folder, made.room);
     context.output.show(&told, |style| {
         let folder = safe(&told.folder);
         format!(
@@ -82,8 +82,8 @@ pub fn run(folder: &Path, args: &ReflexBuildArgs, context: &Context) -> Result<E
     Ok(Exit::Done)
 }
 
-fn told(app: &str, folder: &Path, room: Room) -> Made {
-    Made {
+fn report(app: &str, folder: &Path, room: Room) -> AppReport {
+    AppReport {
         app: app.to_owned(),
         folder: folder.display().to_string(),
         reflexes: room.reflexes,
@@ -96,7 +96,7 @@ fn told(app: &str, folder: &Path, room: Room) -> Made {
 /// compiler is needed.
 fn component(
     file: &Path,
-    workshop: &mut Option<Workshop>,
+    build_env: &mut Option<BuildEnv>,
     context: &Context,
 ) -> Result<Vec<u8>, Failure> {
     if crate::config::walk::has_extension(file, &["wasm"]) {
@@ -107,11 +107,11 @@ fn component(
     }
     let rule = Rule::read(file, context)?;
     let checked = rule.checked(context)?;
-    let open = match workshop.take() {
+    let open = match build_env.take() {
         Some(open) => open,
-        None => Workshop::open(context)?,
+        None => BuildEnv::open(context)?,
     };
-    proven(&rule, &checked, workshop.insert(open)).map(|built| built.component)
+    build_and_test(&rule, &checked, build_env.insert(open)).map(|built| built.component)
 }
 
 /// The application is called like its folder, where that is a label.

@@ -4,15 +4,15 @@ use kgents_reflex::examples::{Unmet, prove};
 use kgents_reflex::{Checked, Mistake};
 use serde::Serialize;
 
-use super::workshop::Workshop;
-use super::{Said, counted, rules};
+use super::build_env::BuildEnv;
+use super::{FileReport, counted, rules};
 use crate::cli::ReflexFilesArgs;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe};
 
 #[derive(Serialize)]
-struct Tried {
+struct TestResult {
     examples: usize,
     failed: Vec<Failed>,
     /// What is wrong with the rule itself; with any, no example is run.
@@ -40,19 +40,21 @@ impl From<Unmet> for Failed {
 pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
     // All are read before any is built: every mistake in them is told at once.
     let read = rules(&args.files, context)?.into_iter();
-    let read: Vec<_> = read.map(|rule| (rule.told(context), rule.shown)).collect();
-    let workshop = Workshop::open(context)?;
+    let read: Vec<_> = read
+        .map(|rule| (rule.check_and_report(context), rule.shown))
+        .collect();
+    let build_env = BuildEnv::open(context)?;
     let mut said = Vec::new();
     for (rule, file) in read {
         let tried = match rule {
-            Ok(checked) => tried(&checked, &workshop)?,
-            Err(mistakes) => Tried {
+            Ok(checked) => run_examples(&checked, &build_env)?,
+            Err(mistakes) => TestResult {
                 examples: 0,
                 failed: Vec::new(),
                 mistakes,
             },
         };
-        said.push(Said {
+        said.push(FileReport {
             file,
             ok: tried.failed.is_empty() && tried.mistakes.is_empty(),
             more: tried,
@@ -64,17 +66,17 @@ pub fn run(args: &ReflexFilesArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Builds a rule and runs its examples.
-fn tried(checked: &Checked, workshop: &Workshop) -> Result<Tried, Failure> {
-    let (_, reflex) = workshop.build(checked)?;
+fn run_examples(checked: &Checked, build_env: &BuildEnv) -> Result<TestResult, Failure> {
+    let (_, reflex) = build_env.build(checked)?;
     let failed = prove(&reflex, &checked.examples);
-    Ok(Tried {
+    Ok(TestResult {
         examples: checked.examples.len(),
         failed: failed.into_iter().map(Failed::from).collect(),
         mistakes: Vec::new(),
     })
 }
 
-fn text(said: &[Said<Tried>], style: &Style) -> String {
+fn text(said: &[FileReport<TestResult>], style: &Style) -> String {
     let mut lines = Vec::new();
     for one in said {
         let (file, tried) = (safe(&one.file), &one.more);
@@ -109,10 +111,10 @@ mod tests {
 
     #[test]
     fn what_an_example_missed_is_told_with_its_place() {
-        let said = |examples, failed: Vec<Failed>| Said {
+        let said = |examples, failed: Vec<Failed>| FileReport {
             file: "a.yaml".into(),
             ok: failed.is_empty(),
-            more: Tried {
+            more: TestResult {
                 examples,
                 failed,
                 mistakes: Vec::new(),

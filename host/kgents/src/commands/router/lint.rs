@@ -45,7 +45,7 @@ fn text(lint: &Lint, style: &Style) -> String {
     let mut lines: Vec<String> = lint
         .findings
         .iter()
-        .map(|finding| told(finding, style))
+        .map(|finding| finding_text(finding, style))
         .collect();
     if let Some(why) = &lint.unlearnt {
         lines.push(style.yellow(&format!("examples were not compared: {}", safe(why))));
@@ -68,7 +68,7 @@ fn text(lint: &Lint, style: &Style) -> String {
     lines.join("\n")
 }
 
-fn told(finding: &Finding, style: &Style) -> String {
+fn finding_text(finding: &Finding, style: &Style) -> String {
     let skill = finding.skill.as_deref();
     let skill = skill.map_or_else(String::new, |skill| format!(" ({skill})"));
     let kind = match finding.kind {

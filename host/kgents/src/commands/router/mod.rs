@@ -36,7 +36,7 @@ use crate::exit::{Exit, Failure};
 use crate::up;
 
 /// How long an endpoint may take for a question: a model may have to be loaded first.
-const PATIENCE: Duration = Duration::from_secs(30);
+const ENCODER_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn run(command: RouterCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
@@ -288,7 +288,7 @@ fn encoder(
 /// than in the mesh.
 fn endpoint(file: EncoderFile, dir: &Path) -> Result<Arc<dyn Encode>, Error> {
     let file = EncoderFile {
-        timeout: Span::of(file.timeout.get().max(PATIENCE)),
+        timeout: Span::of(file.timeout.get().max(ENCODER_TIMEOUT)),
         ..file
     };
     let endpoint = up::open_endpoint(&file, Some(dir));

@@ -14,12 +14,12 @@ use crate::exit::{Exit, Failure};
 /// owner may write there, and who can decides what reflexes do.
 const FOLDER: &str = "reflexes/built";
 
-pub struct Workshop {
+pub struct BuildEnv {
     builder: Builder,
     engine: ReflexEngine,
 }
 
-impl Workshop {
+impl BuildEnv {
     /// Opens it; nothing is compiled yet.
     pub fn open(context: &Context) -> Result<Self, Failure> {
         let folder = &context.data_dir;
