@@ -1,6 +1,5 @@
-//! `kgents mcp serve`: the mesh for programs that start their MCP servers themselves and
-//! speak with them over standard streams. It carries messages to the running mesh and back,
-//! as the local operator, and decides nothing.
+//! `kgents mcp serve`: a stdio-to-HTTP proxy for MCP clients that spawn their servers. It
+//! forwards messages to the running mesh as the local operator, and makes no decisions itself.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! `kgents pheromones`: emit and sense signals that fade.
+//! `kgents pheromones`: emits and lists pheromones (decaying signals).
 
 use serde::Serialize;
 use serde_json::Value;

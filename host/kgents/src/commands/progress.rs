@@ -1,5 +1,5 @@
-//! How far something is that takes longer than a second, on stderr: a bar on a
-//! terminal, else a line.
+//! Progress output on stderr for steps that take over a second: a bar on a terminal, otherwise
+//! one line.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

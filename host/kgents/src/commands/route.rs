@@ -1,4 +1,4 @@
-//! `kgents route`: who would answer, and why, without asking them.
+//! `kgents route`: shows and explains a routing decision without calling the agent.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;

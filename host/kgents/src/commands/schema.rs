@@ -1,4 +1,4 @@
-//! `kgents schema` and `kgents completions`: what editors and shells read.
+//! `kgents schema` and `kgents completions`: print JSON Schemas and shell completion scripts.
 
 use super::Context;
 use crate::cli::{CompletionsArgs, SchemaArgs, SchemaName};

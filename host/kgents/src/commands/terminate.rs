@@ -1,5 +1,5 @@
-//! Telling other processes to stop. The standard library can only kill; every
-//! shell can do this, so no signal library is needed for it.
+//! Sends SIGTERM to another process. The standard library can only send SIGKILL, and the
+//! shell's `kill` avoids a signal dependency.
 
 /// Sends SIGTERM to a process; true when it was there.
 #[cfg(unix)]

@@ -1,4 +1,4 @@
-//! The embeddings endpoint that mesh.yaml names.
+//! Checks the embeddings endpoint (`encoder` in mesh.yaml).
 
 use super::Finding;
 use super::files::Folder;

@@ -1,4 +1,4 @@
-//! What lies on disk: data folder, keys, mesh folder, model, audit trail.
+//! On-disk checks: data folder, state, keys, mesh folder, history, model and audit trail.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! What the running mesh made of cards, examples and feedback.
+//! Checks the running mesh's training and embedding status, from its metrics.
 
 use super::Finding;
 use crate::client::Mesh;

@@ -1,6 +1,5 @@
-//! `kgents check`: what is wrong with this installation, and how to fix it.
-//! Each finding is one line: ok, warn or fail, what was looked at, what was
-//! found, and the command that mends it.
+//! `kgents check`: diagnoses an installation. Each finding has a level (ok, warn or fail), a
+//! subject, a message and, for a problem, a suggested fix.
 
 mod deciders;
 mod encoder;

@@ -1,4 +1,4 @@
-//! Reports what the running mesh itself knows to be wrong.
+//! Turns the problems that the running mesh reports into findings.
 
 use super::Finding;
 use crate::client::{Mesh, chain};

@@ -1,6 +1,5 @@
-//! The reflexes of the mesh folder: whether they are right as they are written or load as
-//! they were compiled, and what a mesh that runs has to say of them, which has tried their
-//! examples.
+//! Checks the mesh folder's reflexes: YAML sources must be valid and compiled components must
+//! load. A running mesh, which has also run their examples, adds the problems it found.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The Redis server that mesh.yaml has decisions shared on.
+//! Checks that the shared Redis route cache (`decisions.shared` in mesh.yaml) is reachable.
 
 use kgents_mesh::decisions::{Redis, RedisUrl};
 

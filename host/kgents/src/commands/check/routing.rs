@@ -1,5 +1,5 @@
-//! Routing in the mesh that runs: whether those are there whom its settings and examples
-//! name, and whether it uses the encoder that there is.
+//! Checks the running mesh's routing: agents named in settings and examples must exist, and an
+//! available encoder must be in use.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What runs: the mesh, its port, its readiness.
+//! Checks the mesh process: version, port, readiness and active policies.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

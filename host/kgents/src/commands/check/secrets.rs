@@ -1,4 +1,4 @@
-//! The secrets that the mesh shows agents.
+//! Checks that the credential files named by agent cards are usable.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Whose signatures and access tokens count, as mesh.yaml says.
+//! Checks the trusted card signers and the OAuth issuer in mesh.yaml.
 
 use super::{Finding, Level};
 use crate::config::Config;

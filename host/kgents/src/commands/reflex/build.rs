@@ -1,4 +1,4 @@
-//! `kgents reflex build`
+//! `kgents reflex build`: compiles a reflex to a component or to Rust source.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Where rules are built and tried: the compiler with its memory, and an engine.
+//! The build environment for reflexes: the compiler with its cache, and an engine to run the
+//! result.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `kgents reflex check`
+//! `kgents reflex check`: validates reflex files without building them.
 
 use kgents_engine::reflexes::Deed;
 use kgents_reflex::{Checked, Mistake, assumed};

@@ -1,5 +1,5 @@
-//! `kgents reflex explain`: a rule in words, from its file, its component, or the mesh
-//! that runs it, which also knows what it did.
+//! `kgents reflex explain`: describes a reflex from its source, its component or the running
+//! mesh, which also reports its recent runs.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `kgents reflex forget`
+//! `kgents reflex forget`: clears a reflex's state in the running mesh.
 
 use crate::cli::ReflexForgetArgs;
 use crate::commands::Context;

@@ -1,4 +1,4 @@
-//! `kgents reflex …`: what an author of rules does with them.
+//! `kgents reflex`: dispatches the subcommands, and reads reflex files for them.
 
 mod build;
 mod build_env;

@@ -1,5 +1,5 @@
-//! `kgents reflex new`: a rule that works, to go on from. The rules it starts from are
-//! those of `reflexes/`, so what is written is what is tested.
+//! `kgents reflex new`: creates a reflex from a template. The templates are the tested examples
+//! in `reflexes/`.
 
 use std::io::{BufRead as _, IsTerminal as _};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `kgents reflex replay`: a rule over what the mesh saw.
+//! `kgents reflex replay`: dry-runs a reflex against recorded history.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! `kgents reflex run`: a rule to talk to. A situation a line in, what the rule does
-//! out; with `--watch` a saved file is built again, and the last situation said again.
+//! `kgents reflex run`: a REPL that reads one input per line and prints the reflex's actions.
+//! With `--watch`, saving the file rebuilds it and reruns the last input.
 
 use std::io::BufRead as _;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `kgents reflex build --spin DIR`: rules as one Spin application.
+//! `kgents reflex build --spin DIR`: packages reflexes as one Spin application.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `kgents reflex test`
+//! `kgents reflex test`: builds reflexes and runs their examples.
 
 use kgents_reflex::examples::{Unmet, prove};
 use kgents_reflex::{Checked, Mistake};

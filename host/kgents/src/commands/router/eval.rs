@@ -1,4 +1,4 @@
-//! `kgents router eval`.
+//! `kgents router eval`: routing metrics on labeled questions.
 
 use kgents_evaluation::evaluate;
 use kgents_evaluation::figures::{Evaluation, From, threshold};

@@ -1,5 +1,4 @@
-//! `kgents router feedback`: say whether a decision was right, see what was said,
-//! and take it back.
+//! `kgents router feedback`: records, lists and withdraws feedback on routing decisions.
 
 use kgents_gateway::call::{FeedbackDraft, Verdict};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! `kgents router fit`.
+//! `kgents router fit`: finds the threshold for a target precision.
 
 use kgents_evaluation::fit;
 use kgents_evaluation::fit::{Figures, Fit};

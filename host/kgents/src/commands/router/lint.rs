@@ -1,4 +1,4 @@
-//! `kgents router lint`.
+//! `kgents router lint`: reports routing problems in agent cards.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! `kgents router`: how well questions are routed, which threshold they ask for,
-//! and what is wrong with the cards.
+//! `kgents router`: dispatches the subcommands, and loads the agents, questions and encoder
+//! that the offline evaluations share.
 
 mod eval;
 mod feedback;

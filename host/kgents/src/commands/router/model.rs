@@ -1,4 +1,4 @@
-//! `kgents router model`.
+//! `kgents router model`: shows the active routing model and its metrics.
 
 use kgents_mesh::learning::{Calibrated, Report, RouteReport, TierReport};
 use serde::{Deserialize, Serialize};

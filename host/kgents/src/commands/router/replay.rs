@@ -1,5 +1,5 @@
-//! `kgents router replay` and `kgents router forget`: the past under other settings, and
-//! without somebody's words.
+//! `kgents router replay` reruns past decisions under a candidate configuration. `kgents router
+//! forget` erases a caller's question text from history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

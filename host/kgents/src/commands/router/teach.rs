@@ -1,5 +1,5 @@
-//! `kgents router teach`: examples from the command line, into a file of the mesh
-//! folder, which the running mesh watches.
+//! `kgents router teach`: writes training examples to a file in the mesh folder, which the
+//! running mesh watches.
 
 use std::io::ErrorKind;
 use std::path::Path;
