@@ -115,7 +115,7 @@ pub async fn run(args: CheckArgs, context: &Context) -> Result<Exit, Failure> {
     findings.extend(mesh.as_ref().map(secrets).unwrap_or_default());
     let trust = |folder: &files::Folder| trust::refused(&folder.config);
     findings.extend(mesh.as_ref().map(trust).unwrap_or_default());
-    findings.extend(mesh.as_ref().and_then(deciders::elsewhere));
+    findings.extend(mesh.as_ref().and_then(deciders::remote));
     findings.extend(mesh.as_ref().and_then(route_cache::shared));
     let on_disk = runtime::OnDisk {
         folder: mesh.as_ref(),
