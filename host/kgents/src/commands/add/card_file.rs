@@ -122,7 +122,7 @@ async fn wait_for_tools(
                 return Ok(status
                     .left_out
                     .iter()
-                    .map(|item| format!("skipped {item}"))
+                    .map(|item| format!("left out {item}"))
                     .collect());
             }
         }
