@@ -1,5 +1,5 @@
-//! The policy behind `agents add --allow everyone`: written into the mesh
-//! folder, which the running mesh watches, and seen to be in force.
+//! Writes the policy for `agents add --allow everyone` to the mesh folder, and waits until the
+//! running mesh has loaded it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::exit::{Exit, Failure};
 use crate::{config::folder::POLICIES, templates};
 
 /// How long the mesh may take to notice: its watcher needs well below a second.
-pub const NOTICE_MS: u64 = 5_000;
+pub const RELOAD_TIMEOUT_MS: u64 = 5_000;
 /// Between two looks.
-pub const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Where policies are written.
 ///
@@ -25,9 +25,9 @@ pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
         Failure::new(
             Exit::Failed,
             "NO_MESH_DIR",
-            "--allow writes a policy, but this mesh runs without a folder",
+            "--allow writes a policy file, but this mesh has no mesh folder",
         )
-        .hint("run it from one: kgents init my-mesh && kgents up my-mesh")
+        .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
     })?;
     let policies = dir.join(POLICIES);
     // Found out first, so that no agent is registered without its policy.
@@ -37,11 +37,11 @@ pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
             .map(ToString::to_string)
             .unwrap_or_default();
         let message = format!(
-            "--allow writes a policy, but `{}` cannot be written: {cause}",
+            "cannot write the policy for --allow to `{}`: {cause}",
             policies.display()
         );
         return Err(Failure::new(Exit::Failed, "POLICY_FILE", message)
-            .hint("nothing was registered; make the folder writable, or leave --allow out"));
+            .hint("nothing was registered; make the folder writable, or omit --allow"));
     }
     let _ = std::fs::remove_file(probe);
     Ok(policies)
@@ -66,10 +66,10 @@ pub fn write(policies: &Path, agent: &str) -> Result<PathBuf, Failure> {
 /// When the mesh cannot be asked.
 pub async fn is_in_force(mesh: &Mesh, agent: &str) -> Result<bool, Failure> {
     let wanted = templates::allow_policy_id(agent);
-    let until_ms = clock::now_ms().saturating_add(NOTICE_MS);
+    let until_ms = clock::now_ms().saturating_add(RELOAD_TIMEOUT_MS);
     loop {
         let page = mesh.admin("/policies").await?;
-        let known: InForce = serde_json::from_str(&page)
+        let known: ActivePolicies = serde_json::from_str(&page)
             .map_err(|error| Error::Malformed(format!("/policies: {error}")))?;
         if known.ids.contains(&wanted) {
             return Ok(true);
@@ -77,12 +77,12 @@ pub async fn is_in_force(mesh: &Mesh, agent: &str) -> Result<bool, Failure> {
         if clock::now_ms() >= until_ms {
             return Ok(false);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// What of the admin listener's `/policies` is read here.
 #[derive(Deserialize)]
-struct InForce {
+struct ActivePolicies {
     ids: Vec<String>,
 }

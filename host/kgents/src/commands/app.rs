@@ -16,7 +16,7 @@ const CACHE_DIR: &str = "apps/oci";
 
 /// What was pushed or pulled.
 #[derive(Serialize)]
-struct Moved {
+struct TransferReport {
     /// As it was named.
     reference: String,
     /// The artefact: `REGISTRY/NAME@DIGEST` is this one for ever.
@@ -42,7 +42,7 @@ async fn push(args: &AppPushArgs, context: &Context) -> Result<Exit, Failure> {
     let digest = kgents_oci::push(&packed, &reference, &settings)
         .await
         .map_err(|error| failure_of_registry(&error))?;
-    told(&reference, digest.to_string(), &packed, "pushed", context);
+    show_report(&reference, digest.to_string(), &packed, "pushed", context);
     Ok(Exit::Done)
 }
 
@@ -50,7 +50,7 @@ async fn pull(args: &AppPullArgs, context: &Context) -> Result<Exit, Failure> {
     let reference = reference(&args.reference)?;
     let pulled = fetch(&reference, args.insecure, context).await?;
     let digest = pulled.digest.to_string();
-    told(&reference, digest, &pulled.packed, "pulled", context);
+    show_report(&reference, digest, &pulled.packed, "pulled", context);
     Ok(Exit::Done)
 }
 
@@ -59,14 +59,21 @@ fn check_is_no_digest(reference: &Reference) -> Result<(), Failure> {
     if reference.digest().is_none() {
         return Ok(());
     }
-    let message = format!("push takes a tag and no digest, and `{reference}` names one");
+    let message = format!("cannot push to `{reference}`: expected a tag, not a digest");
     Err(Failure::new(Exit::Usage, "REFERENCE", message).hint(
-        "push to REGISTRY/NAME:TAG; the digest follows from what is pushed, and is shown then",
+        "push to REGISTRY/NAME:TAG; the digest is computed from the content and printed \
+         afterwards",
     ))
 }
 
-fn told(reference: &Reference, digest: String, packed: &Packed, done: &str, context: &Context) {
-    let moved = Moved {
+fn show_report(
+    reference: &Reference,
+    digest: String,
+    packed: &Packed,
+    done: &str,
+    context: &Context,
+) {
+    let moved = TransferReport {
         reference: reference.to_string(),
         digest,
         components: packed
@@ -119,7 +126,7 @@ pub async fn fetch(
 pub fn reference(text: &str) -> Result<Reference, Failure> {
     Reference::from_str(text).map_err(|error| {
         Failure::new(Exit::Usage, "REFERENCE", error.to_string())
-            .hint("name it as REGISTRY/NAME:TAG, for example 127.0.0.1:5000/mesh:dev")
+            .hint("use REGISTRY/NAME:TAG, for example 127.0.0.1:5000/mesh:dev")
     })
 }
 
@@ -148,7 +155,8 @@ fn failure_of_registry(error: &OciError) -> Failure {
     let failure = Failure::new(exit, &code, in_full(error));
     match error {
         OciError::Digest { .. } => failure.hint(
-            "if you named that digest: `kgents app pull REGISTRY/NAME:TAG` tells which the tag has",
+            "if you specified that digest, `kgents app pull REGISTRY/NAME:TAG` prints the tag's \
+             current digest",
         ),
         _ => failure,
     }

@@ -9,7 +9,7 @@ use crate::exit::{Exit, Failure};
 use crate::templates;
 
 #[derive(Serialize)]
-struct Made {
+struct InitReport {
     dir: String,
     operator: String,
     files: Vec<String>,
@@ -22,12 +22,12 @@ pub fn run(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
         let failure = Failure::new(Exit::Failed, "INIT", chain(&error));
         match error {
             templates::Error::Exists(_) => {
-                failure.hint("choose another folder, or overwrite what is there with --force")
+                failure.hint("choose another folder, or overwrite existing files with --force")
             }
             templates::Error::Io { .. } => failure,
         }
     })?;
-    let made = Made {
+    let made = InitReport {
         dir: args.dir.display().to_string(),
         operator,
         files: files
@@ -45,7 +45,7 @@ pub fn run(args: &InitArgs, context: &Context) -> Result<Exit, Failure> {
             ));
         }
         text.push_str(&format!(
-            "\n{} may do everything there. Next:\n  kgents up {}\n",
+            "\n{} has full access to this mesh. Next:\n  kgents up {}\n",
             style.bold(&made.operator),
             made.dir
         ));

@@ -1,10 +1,10 @@
-//! `kgents pheromones`: emit and sense signals that fade.
+//! `kgents pheromones`: emits and lists pheromones (decaying signals).
 
 use serde::Serialize;
 use serde_json::Value;
 
 use super::Context;
-use crate::cli::{EmitArgs, PheromonesCommand, SenseArgs};
+use crate::cli::{EmitArgs, PheromoneListArgs, PheromonesCommand};
 use crate::clock;
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, ago, parse_rfc3339, percent, safe, table};
@@ -16,7 +16,7 @@ pub async fn run(command: PheromonesCommand, context: &Context) -> Result<Exit, 
     }
 }
 
-async fn list(args: &SenseArgs, context: &Context) -> Result<Exit, Failure> {
+async fn list(args: &PheromoneListArgs, context: &Context) -> Result<Exit, Failure> {
     let sensed: Value = context.mesh()?.get(&path(args)).await?;
     let now_ms = clock::now_ms();
     context.output.show(&sensed, |style| {
@@ -25,7 +25,7 @@ async fn list(args: &SenseArgs, context: &Context) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn path(args: &SenseArgs) -> String {
+fn path(args: &PheromoneListArgs) -> String {
     let mut path = format!("/v1/pheromones?limit={}", args.limit);
     for (name, value) in [("type", &args.kind), ("target", &args.target)] {
         if let Some(value) = value {
@@ -57,7 +57,7 @@ fn list_text(sensed: &Value, now_ms: u64, columns: Option<usize>, style: &Style)
         .and_then(Value::as_array)
         .unwrap_or(&empty);
     if all.is_empty() {
-        return "nothing is in the air".to_owned();
+        return "no active pheromones".to_owned();
     }
     let text = |one: &Value, name: &str| one.get(name).and_then(Value::as_str).map(safe);
     let rows: Vec<Vec<String>> = all
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_filter_becomes_a_query() {
-        let args = SenseArgs {
+        let args = PheromoneListArgs {
             kind: Some("MY OWN&TYPE".into()),
             target: Some("planner".into()),
             min_intensity: Some(0.5),
@@ -166,7 +166,7 @@ mod tests {
         );
         assert_eq!(
             list_text(&json!({}), 0, None, &Style::plain()),
-            "nothing is in the air"
+            "no active pheromones"
         );
     }
 

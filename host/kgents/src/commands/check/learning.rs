@@ -1,4 +1,4 @@
-//! What the running mesh made of cards, examples and feedback.
+//! Checks the running mesh's training and embedding status, from its metrics.
 
 use super::Finding;
 use crate::client::Mesh;
@@ -12,7 +12,7 @@ const WAITING: &str = "kgents_agents_without_vectors ";
 /// What the mesh says; nothing where it does not answer, which is told elsewhere.
 pub async fn learnt(mesh: &Mesh) -> Vec<Finding> {
     let metrics = mesh.admin("/metrics").await.unwrap_or_default();
-    let found = [standing(&metrics), embedding(&metrics)];
+    let found = [training_status(&metrics), embedding(&metrics)];
     found.into_iter().flatten().collect()
 }
 
@@ -22,31 +22,36 @@ fn embedding(metrics: &str) -> Option<Finding> {
         .lines()
         .filter_map(|line| line.strip_prefix(WAITING));
     let waiting = counts.next().filter(|count| *count != "0")?;
-    let message = format!("under way; agents that words alone find until then: {waiting}");
+    let message =
+        format!("in progress; agents matched by keywords only until it finishes: {waiting}");
     Some(Finding::ok("embedding", message))
 }
 
-fn standing(metrics: &str) -> Option<Finding> {
+fn training_status(metrics: &str) -> Option<Finding> {
     let mut states = metrics
         .lines()
         .filter_map(|line| line.strip_prefix(STATE)?.strip_suffix("\"} 1"));
     Some(match states.next()? {
-        "learnt" => Finding::ok(SUBJECT, "cards, examples and feedback are learnt"),
-        "waiting" | "learning" => Finding::ok(SUBJECT, "under way"),
+        "learnt" => Finding::ok(
+            SUBJECT,
+            "the model is trained on the current cards, examples and feedback",
+        ),
+        "waiting" | "learning" => Finding::ok(SUBJECT, "training is in progress"),
         "kept" => Finding::warn(
             SUBJECT,
-            "with the newest cards, examples and feedback fewer questions are led right, so the \
-             last good model stays",
-            "kgents router lint shows what contradicts what; the mesh's log has the figures",
+            "the newest cards, examples and feedback lower routing accuracy, so the last good \
+             model stays active",
+            "run `kgents router lint` to find conflicting examples; the mesh's log has the \
+             metrics",
         ),
         "too-large" => Finding::warn(
             SUBJECT,
-            "there are more skills or examples than can be learnt from, so the search decides",
-            "take out what nobody asks for",
+            "too many skills or examples to train a classifier, so routing uses search only",
+            "remove unused skills or examples",
         ),
         _ => Finding::fail(
             SUBJECT,
-            "it failed; what was learnt before stays",
+            "training failed; the previous model stays active",
             "see the mesh's log",
         ),
     })
@@ -68,10 +73,10 @@ mod tests {
             ("failed", Level::Fail),
         ] {
             let page = format!("# TYPE x gauge\n{STATE}other\"}} 0\n{STATE}{state}\"}} 1\n");
-            let found = standing(&page).unwrap();
+            let found = training_status(&page).unwrap();
             assert_eq!(found.level, level, "{state}");
         }
-        assert_eq!(standing("ready\n"), None);
+        assert_eq!(training_status("ready\n"), None);
     }
 
     #[test]

@@ -1,6 +1,5 @@
-//! The reflexes of the mesh folder: whether they are right as they are written or load as
-//! they were compiled, and what a mesh that runs has to say of them, which has tried their
-//! examples.
+//! Checks the mesh folder's reflexes: YAML sources must be valid and compiled components must
+//! load. A running mesh, which has also run their examples, adds the problems it found.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -16,11 +15,11 @@ use crate::client::{Mesh, chain};
 use crate::config::folder::{self, RuleFile};
 
 const SUBJECT: &str = "reflexes";
-const MEND: &str = "correct it; in a mesh that runs the last good version stays until then";
+const FIX: &str = "correct the file; until then a running mesh keeps the last valid version";
 
 /// What of the admin listener's `/reflexes` is read here.
 #[derive(Deserialize)]
-struct Told {
+struct ReflexStatus {
     /// Of files.
     problems: Vec<String>,
     /// Of reflexes that are deployed.
@@ -38,12 +37,12 @@ type Engine = LazyCell<Result<ReflexEngine, Error>>;
 /// Checks the files of a mesh folder, without compiling any rule; nothing to say where there
 /// are none. Where a mesh that runs `is_asked` as well, it tells of what is compiled, and of
 /// names. Beside what was found: the files in which something is wrong.
-pub fn in_folder(mesh_dir: &Path, is_asked: bool) -> (Vec<Finding>, Vec<PathBuf>) {
+pub fn in_folder(mesh_dir: &Path, is_running: bool) -> (Vec<Finding>, Vec<PathBuf>) {
     let mut files = match folder::read_rules(mesh_dir) {
         Ok(files) => files,
-        Err(why) => return (vec![Finding::fail(SUBJECT, why, MEND)], Vec::new()),
+        Err(why) => return (vec![Finding::fail(SUBJECT, why, FIX)], Vec::new()),
     };
-    files.retain(|file| !(is_asked && file.is_component && file.read.is_ok()));
+    files.retain(|file| !(is_running && file.is_component && file.read.is_ok()));
     let engine = Engine::new(|| ReflexEngine::new(ReflexConfig::default()));
     let (mut found, mut misread, mut named) = (Vec::new(), Vec::new(), Vec::new());
     for file in &files {
@@ -55,12 +54,12 @@ pub fn in_folder(mesh_dir: &Path, is_asked: bool) -> (Vec<Finding>, Vec<PathBuf>
             }
         }
     }
-    if !is_asked {
-        found.extend(taken(named));
+    if !is_running {
+        found.extend(duplicate_names(named));
     }
     if found.is_empty() && !files.is_empty() {
         let count = super::files::counted(files.len(), "file");
-        found.push(Finding::ok(SUBJECT, format!("{count}, no mistake found")));
+        found.push(Finding::ok(SUBJECT, format!("{count}, no errors")));
     }
     (found, misread)
 }
@@ -84,7 +83,7 @@ fn name(file: &RuleFile, engine: &Engine) -> Result<String, String> {
 }
 
 /// Tells of each file whose reflex is called like that of a file before it.
-fn taken(named: Vec<(String, &Path)>) -> Vec<Finding> {
+fn duplicate_names(named: Vec<(String, &Path)>) -> Vec<Finding> {
     let mut holders = BTreeMap::new();
     let mut found = Vec::new();
     for (name, path) in named {
@@ -93,7 +92,11 @@ fn taken(named: Vec<(String, &Path)>) -> Vec<Finding> {
                 free.insert(path);
             }
             Entry::Occupied(held) => {
-                let why = format!("`{}` is in {} already", held.key(), held.get().display());
+                let why = format!(
+                    "`{}` is already defined in {}",
+                    held.key(),
+                    held.get().display()
+                );
                 found.push(wrong(path, &why));
             }
         }
@@ -102,7 +105,7 @@ fn taken(named: Vec<(String, &Path)>) -> Vec<Finding> {
 }
 
 fn wrong(path: &Path, why: &str) -> Finding {
-    Finding::fail(SUBJECT, format!("{}: {why}", path.display()), MEND)
+    Finding::fail(SUBJECT, format!("{}: {why}", path.display()), FIX)
 }
 
 fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
@@ -113,20 +116,20 @@ fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
 /// already.
 pub async fn in_force(mesh: &Mesh, misread: &[PathBuf]) -> Vec<Finding> {
     let told = match mesh.admin("/reflexes").await {
-        Ok(page) => serde_json::from_str::<Told>(&page).map_err(|error| error.to_string()),
+        Ok(page) => serde_json::from_str::<ReflexStatus>(&page).map_err(|error| error.to_string()),
         Err(error) => Err(chain(&error)),
     };
     match told {
         Ok(told) => found(told, misread),
         Err(why) => {
-            let message = format!("which are in force cannot be told: {why}");
-            let mend = "see whether the address under `admin` in mesh.yaml answers";
-            vec![Finding::warn(SUBJECT, message, mend)]
+            let message = format!("cannot get the active reflexes: {why}");
+            let fix = "check that the `admin` address in mesh.yaml is reachable";
+            vec![Finding::warn(SUBJECT, message, fix)]
         }
     }
 }
 
-fn found(told: Told, misread: &[PathBuf]) -> Vec<Finding> {
+fn found(told: ReflexStatus, misread: &[PathBuf]) -> Vec<Finding> {
     let known: Vec<String> = misread
         .iter()
         .map(|path| format!("{}: ", path.display()))
@@ -134,22 +137,25 @@ fn found(told: Told, misread: &[PathBuf]) -> Vec<Finding> {
     let mut files = told.problems;
     files.retain(|problem| !known.iter().any(|file| problem.starts_with(file)));
     let wrong = [
-        (files, MEND),
+        (files, FIX),
         (
             told.troubles,
-            "`kgents reflex explain NAME` tells what it did; correct it and save it again",
+            "`kgents reflex explain NAME` shows its recent runs; correct the reflex and save it \
+             again",
         ),
         (
             told.elsewhere,
-            "start the application there, or take it out of `reflexes.elsewhere` in mesh.yaml",
+            "start the application at that URL, or remove it from `reflexes.elsewhere` in \
+             mesh.yaml",
         ),
     ];
     let wrong = wrong.into_iter().filter(|(lines, _)| !lines.is_empty());
-    let wrong = wrong.map(|(lines, mend)| Finding::fail(SUBJECT, lines.join("\n"), mend));
+    let wrong = wrong.map(|(lines, fix)| Finding::fail(SUBJECT, lines.join("\n"), fix));
     // A caller's odd request may be enough for one.
     let faults = (!told.faults.is_empty()).then(|| {
-        let mend = "have the rule ask first whether it is there, and save it again";
-        Finding::warn(SUBJECT, told.faults.join("\n"), mend)
+        let fix =
+            "make the reflex check that the value exists before reading it, then save it again";
+        Finding::warn(SUBJECT, told.faults.join("\n"), fix)
     });
     wrong.chain(faults).collect()
 }
@@ -169,7 +175,7 @@ mod tests {
 
     #[test]
     fn what_was_stopped_rolled_back_faulted_or_is_down_elsewhere_is_told_beside_files() {
-        let told = || Told {
+        let told = || ReflexStatus {
             problems: vec!["a.yaml: why".into(), "b.wasm: no component".into()],
             troubles: vec!["`b`: stopped".into(), "`c`: taken back".into()],
             faults: vec!["`e`: no such key".into()],
@@ -204,7 +210,7 @@ mod tests {
             include_bytes!("../../../../../reflexes/heartbeat.yaml"),
         );
         let (found, misread) = in_folder(dir.path(), false);
-        assert_eq!(found[0].message, "2 files, no mistake found");
+        assert_eq!(found[0].message, "2 files, no errors");
         assert!(misread.is_empty());
 
         let mut imports = shell::around(IMPORTS);
@@ -227,7 +233,10 @@ mod tests {
             "{found:?}"
         );
         assert!(
-            told("e.wasm", "`route-by-rule` is in reflexes/a.wasm already"),
+            told(
+                "e.wasm",
+                "`route-by-rule` is already defined in reflexes/a.wasm"
+            ),
             "{found:?}"
         );
         assert!(told("f.yaml", ""), "{found:?}");

@@ -1,4 +1,4 @@
-//! What runs: the mesh, its port, its readiness.
+//! Checks the mesh process: version, port, readiness and active policies.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -17,13 +17,13 @@ use crate::config::Config;
 use crate::config::run::{Found, Run};
 
 /// How often a mesh is asked again that has not yet seen what was just saved,
-const LOOKS: u32 = 20;
+const POLLS_MAX: u32 = 20;
 /// and how long after the last time.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What of the admin listener's `/policies` is read here.
 #[derive(Deserialize)]
-struct InForce {
+struct ActivePolicies {
     ids: BTreeSet<String>,
     problems: Vec<String>,
 }
@@ -48,23 +48,23 @@ pub async fn mesh(context: &Context, found: &Found, on_disk: OnDisk<'_>) -> Vec<
         Found::Stopped => {
             let mut findings = vec![Finding::warn(
                 subject,
-                "none is running on this data folder",
+                "no mesh is running on this data folder",
                 "kgents up",
             )];
             findings.extend(config.map(port));
             findings
         }
         Found::Stale(run) => {
-            let message = format!("the last one (process {}) was killed", run.pid);
+            let message = format!("the last mesh (process {}) was killed", run.pid);
             let mut findings = vec![Finding::warn(subject, message, "kgents up")];
             findings.extend(config.map(port));
             findings
         }
         Found::Unreadable(why) => vec![Finding::fail(
             subject,
-            format!("its run.json cannot be read: {why}"),
+            format!("cannot read run.json: {why}"),
             format!(
-                "stop the mesh, delete {}, start it again",
+                "stop the mesh, delete {}, and start it again",
                 context.data_dir.join("run.json").display()
             ),
         )],
@@ -76,14 +76,17 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
     let mut findings = Vec::new();
     let ours = env!("CARGO_PKG_VERSION");
     if run.version == ours {
-        let message = format!("runs at {} (process {})", run.listen, run.pid);
+        let message = format!("running at {} (process {})", run.listen, run.pid);
         findings.push(Finding::ok(subject, message));
     } else {
-        let message = format!("runs version {}, this command is {ours}", run.version);
+        let message = format!(
+            "the mesh runs version {}, but this CLI is version {ours}",
+            run.version
+        );
         findings.push(Finding::warn(
             subject,
             message,
-            "stop it and start it again with `kgents up`",
+            "restart the mesh with `kgents up`",
         ));
     }
     let operator = format!("/users/{}", context.environment.operator());
@@ -91,25 +94,25 @@ async fn running(context: &Context, run: &Run, on_disk: OnDisk<'_>) -> Vec<Findi
     let probed = match &mesh {
         Ok(mesh) => mesh.probe("/readyz").await,
         Err(error) => {
-            let mend = format!("see what process {} does", run.pid);
-            findings.push(Finding::fail("readiness", chain(error), mend));
+            let fix = format!("check the state of process {}", run.pid);
+            findings.push(Finding::fail("readiness", chain(error), fix));
             return findings;
         }
     };
     findings.push(match probed {
         Ok((status, body)) if status.is_success() => ready(&String::from_utf8_lossy(&body)),
         Ok((status, body)) => {
-            let mend = "correct what is named there; the mesh's log has the details";
+            let fix = "fix the reported problem; the mesh's log has the details";
             Finding::fail(
                 "readiness",
-                format!("it answers {status}{}", why(&body)),
-                mend,
+                format!("/readyz returned {status}{}", why(&body)),
+                fix,
             )
         }
         Err(error) => Finding::fail(
             "readiness",
             chain(&error),
-            format!("see what process {} does", run.pid),
+            format!("check the state of process {}", run.pid),
         ),
     });
     if let (Ok(mesh), Some(folder)) = (&mesh, on_disk.folder)
@@ -146,27 +149,27 @@ async fn in_force(mesh: &Mesh, ids: &[String]) -> Finding {
             Ok(page) => page,
             Err(error) => return unknown(&chain(&error)),
         };
-        let known: InForce = match serde_json::from_str(&page) {
+        let known: ActivePolicies = match serde_json::from_str(&page) {
             Ok(known) => known,
             Err(error) => return unknown(&format!("/policies: {error}")),
         };
         looks += 1;
-        if known.ids == wanted || looks >= LOOKS {
+        if known.ids == wanted || looks >= POLLS_MAX {
             return compared(&wanted, &known);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 fn unknown(why: &str) -> Finding {
-    let message = format!("which are in force cannot be told: {why}");
-    let mend = "see whether the address under `admin` in mesh.yaml answers";
-    Finding::warn("policies", message, mend)
+    let message = format!("cannot get the active policies: {why}");
+    let fix = "check that the `admin` address in mesh.yaml is reachable";
+    Finding::warn("policies", message, fix)
 }
 
-fn compared(wanted: &BTreeSet<String>, known: &InForce) -> Finding {
+fn compared(wanted: &BTreeSet<String>, known: &ActivePolicies) -> Finding {
     if known.ids == *wanted {
-        return Finding::ok("policies", "those of the folder are in force");
+        return Finding::ok("policies", "the active policies match the mesh folder");
     }
     let named = |some: Vec<&str>, what: &str| {
         (!some.is_empty()).then(|| format!("{what}: {}", some.join(", ")))
@@ -174,25 +177,25 @@ fn compared(wanted: &BTreeSet<String>, known: &InForce) -> Finding {
     let missing = wanted.difference(&known.ids).map(String::as_str).collect();
     let gone = known.ids.difference(wanted).map(String::as_str).collect();
     let mut lines: Vec<String> = [
-        named(missing, "in the folder, but not in force"),
-        named(gone, "in force, but not in the folder"),
+        named(missing, "in the folder, but not active"),
+        named(gone, "active, but not in the folder"),
     ]
     .into_iter()
     .flatten()
     .collect();
     lines.extend(known.problems.iter().cloned());
-    let mend = "look at the mesh's log, or stop it and start it again with `kgents up`";
-    Finding::fail("policies", lines.join("\n"), mend)
+    let fix = "see the mesh's log, or restart the mesh with `kgents up`";
+    Finding::fail("policies", lines.join("\n"), fix)
 }
 
 /// A mesh that takes requests, perhaps with something to say about itself.
 fn ready(body: &str) -> Finding {
     match body.trim() {
-        "" | "ready" => Finding::ok("readiness", "it takes requests"),
+        "" | "ready" => Finding::ok("readiness", "accepting requests"),
         remark => Finding::warn(
             "readiness",
             remark,
-            "correct what is named there; what was in force before stays until then",
+            "fix the reported problem; until then the previous configuration stays active",
         ),
     }
 }
@@ -219,8 +222,9 @@ fn port(config: &Config) -> Finding {
         Ok(_) => Finding::ok("port", format!("{address} is free")),
         Err(error) => Finding::warn(
             "port",
-            format!("{address} cannot be listened on: {error}"),
-            "stop what uses it, or choose another with `kgents up --listen 127.0.0.1:0`",
+            format!("cannot listen on {address}: {error}"),
+            "stop the process that uses the port, or choose another with `kgents up --listen \
+             127.0.0.1:0`",
         ),
     }
 }
@@ -240,7 +244,7 @@ mod tests {
     #[test]
     fn policies_that_are_not_those_of_the_folder_fail_by_name() {
         let ids = |ids: &[&str]| ids.iter().map(ToString::to_string).collect::<BTreeSet<_>>();
-        let known = |known: &[&str]| InForce {
+        let known = |known: &[&str]| ActivePolicies {
             ids: ids(known),
             problems: vec!["why".into()],
         };
@@ -250,9 +254,9 @@ mod tests {
         assert_eq!(finding.level, super::super::Level::Fail);
         assert_eq!(
             finding.message,
-            "in the folder, but not in force: a\nin force, but not in the folder: c\nwhy"
+            "in the folder, but not active: a\nactive, but not in the folder: c\nwhy"
         );
-        assert!(finding.mend.unwrap().contains("kgents up"));
+        assert!(finding.fix.unwrap().contains("kgents up"));
     }
 
     #[test]

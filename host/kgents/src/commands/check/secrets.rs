@@ -1,4 +1,4 @@
-//! The secrets that the mesh shows agents.
+//! Checks that the credential files named by agent cards are usable.
 
 use std::path::Path;
 
@@ -13,15 +13,15 @@ pub fn unusable(cards: &[Card]) -> Vec<Finding> {
             findings.extend(
                 secrets::files(json)
                     .iter()
-                    .filter_map(|file| looked_at(path, file)),
+                    .filter_map(|file| check_file(path, file)),
             );
         }
     }
     findings
 }
 
-fn looked_at(path: &Path, file: &Path) -> Option<Finding> {
-    let why = match kgents_upstream::dial::secret_file(file) {
+fn check_file(path: &Path, file: &Path) -> Option<Finding> {
+    let why = match kgents_mesh::dial::secret_file(file) {
         Ok(secret) => flaw(secret.trim())?.to_owned(),
         Err(error) => format!("cannot be read: {error}"),
     };
@@ -29,7 +29,8 @@ fn looked_at(path: &Path, file: &Path) -> Option<Finding> {
     Some(Finding::fail(
         "secrets",
         format!("{path}: `{file}` {why}"),
-        "put the secret there and nothing else, or correct `credentials`; the agent cannot be called meanwhile",
+        "put only the secret in that file, or correct `credentials`; until then the agent \
+         cannot be called",
     ))
 }
 
@@ -41,7 +42,7 @@ fn flaw(secret: &str) -> Option<&'static str> {
     let is_unfit = |c: char| c.is_ascii_control() && c != '\t';
     secret
         .contains(is_unfit)
-        .then_some("has several lines, or characters that no header may")
+        .then_some("has several lines, or characters that are invalid in an HTTP header")
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Whose signatures and access tokens count, as mesh.yaml says.
+//! Checks the trusted card signers and the OAuth issuer in mesh.yaml.
 
 use super::{Finding, Level};
 use crate::config::Config;
@@ -17,6 +17,6 @@ fn finding(failure: Failure) -> Finding {
         level: Level::Fail,
         subject: "trust",
         message: failure.message,
-        mend: failure.hint,
+        fix: failure.hint,
     }
 }

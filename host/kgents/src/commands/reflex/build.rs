@@ -1,4 +1,4 @@
-//! `kgents reflex build`
+//! `kgents reflex build`: compiles a reflex to a component or to Rust source.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use kgents_reflex::examples::prove;
 use kgents_reflex::{Checked, emit};
 use serde::Serialize;
 
-use super::workshop::{Workshop, not_written};
+use super::build_env::{BuildEnv, not_written};
 use super::{Rule, counted, spin};
 use crate::cli::{Emit, ReflexBuildArgs};
 use crate::commands::Context;
@@ -15,7 +15,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
 #[derive(Serialize)]
-struct Made {
+struct BuildReport {
     name: String,
     version: String,
     /// Bytes of the component.
@@ -33,16 +33,21 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         return spin::run(folder, args, context);
     }
     let [file] = &args.files[..] else {
-        let message = "one rule is built at a time";
-        return Err(Failure::new(Exit::Usage, "REFLEX_FILES", message)
-            .hint("`kgents reflex test` tries many, `--spin DIR` puts them into one application"));
+        let message = "only one reflex can be built at a time";
+        return Err(Failure::new(Exit::Usage, "REFLEX_FILES", message).hint(
+            "use `kgents reflex test` to test several, or `--spin DIR` to build them into \
+                 one application",
+        ));
     };
     if let Some(out) = &args.out
         && is_same(&context.environment.current_dir, file, out)
     {
-        let message = format!("`{}` is the rule itself, and would be lost", out.display());
+        let message = format!(
+            "the output `{}` would overwrite the source file",
+            out.display()
+        );
         return Err(Failure::new(Exit::Usage, "REFLEX_OUT", message)
-            .hint("name another file for the result, for example `-o rule.wasm`"));
+            .hint("choose another output file, for example `-o rule.wasm`"));
     }
     let rule = Rule::read(file, context)?;
     let checked = rule.checked(context)?;
@@ -54,11 +59,11 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         }
         return Ok(Exit::Done);
     }
-    let built = proven(&rule, &checked, &Workshop::open(context)?)?;
+    let built = build_and_test(&rule, &checked, &BuildEnv::open(context)?)?;
     if let Some(out) = &args.out {
         write(out, &built.component, context)?;
     }
-    let made = Made {
+    let made = BuildReport {
         name: checked.manifest.name,
         version: checked.manifest.version,
         bytes: built.component.len(),
@@ -70,13 +75,13 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
         let (bytes, cost) = (made.bytes, made.cost);
         let examples = counted(made.examples, "example");
         let mut text = format!(
-            "{} {}: {bytes} bytes, at most {cost} steps a run, {examples} passed",
+            "{} {}: {bytes} bytes, at most {cost} steps per run, {examples} passed",
             style.green("built"),
             style.bold(&made.name),
         );
         text.push_str(&match &made.out {
             Some(out) => format!("\nwritten to {}", safe(out)),
-            None => style.dim("\nnothing was written; -o FILE keeps the component"),
+            None => style.dim("\nnothing was written; use -o FILE to save the component"),
         });
         text
     });
@@ -84,18 +89,18 @@ pub fn run(args: &ReflexBuildArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// Builds a rule, and makes sure that it does what its examples say.
-pub(super) fn proven(
+pub(super) fn build_and_test(
     rule: &Rule,
     checked: &Checked,
-    workshop: &Workshop,
+    build_env: &BuildEnv,
 ) -> Result<Built, Failure> {
-    let (built, reflex) = workshop.build(checked)?;
+    let (built, reflex) = build_env.build(checked)?;
     match prove(&reflex, &checked.examples).first() {
         None => Ok(built),
         Some(unmet) => {
-            let message = format!("example `{}` fails: {}", unmet.name, unmet.reason);
+            let message = format!("example `{}` failed: {}", unmet.name, unmet.reason);
             Err(Failure::new(Exit::Failed, "REFLEX_EXAMPLE", message)
-                .hint(format!("it is in line {} of {}", unmet.line, rule.shown)))
+                .hint(format!("see line {} of {}", unmet.line, rule.shown)))
         }
     }
 }

@@ -1,5 +1,5 @@
-//! `kgents reflex explain`: a rule in words, from its file, its component, or the mesh
-//! that runs it, which also knows what it did.
+//! `kgents reflex explain`: describes a reflex from its source, its component or the running
+//! mesh, which also reports its recent runs.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ struct Explained {
 
 /// What a mesh tells of a reflex that it runs; `/v1/reflexes/NAME`.
 #[derive(Deserialize)]
-struct Live {
+struct ReflexStatus {
     name: String,
     description: String,
     version: String,
@@ -57,7 +57,7 @@ struct Reaction {
 }
 
 /// Reactions that are told; JSON has all that the mesh keeps.
-const LATELY: usize = 5;
+const RECENT_RUNS_SHOWN: usize = 5;
 
 pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Failure> {
     let file = Path::new(&args.what);
@@ -86,22 +86,22 @@ pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Fa
 fn component(file: &Path, context: &Context) -> Result<Manifest, Failure> {
     let shown = file.display();
     let bytes = std::fs::read(context.environment.current_dir.join(file)).map_err(|error| {
-        let message = format!("`{shown}` cannot be read: {error}");
+        let message = format!("cannot read `{shown}`: {error}");
         Failure::new(Exit::Usage, "REFLEX_FILE", message)
     })?;
     Manifest::read(&bytes).map_err(|error| {
         let message = format!("`{shown}`: {error}");
         Failure::new(Exit::Failed, "REFLEX_COMPONENT", message)
-            .hint("give the rule's .yaml, or what `kgents reflex build` made of it")
+            .hint("pass the reflex's .yaml file, or a component from `kgents reflex build`")
     })
 }
 
 async fn live(name: &str, context: &Context) -> Result<Exit, Failure> {
     let told: Value = context.mesh()?.get(&format!("/v1/reflexes/{name}")).await?;
-    let live: Live = serde_json::from_value(told.clone()).map_err(|error| {
-        let message = format!("the mesh told of `{name}` in a way unknown here: {error}");
+    let live: ReflexStatus = serde_json::from_value(told.clone()).map_err(|error| {
+        let message = format!("cannot parse the mesh's response for `{name}`: {error}");
         Failure::new(Exit::Failed, "REFLEX_ANSWER", message)
-            .hint("use the version of kgents that the mesh runs")
+            .hint("use the same kgents version as the mesh")
     })?;
     context.output.show(&told, |style| live_text(&live, style));
     Ok(Exit::Done)
@@ -117,18 +117,18 @@ fn text(manifest: &Manifest, when: Option<&str>, style: &Style) -> String {
         told.insert(1, ("when", when.to_owned()));
     }
     told.push(("version", manifest.version.clone()));
-    let line = |(question, answer): (&str, String)| told_line(question, &answer, style);
+    let line = |(question, answer): (&str, String)| labeled_line(question, &answer, style);
     lines.extend(told.into_iter().map(line));
     lines.join("\n")
 }
 
-fn told_line(question: &str, answer: &str, style: &Style) -> String {
+fn labeled_line(question: &str, answer: &str, style: &Style) -> String {
     let indent = format!("\n{:12}", "");
     let answer = safe(answer).replace('\n', &indent);
     format!("  {} {answer}", style.dim(&format!("{question:9}")))
 }
 
-fn live_text(live: &Live, style: &Style) -> String {
+fn live_text(live: &ReflexStatus, style: &Style) -> String {
     let manifest = Manifest {
         name: live.name.clone(),
         description: live.description.clone(),
@@ -156,12 +156,12 @@ fn live_text(live: &Live, style: &Style) -> String {
     ];
     if live.forgotten > 0 {
         lines.push(style.yellow(&format!(
-            "it has more groups than it remembers: {} were forgotten, and are new to it when they \
-             come again",
+            "group limit exceeded: {} groups were evicted, and start with empty state if they \
+             recur",
             live.forgotten
         )));
     }
-    for reaction in live.lately.iter().take(LATELY) {
+    for reaction in live.lately.iter().take(RECENT_RUNS_SHOWN) {
         let group = reaction.group.as_ref();
         let group = group.map_or_else(String::new, |group| format!(" ({group})"));
         let what = match &reaction.why {
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_reflex_that_runs_is_told_with_what_it_did_and_why_not() {
-        let live: Live = serde_json::from_value(json!({
+        let live: ReflexStatus = serde_json::from_value(json!({
             "name": "check-health",
             "version": "0a",
             "trigger": {"health": {}},
@@ -206,7 +206,7 @@ mod tests {
              may       emit pheromones; nothing else, and only what policies permit\n  \
              costs     at most 1,200 steps a run\n  version   0a\n\n\
              running: 3 runs, fired 1 times, 1 faults\nits condition did not hold\n\
-             it has more groups than it remembers: 7 were forgotten, and are new to it when they come again\n  \
+             group limit exceeded: 7 groups were evicted, and start with empty state if they recur\n  \
              2026-01-01T00:00:01Z fault: `when` has no value: no such key\n  \
              2026-01-01T00:00:00Z (a) emit WARNING"
         );

@@ -1,6 +1,7 @@
-//! `kgents reflex …`: what an author of rules does with them.
+//! `kgents reflex`: dispatches the subcommands, and reads reflex files for them.
 
 mod build;
+mod build_env;
 mod check;
 mod explain;
 mod forget;
@@ -9,7 +10,6 @@ mod replay;
 mod run;
 mod spin;
 mod test;
-mod workshop;
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,7 @@ pub async fn run(command: ReflexCommand, context: &Context) -> Result<Exit, Fail
 }
 
 /// How WebAssembly begins.
-const COMPILED: &[u8] = b"\0asm";
+const WASM_MAGIC: &[u8] = b"\0asm";
 
 /// A rule's file as it was read.
 struct Rule {
@@ -46,7 +46,7 @@ struct Rule {
     /// What is no text in it is replaced by signs that say so.
     text: String,
     /// Why it cannot be read, or not as text.
-    garbled: Option<Mistake>,
+    read_error: Option<Mistake>,
 }
 
 impl Rule {
@@ -67,16 +67,16 @@ impl Rule {
             .map_err(|why| Failure::new(Exit::Usage, "REFLEX_FILE", format!("`{shown}` {why}")))?;
         let decoded = kgents_document::decode(&bytes);
         let bytes = decoded.as_deref().map_or(bytes.as_slice(), str::as_bytes);
-        let garbled = if bytes.starts_with(COMPILED) {
-            let message = "this is a compiled reflex, and its YAML is wanted here";
+        let read_error = if bytes.starts_with(WASM_MAGIC) {
+            let message = "expected YAML source, found a compiled reflex";
             let mistake = Mistake::from(kgents_document::Mistake::whole("", message));
-            Some(mistake.hint("a mesh runs it: put it into reflexes/ of the mesh folder"))
+            Some(mistake.hint("to run it, put it in reflexes/ in the mesh folder"))
         } else {
             kgents_reflex::text(bytes).err()
         };
         Ok(Self {
             shown,
-            garbled,
+            read_error,
             text: String::from_utf8_lossy(bytes).into_owned(),
         })
     }
@@ -84,26 +84,26 @@ impl Rule {
     /// One rule for each reflex of the file.
     fn split(self) -> Vec<Self> {
         let texts = kgents_reflex::split(self.text.as_bytes());
-        let Some(texts) = texts.filter(|texts| texts.len() > 1 && self.garbled.is_none()) else {
+        let Some(texts) = texts.filter(|texts| texts.len() > 1 && self.read_error.is_none()) else {
             return vec![self];
         };
         let rule = |text| Self {
             shown: self.shown.clone(),
             text,
-            garbled: None,
+            read_error: None,
         };
         texts.into_iter().map(rule).collect()
     }
 
     fn check(&self) -> Result<Checked, Vec<Mistake>> {
-        match &self.garbled {
+        match &self.read_error {
             None => kgents_reflex::check(&self.text),
             Some(mistake) => Err(vec![mistake.clone()]),
         }
     }
 
     /// The rule, or all of its mistakes, which are shown on stderr.
-    fn told(&self, context: &Context) -> Result<Checked, Vec<Mistake>> {
+    fn check_and_report(&self, context: &Context) -> Result<Checked, Vec<Mistake>> {
         self.check().inspect_err(|mistakes| {
             let style = &context.output.error_style;
             for mistake in mistakes {
@@ -114,12 +114,8 @@ impl Rule {
 
     /// The same with the mistakes as a failure.
     fn checked(&self, context: &Context) -> Result<Checked, Failure> {
-        self.told(context).map_err(|mistakes| {
-            let message = format!(
-                "`{}` has {}",
-                self.shown,
-                counted(mistakes.len(), "mistake")
-            );
+        self.check_and_report(context).map_err(|mistakes| {
+            let message = format!("`{}` has {}", self.shown, counted(mistakes.len(), "error"));
             Failure::new(Exit::Failed, "REFLEX_WRONG", message)
         })
     }
@@ -133,7 +129,7 @@ fn rules(named: &[PathBuf], context: &Context) -> Result<Vec<Rule>, Failure> {
         Err(failure) if files.len() > 1 => Ok(Rule {
             shown: file.display().to_string(),
             text: String::new(),
-            garbled: Some(kgents_document::Mistake::whole("", failure.message).into()),
+            read_error: Some(kgents_document::Mistake::whole("", failure.message).into()),
         }),
         read => read,
     };
@@ -151,7 +147,7 @@ fn files(named: &[PathBuf], context: &Context) -> Result<Vec<PathBuf>, Failure> 
             continue;
         }
         let entries = files_below(&path, |_| true).map_err(|(folder, error)| {
-            let message = format!("`{}` cannot be read: {error}", name.join(folder).display());
+            let message = format!("cannot read `{}`: {error}", name.join(folder).display());
             Failure::new(Exit::Usage, "REFLEX_FILE", message)
         })?;
         let before = files.len();
@@ -162,9 +158,9 @@ fn files(named: &[PathBuf], context: &Context) -> Result<Vec<PathBuf>, Failure> 
                 .map(|file| name.join(file)),
         );
         if files.len() == before {
-            let message = format!("there is no .yaml in `{}`", name.display());
+            let message = format!("no .yaml files in `{}`", name.display());
             return Err(Failure::new(Exit::Usage, "REFLEX_FILE", message)
-                .hint("write a rule: kgents reflex new"));
+                .hint("create a reflex: kgents reflex new"));
         }
     }
     Ok(files)
@@ -199,7 +195,7 @@ fn painted(shown: &str, style: &Style) -> String {
     lines.join("\n") + "\n"
 }
 
-/// `1 mistake`, `2 mistakes`
+/// `1 error`, `2 errors`
 fn counted(count: usize, what: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {what}{plural}")
@@ -207,7 +203,7 @@ fn counted(count: usize, what: &str) -> String {
 
 /// What is said of one file.
 #[derive(Serialize)]
-struct Said<T> {
+struct FileReport<T> {
     file: String,
     ok: bool,
     #[serde(flatten)]

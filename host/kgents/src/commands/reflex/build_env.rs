@@ -1,4 +1,5 @@
-//! Where rules are built and tried: the compiler with its memory, and an engine.
+//! The build environment for reflexes: the compiler with its cache, and an engine to run the
+//! result.
 
 use std::path::Path;
 
@@ -14,12 +15,12 @@ use crate::exit::{Exit, Failure};
 /// owner may write there, and who can decides what reflexes do.
 const FOLDER: &str = "reflexes/built";
 
-pub struct Workshop {
+pub struct BuildEnv {
     builder: Builder,
     engine: ReflexEngine,
 }
 
-impl Workshop {
+impl BuildEnv {
     /// Opens it; nothing is compiled yet.
     pub fn open(context: &Context) -> Result<Self, Failure> {
         let folder = &context.data_dir;
@@ -58,6 +59,6 @@ pub fn failed(code: &str, error: &dyn std::error::Error) -> Failure {
 
 /// A file or folder that the operating system does not let be written.
 pub fn not_written(path: &Path, error: &std::io::Error) -> Failure {
-    let message = format!("`{}` cannot be written: {error}", path.display());
+    let message = format!("cannot write `{}`: {error}", path.display());
     Failure::new(Exit::Failed, "REFLEX_FILE", message)
 }
