@@ -1,154 +1,75 @@
-//! Finding the mesh and speaking with it.
+//! The connection to a mesh, and its REST endpoints.
 
-use std::collections::VecDeque;
-use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Full};
-use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
-use kgents_mesh::identity::{Authority, Grant};
+use http::{Method, StatusCode, header};
+use kgents_tls::Roots;
+use reqwest::{RequestBuilder, Response, Url, redirect};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::error::{Error, Refusal};
-use super::events::Events;
-use super::head::Head;
-use super::message::{A2A_VERSION, Message};
-use crate::config::place::make_data_dir;
-use crate::config::run::{self, Found, RUN_FILE, Run};
+use crate::error::{Error, Refusal};
+use crate::message::A2A_VERSION;
 
-/// How long a command's own token is good for: longer than a command takes,
-/// short enough that one in a core dump is worthless soon.
-const TOKEN_LIFE: Duration = Duration::from_secs(5 * 60);
-/// The mesh is on this machine; a connection that takes longer is none.
+/// The mesh is on this machine or in this cluster, so a slower connection has failed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the mesh may take where it calls no agent.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Where the authority's key lies in the data folder.
-const IDENTITY_DIR: &str = "identity";
+/// For requests that call no agent.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const JSON: &str = "application/json";
 
-/// The running mesh, as one principal sees it.
-pub struct Mesh {
-    pub(super) run: Run,
-    pub(super) token: Option<String>,
-    pub(super) http: Client<HttpConnector, Full<Bytes>>,
-}
-
-/// An agent's answer.
-#[derive(Clone, Debug)]
-pub struct Answer {
-    /// Who gave it and how it was found.
-    pub head: Head,
-    /// A2A's SendMessageResponse.
-    pub result: Value,
-}
-
-/// An agent's answer, event by event.
-pub struct Stream {
-    /// Who gives it and how it was found.
-    pub head: Head,
+/// A client of one listener of a mesh. Clones share their connections.
+#[derive(Clone)]
+pub struct Client {
+    /// Without a trailing slash.
     url: String,
-    body: Option<Incoming>,
-    events: Events,
-    ready: VecDeque<String>,
+    token: Option<String>,
+    http: reqwest::Client,
 }
 
-/// Opens the authority that issues this mesh's tokens, making the data folder
-/// and its key on first use.
-///
-/// # Errors
-/// When the key in the data folder cannot be used.
-pub fn authority(data_dir: &Path, trust_domain: &str) -> Result<Authority, Error> {
-    make_data_dir(data_dir).map_err(|source| Error::DataDir {
-        path: data_dir.to_owned(),
-        source,
-    })?;
-    Authority::open(&data_dir.join(IDENTITY_DIR), trust_domain).map_err(Error::Token)
-}
-
-impl Mesh {
-    /// Finds the mesh that runs on `data_dir` and speaks to it as the SPIFFE
-    /// path `principal`.
+impl Client {
+    /// A client without a token for the listener at `url`. Does not connect.
     ///
     /// # Errors
-    /// When none runs, or no token can be made.
-    pub fn find(data_dir: &Path, principal: &str, now_ms: u64) -> Result<Self, Error> {
-        let run = match run::find(data_dir) {
-            Found::Running(run) => run,
-            Found::Stopped => return Err(Error::NotRunning(data_dir.to_owned())),
-            Found::Stale(run) => {
-                return Err(Error::Gone {
-                    data_dir: data_dir.to_owned(),
-                    pid: run.pid,
-                });
-            }
-            Found::Unreadable(why) => {
-                return Err(Error::RunFile {
-                    path: data_dir.join(RUN_FILE),
-                    why,
-                });
-            }
+    /// When the URL is `https` and the system has no root certificates.
+    pub fn new(url: &str) -> Result<Self, Error> {
+        let roots = match url.starts_with("https:") {
+            true => Roots::System,
+            false => Roots::Empty,
         };
-        let grant = Grant {
-            path: principal.to_owned(),
-            audience: run.trust_domain.clone(),
-            ttl: TOKEN_LIFE,
-        };
-        let token = authority(data_dir, &run.trust_domain)?
-            .issue(&grant, now_ms)
-            .map_err(Error::Token)?;
-        let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let tls = kgents_tls::client_config(roots).map_err(|e| Error::unreachable(url, e))?;
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .build()
+            .map_err(|error| Error::unreachable(url, error))?;
         Ok(Self {
-            run,
-            token: Some(token),
-            http: Client::builder(TokioExecutor::new()).build(connector),
+            url: url.trim_end_matches('/').to_owned(),
+            token: None,
+            http,
         })
     }
 
-    /// This mesh, if callers can speak with it.
+    /// The same client with this bearer token, or with none.
+    #[must_use]
+    pub fn with_token(self, token: Option<String>) -> Self {
+        Self { token, ..self }
+    }
+
+    /// Gets a resource.
     ///
     /// # Errors
-    /// When only gateways can.
-    pub fn for_callers(self) -> Result<Self, Error> {
-        if self.run.gateway_only {
-            let url = self.run.listen;
-            return Err(Error::GatewayOnly { url });
-        }
-        Ok(self)
-    }
-
-    /// The same mesh, as it is for somebody who shows no token.
-    pub fn without_identity(&self) -> Self {
-        Self {
-            run: self.run.clone(),
-            token: None,
-            http: self.http.clone(),
-        }
-    }
-
-    /// What the mesh wrote about itself.
-    pub const fn run(&self) -> &Run {
-        &self.run
-    }
-
-    /// Asks for a resource.
-    ///
-    /// # Errors
-    /// Everything an [`Error`] can be.
+    /// Any [`Error`].
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
         self.rest(Method::GET, path, Vec::new()).await
     }
 
-    /// Sends a JSON body.
+    /// Posts a JSON body.
     ///
     /// # Errors
-    /// Everything an [`Error`] can be.
+    /// Any [`Error`].
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: Vec<u8>) -> Result<T, Error> {
         self.rest(Method::POST, path, body).await
     }
@@ -156,113 +77,30 @@ impl Mesh {
     /// Deletes a resource.
     ///
     /// # Errors
-    /// Everything an [`Error`] can be.
+    /// Any [`Error`].
     pub async fn delete(&self, path: &str) -> Result<Value, Error> {
         self.rest(Method::DELETE, path, Vec::new()).await
     }
 
-    /// Status and body of a public page, whatever they are.
+    /// Gets the status and body of a page; no status is an error.
     ///
     /// # Errors
-    /// When the mesh cannot be reached.
+    /// When the mesh is unreachable or times out.
     pub async fn probe(&self, path: &str) -> Result<(StatusCode, Bytes), Error> {
-        let response = self.request(Method::GET, path, Vec::new(), "application/json");
-        self.in_time(async { self.whole(response.await?).await })
+        self.fetch(self.json_request(Method::GET, path, Vec::new(), JSON)?)
             .await
     }
 
-    /// A page of the admin listener: `/metrics`, or `/policies`, which are in
-    /// force. Nobody has to be anybody for that.
+    /// Gets a page as text, such as `/metrics` of the admin listener.
     ///
     /// # Errors
-    /// When the listener cannot be reached or says no.
-    pub async fn admin(&self, path: &str) -> Result<String, Error> {
-        let request = Request::get(format!("{}{path}", self.run.admin))
-            .body(Full::default())
-            .map_err(|error| self.unreachable(error))?;
-        let (status, body) = self
-            .in_time(async {
-                let response = self.http.request(request).await;
-                self.whole(response.map_err(|error| self.unreachable(error))?)
-                    .await
-            })
-            .await?;
+    /// When the mesh is unreachable, times out or returns an error status.
+    pub async fn text(&self, path: &str) -> Result<String, Error> {
+        let (status, body) = self.fetch(self.request(Method::GET, path)?).await?;
         if !status.is_success() {
             return Err(Error::Refused(Refusal::bare(status)));
         }
         Ok(String::from_utf8_lossy(&body).into_owned())
-    }
-
-    /// Sends a message: to `agent`, or to the mesh, which routes it. Waits as
-    /// long as the mesh does.
-    ///
-    /// # Errors
-    /// Everything an [`Error`] can be.
-    pub async fn send(&self, agent: Option<&str>, message: &Message<'_>) -> Result<Answer, Error> {
-        self.post_rpc(agent, message.to_json()).await
-    }
-
-    /// Sends another A2A request: to `agent`, or to the mesh.
-    ///
-    /// # Errors
-    /// Everything an [`Error`] can be.
-    pub async fn rpc(
-        &self,
-        agent: Option<&str>,
-        method: &str,
-        params: &Value,
-    ) -> Result<Answer, Error> {
-        let request =
-            serde_json::json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
-        self.post_rpc(agent, request.to_string().into_bytes()).await
-    }
-
-    async fn post_rpc(&self, agent: Option<&str>, body: Vec<u8>) -> Result<Answer, Error> {
-        let response = self
-            .request(Method::POST, &path_of(agent), body, "application/json")
-            .await?;
-        let head = Head::read(response.headers());
-        let (status, body) = self.whole(response).await?;
-        let result = result_of(status, &body)?;
-        Ok(Answer { head, result })
-    }
-
-    /// Sends a message and takes the answer event by event.
-    ///
-    /// # Errors
-    /// Everything an [`Error`] can be.
-    pub async fn stream(
-        &self,
-        agent: Option<&str>,
-        message: &Message<'_>,
-    ) -> Result<Stream, Error> {
-        let path = path_of(agent);
-        let response = self
-            .request(Method::POST, &path, message.to_json(), "text/event-stream")
-            .await?;
-        let head = Head::read(response.headers());
-        let streams = response
-            .headers()
-            .get(header::CONTENT_TYPE)
-            .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
-        let mut stream = Stream {
-            head,
-            url: self.run.listen.clone(),
-            body: None,
-            events: Events::default(),
-            ready: VecDeque::new(),
-        };
-        if streams {
-            stream.body = Some(response.into_body());
-        } else {
-            // A refusal before the stream began, or an agent that answers at once.
-            let (status, body) = self.whole(response).await?;
-            result_of(status, &body)?;
-            stream
-                .ready
-                .push_back(String::from_utf8_lossy(&body).into_owned());
-        }
-        Ok(stream)
     }
 
     async fn rest<T: DeserializeOwned>(
@@ -271,155 +109,119 @@ impl Mesh {
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, Error> {
-        let response = self.request(method, path, body, "application/json");
-        let (status, body) = self
-            .in_time(async { self.whole(response.await?).await })
-            .await?;
+        let request = self.json_request(method, path, body, JSON)?;
+        let (status, body) = self.fetch(request).await?;
         if !status.is_success() {
             let refusal = Refusal::read(status, &body).unwrap_or_else(|| Refusal::bare(status));
             return Err(Error::Refused(refusal));
         }
-        // A success without a body, as DELETE may have, is nothing.
-        let body = if body.is_empty() {
-            Bytes::from_static(b"null")
-        } else {
-            body
-        };
-        serde_json::from_slice(&body).map_err(|error| Error::Malformed(error.to_string()))
+        // DELETE may succeed without a body.
+        let body: &[u8] = if body.is_empty() { b"null" } else { &body };
+        serde_json::from_slice(body).map_err(|error| Error::Malformed(error.to_string()))
     }
 
-    async fn request(
+    /// Sends a request and reads its whole response within [`REQUEST_TIMEOUT`].
+    async fn fetch(&self, request: RequestBuilder) -> Result<(StatusCode, Bytes), Error> {
+        let failed = |error: reqwest::Error| match error.is_timeout() && !error.is_connect() {
+            true => Error::Timeout {
+                url: self.url.clone(),
+                seconds: REQUEST_TIMEOUT.as_secs(),
+            },
+            false => self.unreachable(error),
+        };
+        let response = request.timeout(REQUEST_TIMEOUT).send().await;
+        let response = response.map_err(failed)?;
+        Ok((response.status(), response.bytes().await.map_err(failed)?))
+    }
+
+    /// Sends a request without a timeout, and returns when the response headers arrive.
+    pub(crate) async fn start(&self, request: RequestBuilder) -> Result<Response, Error> {
+        request.send().await.map_err(|e| self.unreachable(e))
+    }
+
+    pub(crate) fn json_request(
         &self,
         method: Method,
         path: &str,
         body: Vec<u8>,
         accept: &str,
-    ) -> Result<Response<Incoming>, Error> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(format!("{}{path}", self.run.listen))
+    ) -> Result<RequestBuilder, Error> {
+        let request = self
+            .request(method, path)?
             .header(header::ACCEPT, accept)
             .header("A2A-Version", A2A_VERSION);
-        if let Some(token) = &self.token {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        Ok(match body.is_empty() {
+            true => request,
+            false => request.header(header::CONTENT_TYPE, JSON).body(body),
+        })
+    }
+
+    pub(crate) fn request(&self, method: Method, path: &str) -> Result<RequestBuilder, Error> {
+        let url = Url::parse(&format!("{}{path}", self.url));
+        let url = url.map_err(|error| Error::unreachable(&self.url, error))?;
+        // Parsing resolves `..`, so a name in the path could address another resource.
+        let written = path.split_once('?').map_or(path, |(path, _)| path);
+        if !url.path().ends_with(written) {
+            let cause = format!("invalid request path `{path}`");
+            return Err(Error::unreachable(&self.url, cause));
         }
-        if !body.is_empty() {
-            request = request.header(header::CONTENT_TYPE, "application/json");
-        }
-        let request = request
-            .body(Full::new(Bytes::from(body)))
-            .map_err(|error| self.unreachable(error))?;
-        self.http
-            .request(request)
-            .await
-            .map_err(|error| self.unreachable(error))
+        let request = self.http.request(method, url);
+        Ok(match &self.token {
+            Some(token) => request.bearer_auth(token),
+            None => request,
+        })
     }
 
-    async fn whole(&self, response: Response<Incoming>) -> Result<(StatusCode, Bytes), Error> {
-        let status = response.status();
-        let body = response
-            .into_body()
-            .collect()
-            .await
-            .map_err(|error| self.unreachable(error))?;
-        Ok((status, body.to_bytes()))
-    }
-
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        tokio::time::timeout(ANSWER_TIMEOUT, work)
-            .await
-            .unwrap_or_else(|_| {
-                Err(Error::Late {
-                    url: self.run.listen.clone(),
-                    seconds: ANSWER_TIMEOUT.as_secs(),
-                })
-            })
-    }
-
-    pub(super) fn unreachable(
-        &self,
-        source: impl std::error::Error + Send + Sync + 'static,
-    ) -> Error {
-        Error::Unreachable {
-            url: self.run.listen.clone(),
-            source: Box::new(source),
-        }
-    }
-}
-
-impl Stream {
-    /// The next event's result, or none at the end.
-    ///
-    /// # Errors
-    /// When the stream breaks, or the mesh or agent reports an error in it.
-    pub async fn next(&mut self) -> Result<Option<Value>, Error> {
-        loop {
-            if let Some(event) = self.ready.pop_front() {
-                return result_of(StatusCode::OK, event.as_bytes()).map(Some);
-            }
-            let Some(body) = &mut self.body else {
-                return Ok(None);
-            };
-            let Some(frame) = body.frame().await else {
-                return Ok(None);
-            };
-            let frame = frame.map_err(|error| Error::Unreachable {
-                url: self.url.clone(),
-                source: Box::new(error),
-            })?;
-            if let Ok(bytes) = frame.into_data() {
-                self.ready
-                    .extend(self.events.push(&bytes).map_err(Error::Malformed)?);
-            }
-        }
-    }
-}
-
-fn path_of(agent: Option<&str>) -> String {
-    agent.map_or_else(|| "/".to_owned(), |name| format!("/agents/{name}"))
-}
-
-/// The `result` of a JSON-RPC answer.
-fn result_of(status: StatusCode, body: &[u8]) -> Result<Value, Error> {
-    if let Some(refusal) = Refusal::read(status, body) {
-        return Err(Error::Refused(refusal));
-    }
-    if !status.is_success() {
-        return Err(Error::Refused(Refusal::bare(status)));
-    }
-    let mut answer: Value =
-        serde_json::from_slice(body).map_err(|error| Error::Malformed(error.to_string()))?;
-    match answer.get_mut("result") {
-        Some(result) => Ok(result.take()),
-        None => Err(Error::Malformed("neither `result` nor `error`".to_owned())),
+    pub(crate) fn unreachable(&self, error: reqwest::Error) -> Error {
+        Error::unreachable(&self.url, error.without_url())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+    use std::sync::mpsc::{Receiver, channel};
+
+    /// A client of a server that sends one response, and the request head that it read.
+    fn serve(response: &'static str) -> (Client, Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::new(&format!("http://{}/", listener.local_addr().unwrap()));
+        let (sender, request) = channel();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let _ = sender.send(head.join("\n"));
+            stream.write_all(response.as_bytes()).unwrap();
+        });
+        (client.unwrap(), request)
+    }
+
+    #[tokio::test]
+    async fn the_token_is_sent_and_an_empty_body_is_null() {
+        let (client, request) = serve("HTTP/1.1 204 No Content\r\n\r\n");
+        let client = client.with_token(Some("t".to_owned()));
+        assert_eq!(client.delete("/v1/a?b=c").await.unwrap(), Value::Null);
+        let request = request.try_recv().unwrap();
+        assert!(request.starts_with("DELETE /v1/a?b=c "), "{request}");
+        assert!(request.contains("authorization: Bearer t"), "{request}");
+    }
+
+    #[tokio::test]
+    async fn a_redirect_is_not_followed() {
+        let (client, _) = serve("HTTP/1.1 302 Found\r\nlocation: /b\r\ncontent-length: 0\r\n\r\n");
+        let error = client.get::<Value>("/a").await.unwrap_err();
+        assert!(matches!(error, Error::Refused(Refusal { status: 302, .. })));
+    }
 
     #[test]
-    fn a_mesh_that_serves_gateways_only_is_found_and_not_spoken_to() {
-        let dir = tempfile::tempdir().unwrap();
-        let lock = std::fs::File::create(dir.path().join(run::LOCK_FILE)).unwrap();
-        lock.try_lock().unwrap();
-        let find = |gateway_only| {
-            let run = Run {
-                listen: "http://127.0.0.1:1".into(),
-                admin: "http://127.0.0.1:2".into(),
-                pid: 3,
-                mesh_dir: None,
-                trust_domain: "mesh.local".into(),
-                cluster: "local".into(),
-                version: "0.1.0".into(),
-                gateway_only,
-            };
-            run.write(dir.path()).unwrap();
-            Mesh::find(dir.path(), "/users/ada", 0).unwrap()
-        };
-        assert!(find(false).for_callers().is_ok());
-        let refused = find(true).for_callers().err();
-        assert!(matches!(refused, Some(Error::GatewayOnly { .. })));
+    fn a_path_that_resolves_to_another_resource_is_refused() {
+        let client = Client::new("http://mesh.example/base").unwrap();
+        assert!(client.request(Method::GET, "/v1/agents/a?x=..").is_ok());
+        for path in ["/v1/agents/..", "/v1/agents/../b", "/v1/agents/%2e%2e/b"] {
+            assert!(client.request(Method::GET, path).is_err(), "{path}");
+        }
     }
 }

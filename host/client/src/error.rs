@@ -1,77 +1,46 @@
-//! What can go wrong between a command and the mesh, and what the mesh itself
-//! refused, in its words.
-
-use std::path::PathBuf;
+//! Client errors, and the error responses of the mesh.
 
 use http::StatusCode;
 use kgents_gateway::call::FailureKind;
 use serde_json::Value;
 
-use crate::exit::{Exit, Failure};
+type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// A command could not get its answer.
+/// A request to the mesh failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No mesh runs on this data folder.
-    #[error("no mesh is running on `{}`", .0.display())]
-    NotRunning(PathBuf),
-    /// One ran, and was killed.
-    #[error("the mesh that ran on `{}` (process {pid}) is gone", data_dir.display())]
-    Gone {
-        /// The data folder.
-        data_dir: PathBuf,
-        /// The process it was.
-        pid: u32,
-    },
-    /// It serves gateways only.
-    #[error("the mesh at {url} has no public listener: it was started with --gateway-only")]
-    GatewayOnly {
-        /// Its address.
-        url: String,
-    },
-    /// run.json cannot be read.
-    #[error("`{}` cannot be read: {why}", path.display())]
-    RunFile {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
-    /// The data folder cannot be made.
-    #[error("the data folder `{}` cannot be made", path.display())]
-    DataDir {
-        /// The folder.
-        path: PathBuf,
-        /// Why.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The mesh's key cannot be used to make a token.
-    #[error("no token can be made")]
-    Token(#[source] kgents_mesh::identity::Error),
-    /// The connection could not be made, or broke.
+    /// The request could not be sent, or the connection broke.
     #[error("the mesh at {url} does not answer")]
     Unreachable {
-        /// Its address.
+        /// The mesh's URL.
         url: String,
-        /// Why.
+        /// The cause.
         #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
+        source: Cause,
     },
-    /// The mesh took longer than a command waits.
+    /// The mesh did not respond in time.
     #[error("the mesh at {url} has not answered within {seconds} s")]
-    Late {
-        /// Its address.
+    Timeout {
+        /// The mesh's URL.
         url: String,
-        /// How long was waited.
+        /// The timeout.
         seconds: u64,
     },
-    /// What came back is not what this version understands.
+    /// The response has a form that this version does not know.
     #[error("the mesh answered something else than expected: {0}")]
     Malformed(String),
-    /// The mesh, or the agent, said no.
+    /// The mesh or the agent returned an error.
     #[error("{}", .0.message)]
     Refused(Refusal),
+}
+
+impl Error {
+    pub(crate) fn unreachable(url: &str, source: impl Into<Cause>) -> Self {
+        Self::Unreachable {
+            url: url.to_owned(),
+            source: source.into(),
+        }
+    }
 }
 
 /// A refusal of the mesh or an agent.
@@ -86,8 +55,6 @@ pub struct Refusal {
     pub hint: Option<String>,
     /// Where routing found nobody: the nearest agents, as `NAME CONFIDENCE, …`.
     pub nearest: Option<String>,
-    /// How the command ends.
-    pub exit: Exit,
     /// The HTTP status it came with.
     pub status: u16,
 }
@@ -108,10 +75,6 @@ impl Refusal {
             });
         let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
         let reason = text(info.and_then(|info| info.get("reason")));
-        let exit = match reason.as_deref().and_then(kind_of) {
-            Some(kind) => exit_of_kind(kind),
-            None => exit_of_status(status),
-        };
         let code = || {
             error
                 .get("code")
@@ -123,7 +86,6 @@ impl Refusal {
             hint: text(info.and_then(|info| info.pointer("/metadata/hint"))),
             nearest: text(info.and_then(|info| info.pointer("/metadata/nearest"))),
             reason: reason.unwrap_or_else(code),
-            exit,
             status: status.as_u16(),
         })
     }
@@ -135,91 +97,14 @@ impl Refusal {
             message: format!("the mesh answered {status}"),
             hint: None,
             nearest: None,
-            exit: exit_of_status(status),
             status: status.as_u16(),
         }
     }
-}
 
-/// The kind whose stable code this is.
-fn kind_of(reason: &str) -> Option<FailureKind> {
-    FailureKind::ALL
-        .into_iter()
-        .find(|kind| kind.code() == reason)
-}
-
-/// How a command ends by what the mesh said; exhaustive, so that a new kind
-/// needs a decision here.
-const fn exit_of_kind(kind: FailureKind) -> Exit {
-    use FailureKind as K;
-    match kind {
-        K::Unauthenticated | K::Denied => Exit::Denied,
-        K::NobodyFound => Exit::NobodyFound,
-        K::Unreachable | K::TimedOut | K::Unavailable => Exit::Unavailable,
-        K::Malformed
-        | K::InvalidRequest
-        | K::UnknownMethod
-        | K::InvalidParams
-        | K::TooLarge
-        | K::MethodNotAllowed
-        | K::MediaType
-        | K::TaskNotFound
-        | K::TaskNotCancelable
-        | K::PushNotSupported
-        | K::Unsupported
-        | K::ContentType
-        | K::InvalidAgentResponse
-        | K::NoExtendedCard
-        | K::ExtensionRequired
-        | K::VersionNotSupported
-        | K::Agent
-        | K::UnknownAgent
-        | K::BudgetExhausted
-        | K::RateLimited
-        | K::Refused
-        | K::Internal => Exit::Failed,
-    }
-}
-
-fn exit_of_status(status: StatusCode) -> Exit {
-    match status.as_u16() {
-        401 | 403 => Exit::Denied,
-        502..=504 => Exit::Unavailable,
-        _ => Exit::Failed,
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        let message = chain(&error);
-        let check = "run `kgents check`";
-        match error {
-            Error::NotRunning(_) => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
-                .hint("start one with `kgents up`, or name its data folder with --data"),
-            Error::Gone { .. } => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
-                .hint("start it again with `kgents up`"),
-            Error::GatewayOnly { .. } => Self::new(Exit::Unavailable, "GATEWAY_ONLY", message)
-                .hint(
-                    "ask its gateway: curl GATEWAY/v1/agents -H \"Authorization: Bearer $(kgents token)\"",
-                ),
-            Error::RunFile { .. } => Self::new(Exit::Unavailable, "RUN_FILE", message).hint(check),
-            Error::DataDir { .. } => Self::new(Exit::Failed, "DATA_DIR", message)
-                .hint("name another folder with --data or KGENTS_DATA"),
-            Error::Token(_) => Self::new(Exit::Failed, "TOKEN", message).hint(check),
-            Error::Unreachable { .. } => {
-                Self::new(Exit::Unavailable, "MESH_UNREACHABLE", message).hint(check)
-            }
-            Error::Late { .. } => Self::new(Exit::Unavailable, "MESH_LATE", message).hint(check),
-            Error::Malformed(_) => Self::new(Exit::Failed, "MALFORMED_ANSWER", message).hint(
-                "is the mesh of another version? compare `kgents --version` with `kgents check`",
-            ),
-            Error::Refused(refusal) => Self {
-                code: refusal.reason,
-                message: refusal.message,
-                hint: refusal.hint,
-                exit: refusal.exit,
-            },
-        }
+    /// The kind of failure, if this version knows the reason.
+    pub fn kind(&self) -> Option<FailureKind> {
+        let mut kinds = FailureKind::ALL.into_iter();
+        kinds.find(|kind| kind.code() == self.reason)
     }
 }
 
@@ -250,19 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn both_bindings_say_the_same_and_end_the_same() {
-        for (reason, status, exit) in [
-            ("UNAUTHENTICATED", 401, Exit::Denied),
-            ("DENIED", 403, Exit::Denied),
-            ("UNKNOWN_AGENT", 404, Exit::Failed),
-            ("NOBODY_FOUND", 200, Exit::NobodyFound),
-            ("BUDGET_EXHAUSTED", 429, Exit::Failed),
-            ("UNREACHABLE", 200, Exit::Unavailable),
-            ("TIMED_OUT", 504, Exit::Unavailable),
-            ("UNAVAILABLE", 503, Exit::Unavailable),
-            ("SOMETHING_NEW", 503, Exit::Unavailable),
-            ("SOMETHING_NEW", 200, Exit::Failed),
-        ] {
+    fn both_bindings_give_the_same_refusal() {
+        for (reason, status) in [("DENIED", 403), ("SOMETHING_NEW", 200)] {
             let rpc = json!({"jsonrpc": "2.0", "id": 1,
                 "error": {"code": -32051, "message": "no", "data": info(reason)}});
             let rest = json!({"error": {"code": 403, "status": "X", "message": "no", "details": info(reason)}});
@@ -275,7 +149,6 @@ mod tests {
                         message: "no".into(),
                         hint: Some("do this".into()),
                         nearest: None,
-                        exit,
                         status: status.as_u16(),
                     })
                 );
@@ -291,18 +164,30 @@ mod tests {
         );
         assert_eq!(refusal.unwrap().reason, "-32601");
         assert_eq!(Refusal::read(StatusCode::OK, b"<html>"), None);
-        assert_eq!(Refusal::bare(StatusCode::FORBIDDEN).exit, Exit::Denied);
+    }
+
+    fn any_json() -> impl Strategy<Value = Value> {
+        let leaf = prop_oneof![
+            Just(Value::Null),
+            Just(info("DENIED")),
+            any::<i32>().prop_map(Value::from),
+            "[A-Z]{0,4}".prop_map(Value::from),
+        ];
+        leaf.prop_recursive(3, 24, 4, |inner| {
+            let key = "code|message|data|details|@type|reason|metadata|hint";
+            prop_oneof![
+                prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from),
+                prop::collection::vec((key, inner), 0..4).prop_map(Value::from_iter),
+            ]
+        })
     }
 
     proptest! {
         #[test]
-        fn no_body_makes_the_reader_panic(body in proptest::collection::vec(any::<u8>(), 0..80)) {
-            let _ = Refusal::read(StatusCode::OK, &body);
-        }
-
-        #[test]
-        fn no_error_object_makes_the_reader_panic(value in "[\\[\\]{}\",:a-z0-9@]{0,30}") {
-            let _ = Refusal::read(StatusCode::OK, format!("{{\"error\":{value}}}").as_bytes());
+        fn an_error_of_any_shape_is_a_refusal_with_a_reason(error in any_json()) {
+            let body = json!({ "error": error }).to_string();
+            let refusal = Refusal::read(StatusCode::OK, body.as_bytes());
+            prop_assert!(refusal.is_some_and(|refusal| !refusal.reason.is_empty()));
         }
     }
 }

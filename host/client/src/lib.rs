@@ -1,19 +1,21 @@
-//! The client of the running mesh: finds it by the data folder, shows it a
-//! short-lived token of the local operator, speaks its REST and A2A.
+//! An HTTP client for the REST, A2A and MCP endpoints of a mesh.
 //!
-//! Reading order: `mesh` (find and speak) · `message` (what is sent) · `head`
-//! (what answers carry) · `events` (streams) · `mcp` · `error` (what went wrong).
+//! Invariants: it reads no configuration, uses no proxy and follows no redirect, so a token
+//! goes only to the URL that the caller names.
 
+mod a2a;
+mod client;
 mod error;
 mod events;
-mod head;
+mod headers;
 mod mcp;
-mod mesh;
 mod message;
 
-pub use error::{Error, chain};
+pub use a2a::{Answer, Stream};
+pub use client::Client;
+pub use error::{Error, Refusal, chain};
 pub use events::Events;
-pub use head::Head;
+pub use headers::Head;
 pub use mcp::MCP_PATH;
-pub use mesh::{Answer, Mesh, Stream, authority};
 pub use message::{Message, MessageId};
+pub use reqwest::Body;

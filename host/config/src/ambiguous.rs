@@ -5,7 +5,7 @@ use std::path::Path;
 
 use kgents_gateway::resource::AgentCard;
 
-use super::folder::Card;
+use crate::folder::Card;
 
 /// One message for each contradiction, saying which side is used.
 pub fn cards(cards: &[Card]) -> Vec<String> {

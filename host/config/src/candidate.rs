@@ -10,11 +10,11 @@ use kgents_gateway::call::Payload;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::files::{FileMistake, bytes_of, each, keep, placed, text_of};
-use super::folder::PolicyFile;
-use super::read::parse;
-use super::resources::card_json;
-use super::values::Label;
+use crate::cards::card_json;
+use crate::files::{FileMistake, bytes_of, each, keep, placed, text_of};
+use crate::folder::PolicyFile;
+use crate::read::parse;
+use crate::values::Label;
 
 /// What is tried; whatever is not named stays as it was.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -180,8 +180,8 @@ fn card(text: &str) -> Result<(String, Card), Vec<Mistake>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::resources::raw_card;
     use super::*;
+    use crate::cards::raw_card;
 
     fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();

@@ -1,13 +1,14 @@
 //! The files that the documentation shows are files that the mesh reads.
 
-use super::MeshFile;
-use super::examples::taught;
-use super::read::parse;
-use super::resources::{Budget, card_json};
+use crate::cards::card_json;
+use crate::examples::taught;
+use crate::mesh_file::MeshFile;
+use crate::read::parse;
+use crate::resources::Budget;
 use kgents_document::Mistake;
 
-const DOCUMENTATION: &str = include_str!("../../../../docs/mesh-folder.md");
-const MCP: &str = include_str!("../../../../docs/mcp.md");
+const DOCUMENTATION: &str = include_str!("../../../docs/mesh-folder.md");
+const MCP: &str = include_str!("../../../docs/mcp.md");
 
 /// The YAML blocks that begin like this.
 fn blocks(beginning: &str) -> Vec<&'static str> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::values::{HttpUrl, Span};
+use crate::values::{HttpUrl, Span};
 
 /// What a person waits for a search before it feels slow, less what the rest takes.
 const ENCODER_TIMEOUT: Duration = Duration::from_millis(800);

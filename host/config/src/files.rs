@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_document::Mistake;
 
-use super::walk::{files_below, has_extension};
+use crate::walk::{files_below, has_extension};
 
 /// Largest file that is read, in bytes: more than the policy decider takes, or
 /// than a card may have where it is fetched.

@@ -4,10 +4,10 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use super::folder::{self, AGENTS, MESH_FILE, POLICIES};
-use super::mesh_file::MeshFile;
-use super::values::CardSource;
-use super::walk::{files_below, has_extension};
+use crate::folder::{self, AGENTS, MESH_FILE, POLICIES};
+use crate::mesh_file::MeshFile;
+use crate::values::CardSource;
+use crate::walk::{files_below, has_extension};
 
 /// How deep to look outside the folders that the mesh reads. A mesh folder may be a project's
 /// root, with any number of unrelated files below it.

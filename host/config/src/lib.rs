@@ -8,6 +8,7 @@
 
 pub mod ambiguous;
 pub mod candidate;
+pub mod cards;
 #[cfg(test)]
 mod documented;
 pub mod encoder;
@@ -15,15 +16,17 @@ pub mod examples;
 pub mod files;
 pub mod folder;
 pub mod ignored;
+mod layout;
 pub mod mcp_settings;
 pub mod mesh_file;
 pub mod oauth;
-pub mod place;
+pub mod paths;
 pub mod read;
 pub mod resources;
 pub mod run;
 pub mod secrets;
 pub mod servers;
+pub mod templates;
 pub mod values;
 pub mod walk;
 
@@ -32,7 +35,7 @@ use std::path::{Path, PathBuf};
 pub use files::{FileMistake, bytes_of};
 pub use folder::{Card, MESH_FILE, PolicyFile, Problems};
 pub use mesh_file::MeshFile;
-pub use place::Environment;
+pub use paths::Environment;
 pub use resources::Budget;
 
 /// Everything a mesh starts with. Made by [`Config::load`], which has checked
@@ -125,7 +128,6 @@ pub fn mesh_dir(current: &Path, given: Option<PathBuf>) -> Result<Option<PathBuf
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::templates;
 
     fn environment(current: &Path) -> Environment {
         Environment {
@@ -133,6 +135,23 @@ mod tests {
             current_dir: current.to_owned(),
             ..Environment::default()
         }
+    }
+
+    #[test]
+    fn what_init_writes_is_read_without_a_mistake_and_is_the_defaults() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = templates::write(dir.path(), "ada", false).unwrap();
+        assert_eq!(files.len(), 6);
+        let content = folder::read(dir.path()).unwrap();
+        assert_eq!(content, folder::built_in("ada").unwrap());
+        assert_eq!(content.mesh, MeshFile::default());
+        assert_eq!(content.budgets[0].spec.tokens, 1_000_000);
+        assert!(
+            content.policies[0]
+                .text
+                .contains(r#"principal == User::"ada""#)
+        );
+        assert!(content.cards.is_empty());
     }
 
     #[test]

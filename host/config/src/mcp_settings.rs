@@ -6,8 +6,8 @@ use kgents_document::Node;
 use kgents_mesh::dial::variables::expand;
 use serde_json::{Map, Value, json};
 
-use super::read::parse_node;
-use super::servers::Server;
+use crate::read::parse_node;
+use crate::servers::Server;
 
 /// Where the servers are: Claude and Cursor, VS Code's mcp.json, and its settings.json.
 const LISTS: [&str; 4] = ["/mcpServers", "/servers", "/mcp/servers", "/mcp.servers"];
@@ -195,7 +195,7 @@ mod tests {
             .unwrap()
             .unwrap();
         let spec = |server: Server| {
-            let card = super::super::servers::resource(&"a".parse().unwrap(), &server).unwrap();
+            let card = crate::servers::resource(&"a".parse().unwrap(), &server).unwrap();
             json!(card.spec)
         };
         let enabled = entries

@@ -8,10 +8,10 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::encoder::EncoderFile;
-use super::oauth::OAuth;
-use super::servers::Server;
-use super::values::{
+use crate::encoder::EncoderFile;
+use crate::oauth::OAuth;
+use crate::servers::Server;
+use crate::values::{
     Address, CardSource, HttpUrl, KeySource, Label, Range, RedisAddress, Span, TrustDomain,
 };
 
@@ -378,8 +378,8 @@ impl Default for Limits {
 
 #[cfg(test)]
 mod tests {
-    use super::super::read::parse;
     use super::*;
+    use crate::read::parse;
 
     fn mistakes(yaml: &str) -> Vec<String> {
         match parse::<MeshFile>(yaml) {

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::values::{HttpUrl, KeySource};
+use crate::values::{HttpUrl, KeySource};
 
 /// The claim that is unique and that nobody chooses for themselves. Source: RFC 9068 §2.2.
 const SUBJECT: &str = "sub";

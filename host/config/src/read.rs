@@ -4,8 +4,8 @@ use kgents_document::{Mistake, Node};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
-use super::folder::KINDS;
-use super::values::check_format;
+use crate::layout::KINDS;
+use crate::values::check_format;
 
 /// Reads a document as a `T`. An empty document is an empty mapping.
 ///
@@ -62,4 +62,42 @@ fn check_kind(node: &Node, wanted: &str) -> Result<(), Mistake> {
     };
     let message = format!("expected `{wanted}`, found `{given}`; {fix}");
     Err(Mistake::at(kind, "kind", message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resources::{Budget, Window};
+
+    #[test]
+    fn a_budget_is_read_and_refused_by_field() {
+        let good = "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata: {name: mesh}\n\
+                    spec: {account: mesh, tokens: 1000}\n";
+        assert_eq!(parse::<Budget>(good).unwrap().spec.window, Window::Day);
+        for (from, to, expected) in [
+            (
+                "tokens: 1000",
+                "tokens: 0",
+                "line 4: spec.tokens: is 0, must be at least 1",
+            ),
+            (
+                "tokens: 1000",
+                "tokens: 5, window: week",
+                "line 4: spec.window: `week` is none of `day`, `hour`, `total`",
+            ),
+            (
+                "kind: Budget",
+                "kind: Purse",
+                "line 2: kind: `Purse` is none of `Budget`",
+            ),
+            (
+                "tokens: 1000",
+                "tokens: many",
+                "line 4: spec.tokens: must be a whole number, not text",
+            ),
+        ] {
+            let mistakes = parse::<Budget>(&good.replace(from, to)).unwrap_err();
+            assert_eq!(mistakes[0].to_string(), expected);
+        }
+    }
 }

@@ -12,7 +12,7 @@ use kgents_gateway::resource::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::values::{HttpUrl, Label};
+use crate::values::{HttpUrl, Label};
 
 /// A server of the Model Context Protocol: `url` tells where it is, or `command` how it is
 /// started.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use kgents_gateway::resource::AgentCard;
 
-use crate::config::MESH_FILE;
+use crate::layout::{MESH_FILE, mesh_file};
 
 /// mesh.yaml; every key shown is at its default.
 pub const MESH_YAML: &str = include_str!("templates/mesh.yaml");
@@ -74,11 +74,8 @@ pub fn allow_policy_id(agent: &str) -> String {
 /// # Errors
 /// When the disk says no.
 pub fn put_card(path: &Path, card: &AgentCard) -> Result<(), Error> {
-    put_with_mode(
-        path,
-        &format!("{CARD_COMMENT}{}", crate::output::yaml(card)),
-        0o600,
-    )
+    let yaml = serde_saphyr::to_string(card).unwrap_or_default();
+    put_with_mode(path, &format!("{CARD_COMMENT}{yaml}"), 0o600)
 }
 
 /// Writes a mesh folder and tells which files, relative to it.
@@ -105,7 +102,7 @@ pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Er
         (PathBuf::from(".gitignore"), GITIGNORE.to_owned()),
     ];
     let paths = files.iter().map(|(file, _)| file.clone());
-    let mut paths = paths.chain(crate::config::folder::mesh_file(dir));
+    let mut paths = paths.chain(mesh_file(dir));
     if !force && let Some(file) = paths.find(|file| dir.join(file).exists()) {
         return Err(Error::Exists(dir.join(file)));
     }
@@ -154,24 +151,6 @@ pub fn put_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::folder;
-
-    #[test]
-    fn what_init_writes_is_read_without_a_mistake_and_is_the_defaults() {
-        let dir = tempfile::tempdir().unwrap();
-        let files = write(dir.path(), "ada", false).unwrap();
-        assert_eq!(files.len(), 6);
-        let content = folder::read(dir.path()).unwrap();
-        assert_eq!(content, folder::built_in("ada").unwrap());
-        assert_eq!(content.mesh, crate::config::MeshFile::default());
-        assert_eq!(content.budgets[0].spec.tokens, 1_000_000);
-        assert!(
-            content.policies[0]
-                .text
-                .contains(r#"principal == User::"ada""#)
-        );
-        assert!(content.cards.is_empty());
-    }
 
     #[test]
     fn nothing_is_overwritten_unless_it_is_asked_for() {
@@ -202,7 +181,7 @@ mod tests {
         ] {
             let shown = yaml.replace(&format!("# {line}"), line);
             assert_ne!(shown, yaml);
-            let json = crate::config::resources::card_json(&shown).unwrap();
+            let json = crate::cards::card_json(&shown).unwrap();
             assert!(json.contains(r#""name":"planner""#));
         }
     }
@@ -220,8 +199,7 @@ mod tests {
             std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap()) & 0o077,
             0
         );
-        let json =
-            crate::config::resources::card_json(&std::fs::read_to_string(path).unwrap()).unwrap();
+        let json = crate::cards::card_json(&std::fs::read_to_string(path).unwrap()).unwrap();
         let card: serde_json::Value = serde_json::from_str(&json).unwrap();
         assert_eq!(
             card["spec"]["program"]["command"],

@@ -11,10 +11,8 @@ mod cli;
 mod client;
 mod clock;
 mod commands;
-mod config;
 mod exit;
 mod output;
-mod templates;
 mod up;
 
 use std::io::IsTerminal as _;
@@ -22,6 +20,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, Parser as _};
+use kgents_config::{self as config, templates};
 
 use crate::cli::{Cli, Command, Global, UpArgs};
 use crate::commands::Context;
@@ -57,7 +56,7 @@ fn main() -> ExitCode {
     };
     if let Command::Up(args) = cli.command {
         let ended = match &args.spin.from {
-            Some(app) => up::app::run(&args, app, &context, cli.global.verbose),
+            Some(app) => commands::spin_up::run(&args, app, &context, cli.global.verbose),
             None => return up(&args, &cli.global, &context),
         };
         return ended.unwrap_or_else(|error| failed_to_start(error, &context));

@@ -11,7 +11,6 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use kgents_mcp::ask::META;
 use kgents_mcp::legacy::SESSION;
 use kgents_mcp::message::{self, Id, Message};
@@ -23,7 +22,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::Context;
 use crate::cli::{McpCommand, McpServeArgs};
-use crate::client::{Error, Events, MCP_PATH, chain};
+use crate::client::{Body, ConnectError, Events, MCP_PATH, chain};
 use crate::exit::{Exit, Failure};
 
 /// Before the stream of changes is opened again that ended.
@@ -186,7 +185,7 @@ impl<'a> Carrier<'a> {
         method: Method,
         mut headers: HeaderMap,
         body: Bytes,
-    ) -> Result<Response<Incoming>, Error> {
+    ) -> Result<Response<Body>, ConnectError> {
         if let Some(session) = self.session.borrow().clone() {
             headers.insert(SESSION, session);
         }
@@ -207,7 +206,7 @@ impl<'a> Carrier<'a> {
     }
 
     /// Says what is in an answer. An answer to no request has nothing to say.
-    async fn tell(&self, answer: Response<Incoming>, is_request: bool) -> Result<(), String> {
+    async fn tell(&self, answer: Response<Body>, is_request: bool) -> Result<(), String> {
         let status = answer.status();
         let kind = answer.headers().get(header::CONTENT_TYPE);
         let streams = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
@@ -238,10 +237,7 @@ impl<'a> Carrier<'a> {
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| chain(&error))?;
             for event in events.push(frame.data_ref().map_or(&[], |data| data))? {
-                // One without data only tells where a stream can be taken up.
-                if !event.is_empty() {
-                    self.say(&event.into()).await;
-                }
+                self.say(&event).await;
             }
         }
         Ok(())

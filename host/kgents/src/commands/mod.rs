@@ -19,6 +19,7 @@ mod reflex;
 mod route;
 mod router;
 mod schema;
+pub mod spin_up;
 mod tasks;
 mod terminate;
 mod token;
@@ -44,7 +45,7 @@ pub struct Context {
 
 impl Context {
     /// The running mesh, as the local operator sees it.
-    fn mesh(&self) -> Result<Mesh, client::Error> {
+    fn mesh(&self) -> Result<Mesh, client::ConnectError> {
         let operator = format!("/users/{}", self.environment.operator());
         Mesh::find(&self.data_dir, &operator, clock::now_ms())?.for_callers()
     }

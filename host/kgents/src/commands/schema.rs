@@ -4,7 +4,7 @@ use super::Context;
 use crate::cli::{CompletionsArgs, SchemaArgs, SchemaName};
 use crate::config::MeshFile;
 use crate::config::candidate::Candidate;
-use crate::config::examples::RoutingExamples;
+use crate::config::resources::RoutingExamples;
 use crate::config::resources::{AgentCard, Budget};
 use crate::exit::{Exit, Failure};
 use kgents_document::schema_of;

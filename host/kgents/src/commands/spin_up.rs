@@ -15,12 +15,12 @@ use serde::Serialize;
 use sha2::Digest as _;
 use tokio::sync::watch as signal;
 
-use super::{bind, logs, serve, told_to_stop};
 use crate::cli::{SpinArgs, UpArgs};
 use crate::commands::{Context, app};
-use crate::config::place;
+use crate::config::paths;
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, safe};
+use crate::up::{bind, logs, serve, told_to_stop};
 
 /// Where an application listens when nobody says: as under Spin.
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 3000);
@@ -88,7 +88,7 @@ async fn live(args: &UpArgs, from: &str, context: &Context) -> anyhow::Result<()
     let runner = start(app, &args.spin, context, address).await?;
     let (stop, stopping) = signal::channel(false);
     let answering = runner.clone();
-    let accepting = tokio::spawn(serve::serve(listener, stopping, move |request, client| {
+    let accepting = tokio::spawn(serve(listener, stopping, move |request, client| {
         let runner = answering.clone();
         async move { runner.answer(request, client).await }
     }));
@@ -146,7 +146,7 @@ async fn start(
     let folder = context.data_dir.join(APPS_DIR);
     let data = folder.join(STORES_DIR).join(folder_name(&app.name));
     for folder in [&context.data_dir, &data] {
-        place::make_data_dir(folder).map_err(|error| {
+        paths::make_data_dir(folder).map_err(|error| {
             let message = format!("cannot make `{}`: {error}", folder.display());
             Failure::new(Exit::Failed, "DATA_DIR", message)
                 .hint("name a folder that can be written to: --data DIR")
@@ -182,11 +182,7 @@ fn folder_name(name: &str) -> String {
         .take(NAME_BYTES_MAX / 2)
         .collect();
     let digest = sha2::Sha256::digest(name);
-    let digest: String = digest
-        .iter()
-        .take(8)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let digest = hex::encode(digest.get(..8).unwrap_or_default());
     format!("{some}.{digest}")
 }
 

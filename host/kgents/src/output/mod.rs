@@ -2,9 +2,9 @@
 //! errors and progress on stderr.
 
 mod answer;
-mod moment;
 mod style;
 mod table;
+mod time;
 
 use std::io::Write as _;
 
@@ -13,9 +13,9 @@ use serde::Serialize;
 use crate::exit::{Exit, Failure};
 
 pub use answer::{Said, attribution, percent, said};
-pub use moment::{ago, parse_rfc3339};
 pub use style::{Style, one_line, safe, shell_word};
 pub use table::{cut, table};
+pub use time::{ago, parse_rfc3339};
 
 /// How a result is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

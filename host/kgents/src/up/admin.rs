@@ -1,10 +1,10 @@
 //! The admin listener: metrics, and what the mesh has to say of itself, which
 //! `kgents check` asks for.
 
-use super::elsewhere::Problems;
 use super::front::{self, Body};
 use super::problems::Inspector;
 use super::reflexes::Rules;
+use super::remote_reflexes::Problems;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use http_body_util::{Either, Full};

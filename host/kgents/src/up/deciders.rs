@@ -1,9 +1,9 @@
 //! The deciders that are built into this binary, or those deployed elsewhere that
-//! are asked instead (`over_http`).
+//! are asked instead (`remote`).
 
-mod over_http;
+mod remote;
 
-pub use over_http::OverHttp;
+pub use remote::OverHttp;
 
 use crate::config::PolicyFile;
 use anyhow::Context as _;

@@ -6,22 +6,21 @@
 //! (the mesh folder), `reflexes` and those `elsewhere`, `deciders`, `encoder`, `cards`, `oauth`, `logs`.
 
 mod admin;
-pub mod app;
-mod beside;
 mod cards;
 mod deciders;
-mod elsewhere;
 mod encoder;
 mod front;
+mod gateway_only;
 mod gateways;
 mod grpc;
 mod heartbeat;
-mod logs;
+pub mod logs;
 mod mcp;
 mod oauth;
 mod poll;
 mod problems;
 mod reflexes;
+mod remote_reflexes;
 mod serve;
 mod watch;
 
@@ -35,13 +34,13 @@ pub use serve::serve;
 
 use crate::cli::UpArgs;
 use crate::config::run::{LOCK_FILE, RUN_FILE, Run};
-use crate::config::{Config, MeshFile, mesh_file::Anonymous, place, values::Range};
+use crate::config::{Config, MeshFile, mesh_file::Anonymous, paths, values::Range};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use admin::Admin;
 use anyhow::Context as _;
-use beside::Beside;
 use front::Front;
+use gateway_only::Beside;
 use kgents_mesh::dial::{Allow, Timeouts};
 use kgents_mesh::exchange::Exchange;
 use kgents_mesh::nucleus::{self, Kept, Nucleus, Settings};
@@ -68,10 +67,10 @@ const LOCK_WAIT: Duration = Duration::from_millis(10);
 /// state that cannot be opened.
 pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<ExitCode> {
     logs::start(args.log, config.verbosity, output.error_style.is_coloured());
-    place::make_data_dir(&config.data_dir)
+    paths::make_data_dir(&config.data_dir)
         .with_context(|| format!("cannot make `{}`", config.data_dir.display()))?;
     let lock = lock(&config.data_dir)?;
-    if let Err(error) = place::close_to_others(&config.data_dir) {
+    if let Err(error) = paths::close_to_others(&config.data_dir) {
         tracing::warn!(%error, "others may look into the data folder: kgents check");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -128,7 +127,7 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
         }
         // After those from here: of two with one name the nearer one is in force.
         let urls = &config.mesh.reflexes.elsewhere;
-        let (elsewhere, threads) = elsewhere::heed(&nucleus.reflexes, urls)?;
+        let (elsewhere, threads) = remote_reflexes::heed(&nucleus.reflexes, urls)?;
         rules.elsewhere = threads;
         Ok((rules, elsewhere))
     })?;
@@ -258,7 +257,11 @@ fn front(config: &Config, run: &Run, nucleus: &Nucleus) -> Front {
     }
 }
 
-async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListener> {
+/// Binds the listener that the flag `--{which}` configures.
+///
+/// # Errors
+/// When the address cannot be used.
+pub async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.map_err(|error| {
         let message = format!("`{which}`: cannot listen on {address}: {error}");
         Failure::new(Exit::Failed, "ADDRESS", message)

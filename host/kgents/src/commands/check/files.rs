@@ -8,7 +8,7 @@ use kgents_mesh::store::Store;
 use super::Finding;
 use crate::client::chain;
 use crate::commands::{Context, audit, model};
-use crate::config::place::{PRIVATE_DIRS, STATE_FILE};
+use crate::config::paths::{PRIVATE_DIRS, STATE_FILE};
 use crate::config::{Config, PolicyFile, Problems, Start, folder, run};
 
 /// A mesh folder that was read.

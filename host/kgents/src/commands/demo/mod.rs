@@ -35,10 +35,7 @@ use stage::{Stage, Step, milliseconds};
 /// Where the demo's mesh listens unless it is told: any free port of loopback.
 const LISTEN: &str = "127.0.0.1:0";
 /// What everyone may do in the demo's mesh besides what `agents add` permits.
-const VISITORS: (&str, &str) = (
-    "visitors.cedar",
-    include_str!("../../templates/visitors.cedar"),
-);
+const VISITORS: (&str, &str) = ("visitors.cedar", include_str!("visitors.cedar"));
 
 /// The whole demo for a program.
 #[derive(Serialize)]

@@ -6,7 +6,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::stage::{Kept, Stage, Step, milliseconds, promised};
-use crate::client::{Answer, Error, Head, Mesh, Message, MessageId};
+use crate::client::{Answer, Error, Head, Mesh, Message, MessageId, exit_of};
 use crate::clock;
 use crate::commands::ask::Printed;
 use crate::commands::route::{Route, explanation};
@@ -158,7 +158,7 @@ pub async fn refused(
         }
     };
     let style = stage.style();
-    let exit = refusal.exit.code();
+    let exit = exit_of(&refusal).code();
     stage.tell(&format!(
         "{} {} {}",
         style.yellow("refused:"),

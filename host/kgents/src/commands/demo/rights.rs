@@ -36,7 +36,7 @@ pub async fn show(stage: &mut Stage, callers: &Callers, has_model: bool) {
     let sum = Question {
         title: "They are only ever routed to what they may call",
         // One of the card's examples, so it is found at every stage of the classifier's training.
-        text: "multiply twelve by seven and then subtract 4",
+        text: "add up the numbers 12, 30 and 38",
         agent: "calc",
         says: "80",
         needs_model: false,

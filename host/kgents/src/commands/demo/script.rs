@@ -240,7 +240,7 @@ async fn ask_around(stage: &mut Stage, callers: &Callers, has_model: bool) {
         },
         Question {
             title: "A question for an agent that was registered a moment ago",
-            text: "what is 17 percent of 2,400?",
+            text: "what is the sum of 17 and 391?",
             agent: "calc",
             says: "408",
             needs_model: false,
@@ -261,10 +261,10 @@ async fn ask_around(stage: &mut Stage, callers: &Callers, has_model: bool) {
         title: "An answer that streams, printed as it comes",
         caller: ("$ kgents", &callers.operator),
         agent: "calc",
-        text: "multiply twelve by seven, then subtract 4 and double it",
+        text: "add 72, 12 and 76",
         stream: true,
     };
-    questions::call(stage, &steps, &["12 × 7 = 84", "80 × 2 = 160", "160"]).await;
+    questions::call(stage, &steps, &["72 + 12 = 84", "84 + 76 = 160", "160"]).await;
     let nobody = "book me a flight to Lisbon on Friday";
     questions::nobody(stage, ("$ kgents", &callers.operator), nobody).await;
 }

@@ -1,19 +1,14 @@
 //! Fetches the model's files from the Hugging Face hub or a mirror of it, through the
 //! proxy that the environment names, if it names one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Empty};
-use hyper::body::{Body as _, Bytes, Incoming};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
+use bytes::Bytes;
+use http::{HeaderValue, StatusCode, Uri, header};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use hyper_util::rt::TokioExecutor;
 use indicatif::ProgressBar;
+use kgents_tls::Roots;
+use reqwest::{Client, Response, Url, redirect};
 
 use crate::client::chain;
 use crate::exit::Failure;
@@ -26,11 +21,11 @@ const FILES: &str =
 /// The hub answers from another host.
 const REDIRECTS_MAX: usize = 5;
 /// To connect, and between two pieces: the hub is slow at times, a dead line is slower.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The weights are 91 MB; what is much longer is something else.
 const BYTES_MAX: usize = 128 * 1024 * 1024;
 /// What helps without the hub.
-const ELSEWHERE: &str = "set HTTPS_PROXY or, for a mirror of the hub, HF_ENDPOINT; or fetch \
+const ALTERNATIVES: &str = "set HTTPS_PROXY or, for a mirror of the hub, HF_ENDPOINT; or fetch \
                          model.safetensors and vocab.txt elsewhere and use --from DIR";
 
 /// A mirror's address and an `Authorization` value, each if the environment has one.
@@ -58,22 +53,25 @@ pub async fn fetch(
     };
     fetching
         .await
-        .map_err(|problem| super::failed(format!("`{url}`: {problem}")).hint(ELSEWHERE))
+        .map_err(|problem| super::failed(format!("`{url}`: {problem}")).hint(ALTERNATIVES))
 }
 
-/// Asks for `url`, and for what it leads to. Only the first host gets the token.
-async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response<Incoming>, String> {
-    let mut url: Uri = url
-        .parse()
-        .map_err(|error| format!("it is no URL: {error}"))?;
-    let is_secure = url.scheme_str() == Some("https");
-    let hub = url.authority().cloned();
+/// Gets `url` and follows its redirects. They are followed here because each hop has its own
+/// proxy, and only the first origin gets the token.
+async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, String> {
+    let mut url = Url::parse(url).map_err(|error| format!("it is no URL: {error}"))?;
+    let is_secure = url.scheme() == "https";
+    let hub = url.origin();
     for _ in 0..=REDIRECTS_MAX {
-        let token = token.filter(|_| url.authority() == hub.as_ref());
-        let asking = tokio::time::timeout(SILENCE_MAX, get(url.clone(), token));
-        let response = asking
-            .await
-            .map_err(|_| "it does not answer".to_owned())??;
+        let mut request = client(&url)?.get(url.clone());
+        if let Some(token) = token.filter(|_| url.origin() == hub) {
+            request = request.header(header::AUTHORIZATION, token);
+        }
+        let response = request.send().await;
+        let response = response.map_err(|error| match error.is_timeout() {
+            true => "it does not answer".to_owned(),
+            false => chain(&error.without_url()),
+        })?;
         if response.status() == StatusCode::OK {
             return Ok(response);
         }
@@ -82,67 +80,33 @@ async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response<Incom
         let Some(next) = next.and_then(|next| next.to_str().ok()) else {
             return Err(format!("it answers {}", response.status()));
         };
-        url = join(&url, next)?;
-        if is_secure && url.scheme_str() != Some("https") {
+        url = url
+            .join(next)
+            .map_err(|error| format!("it leads to no URL: {error}"))?;
+        if is_secure && url.scheme() != "https" {
             return Err("it leads to an address without TLS".to_owned());
         }
     }
     Err("it leads in circles".to_owned())
 }
 
-/// Where a `Location` header leads: to another host, or another path of this one.
-fn join(from: &Uri, location: &str) -> Result<Uri, String> {
-    let to: Uri = location
+fn client(url: &Url) -> Result<Client, String> {
+    let tls = kgents_tls::client_config(Roots::System)
+        .map_err(|error| format!("the system's certificate roots cannot be read: {error}"))?;
+    let mut builder = Client::builder()
+        .tls_backend_preconfigured(tls)
+        .user_agent(concat!("kgents/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        .read_timeout(IDLE_TIMEOUT);
+    let uri = url
+        .as_str()
         .parse()
-        .map_err(|error| format!("it leads to no URL: {error}"))?;
-    if to.scheme().is_some() {
-        return Ok(to);
+        .map_err(|error| format!("it is no URL: {error}"))?;
+    // Otherwise reqwest finds the same proxy in the environment.
+    if proxy(&Matcher::from_env(), &uri)?.is_none() {
+        builder = builder.no_proxy();
     }
-    let mut parts = from.clone().into_parts();
-    parts.path_and_query = to.into_parts().path_and_query;
-    Uri::from_parts(parts).map_err(|error| format!("it leads to no URL: {error}"))
-}
-
-async fn get(url: Uri, token: Option<&HeaderValue>) -> Result<Response<Incoming>, String> {
-    let mut http = HttpConnector::new();
-    http.enforce_http(false);
-    // The provider is named, since a process may hold more than one.
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = HttpsConnectorBuilder::new()
-        .with_provider_and_native_roots(provider)
-        .map_err(|error| format!("the system's certificate roots cannot be read: {error}"))?
-        .https_or_http()
-        .enable_http1();
-    let mut request = Request::get(url.clone())
-        .header(
-            header::USER_AGENT,
-            concat!("kgents/", env!("CARGO_PKG_VERSION")),
-        )
-        .body(Empty::<Bytes>::new())
-        .map_err(|error| error.to_string())?;
-    request
-        .headers_mut()
-        .extend(token.map(|token| (header::AUTHORIZATION, token.clone())));
-    let builder = Client::builder(TokioExecutor::new());
-    let asked = match proxy(&Matcher::from_env(), &url)? {
-        Some(proxy) => {
-            let mut tunnel = Tunnel::new(proxy.uri().clone(), http);
-            if let Some(secret) = proxy.basic_auth() {
-                tunnel = tunnel.with_auth(secret.clone());
-            }
-            builder
-                .build(tls.wrap_connector(tunnel))
-                .request(request)
-                .await
-        }
-        None => {
-            builder
-                .build(tls.wrap_connector(http))
-                .request(request)
-                .await
-        }
-    };
-    asked.map_err(|error| chain(&error))
+    builder.build().map_err(|error| chain(&error))
 }
 
 /// The proxy that leads to `url`. A mirror without TLS is near, and has no use for a tunnel.
@@ -158,28 +122,22 @@ fn proxy(known: &Matcher, url: &Uri) -> Result<Option<Intercept>, String> {
     }
 }
 
-async fn read(response: Response<Incoming>, bar: &ProgressBar) -> Result<Bytes, String> {
-    let mut body = response.into_body();
-    let length = body.size_hint().exact().unwrap_or(0);
+async fn read(mut response: Response, bar: &ProgressBar) -> Result<Bytes, String> {
+    let length = response.content_length().unwrap_or(0);
     bar.set_length(length);
     let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0).min(BYTES_MAX));
-    loop {
-        let next = tokio::time::timeout(SILENCE_MAX, body.frame());
-        let next = next
-            .await
-            .map_err(|_| "it stopped in the middle".to_owned())?;
-        let Some(frame) = next else {
-            return Ok(bytes.into());
-        };
-        let frame = frame.map_err(|error| format!("it broke off: {}", chain(&error)))?;
-        if let Ok(piece) = frame.into_data() {
-            if bytes.len() + piece.len() > BYTES_MAX {
-                return Err("it is longer than the model".to_owned());
-            }
-            bytes.extend_from_slice(&piece);
-            bar.set_position(bytes.len() as u64);
+    let failed = |error: reqwest::Error| match error.is_timeout() {
+        true => "it stopped in the middle".to_owned(),
+        false => format!("it broke off: {}", chain(&error.without_url())),
+    };
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        if bytes.len() + chunk.len() > BYTES_MAX {
+            return Err("it is longer than the model".to_owned());
         }
+        bytes.extend_from_slice(&chunk);
+        bar.set_position(bytes.len() as u64);
     }
+    Ok(bytes.into())
 }
 
 #[cfg(test)]
@@ -282,13 +240,5 @@ mod tests {
         let problem = led("socks5h://u:hidden@p.example:1080", hub).unwrap_err();
         assert!(problem.contains("socks5h://p.example:1080"), "{problem}");
         assert!(!problem.contains("hidden"), "{problem}");
-    }
-
-    #[test]
-    fn a_location_may_name_a_path_alone() {
-        let from = "https://hub.example/a/b".parse().unwrap();
-        let at = |location| join(&from, location).unwrap().to_string();
-        assert_eq!(at("/c?d"), "https://hub.example/c?d");
-        assert_eq!(at("https://cdn.example/c"), "https://cdn.example/c");
     }
 }

@@ -7,7 +7,7 @@ use kgents_reflex::Checked;
 use kgents_reflex::build::{Builder, Built};
 
 use crate::commands::Context;
-use crate::config::place::make_data_dir;
+use crate::config::paths::make_data_dir;
 use crate::exit::{Exit, Failure};
 
 /// Folder of the data folder for what was compiled, which the mesh uses too: only its

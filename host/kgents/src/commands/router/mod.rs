@@ -193,7 +193,7 @@ async fn agents(
 /// said beside them.
 async fn of_mesh(context: &Context) -> Result<(Vec<(String, Card)>, Said), Failure> {
     let mesh = context.mesh().map_err(|error| {
-        let is_none = matches!(error, client::Error::NotRunning(_));
+        let is_none = matches!(error, client::ConnectError::NotRunning(_));
         let failure = Failure::from(error);
         // `--data` is the file of questions here.
         let hint = match &failure.hint {

@@ -21,7 +21,7 @@ use crate::cli::{ForgetArgs, ReplayArgs};
 use crate::clock;
 use crate::commands::{Context, failure_of, no_history};
 use crate::config::candidate::{self, Read};
-use crate::config::place::STATE_FILE;
+use crate::config::paths::STATE_FILE;
 use crate::config::run::{self, Found};
 use crate::config::{Config, FileMistake, PolicyFile, Start};
 use crate::exit::{Exit, Failure};

@@ -5,21 +5,20 @@
 //! of its own: whoever waits for an answer waits for that thread and never, by a
 //! chain of locks, for itself.
 
-use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Request, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use http::{Method, Response, header};
+use http_body_util::{BodyExt as _, Limited};
 use kgents_engine::Remote;
+use kgents_tls::Roots;
+use reqwest::{Client, redirect};
 use serde::Deserialize;
 use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::client::chain;
 
 /// They are in the same cluster; a connection that takes longer is none.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +33,6 @@ const QUOTED_CHARS_MAX: usize = 200;
 /// What has to be there.
 const NAMES: [&str; 4] = ["router", "policy", "pheromone", "health"];
 
-type Http = Client<HttpsConnector<HttpConnector>, Full<Bytes>>;
 type Answer = Result<Bytes, String>;
 
 /// The way to them.
@@ -159,32 +157,20 @@ struct Reason {
     message: String,
 }
 
-fn client(tls: bool) -> Result<Http, String> {
-    let mut http = HttpConnector::new();
-    http.enforce_http(false);
-    http.set_nodelay(true);
-    http.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    // The provider is named, since a process may hold more than one.
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = HttpsConnectorBuilder::new();
-    let builder = if tls {
-        builder
-            .with_provider_and_native_roots(provider)
-            .map_err(|error| format!("the system's certificate roots cannot be read: {error}"))?
-    } else {
-        let config = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(rustls::RootCertStore::empty())
-            .with_no_client_auth();
-        builder.with_tls_config(config)
-    };
-    let connector = builder.https_or_http().enable_http1().wrap_connector(http);
-    Ok(Client::builder(TokioExecutor::new()).build(connector))
+fn client(tls: bool) -> Result<Client, String> {
+    let tls = kgents_tls::client_config(if tls { Roots::System } else { Roots::Empty })
+        .map_err(|error| format!("the system's certificate roots cannot be read: {error}"))?;
+    Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .redirect(redirect::Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .build()
+        .map_err(|error| chain(&error))
 }
 
 /// Asks what arrives, side by side, until nobody can ask any more.
-async fn work(http: Http, mut arriving: UnboundedReceiver<Job>) {
+async fn work(http: Client, mut arriving: UnboundedReceiver<Job>) {
     while let Some(job) = arriving.recv().await {
         let http = http.clone();
         tokio::spawn(async move {
@@ -197,20 +183,19 @@ async fn work(http: Http, mut arriving: UnboundedReceiver<Job>) {
     }
 }
 
-async fn ask(http: &Http, method: Method, url: &str, body: Vec<u8>) -> Answer {
-    let request = Request::builder()
-        .method(method)
-        .uri(url)
+async fn ask(http: &Client, method: Method, url: &str, body: Vec<u8>) -> Answer {
+    let request = http
+        .request(method, url)
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::ACCEPT, "application/json")
-        .body(Full::new(Bytes::from(body)))
-        .map_err(|error| error.to_string())?;
-    let response = http.request(request).await.map_err(|error| chain(&error))?;
+        .body(body);
+    let response = request.send().await;
+    let response = Response::from(response.map_err(|error| chain(&error.without_url()))?);
     let status = response.status();
     let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
         .collect()
         .await
-        .map_err(|error| format!("the answer broke off: {error}"))?
+        .map_err(|error| format!("the answer broke off: {}", chain(&*error)))?
         .to_bytes();
     if status.is_success() {
         return Ok(body);
@@ -223,18 +208,6 @@ async fn ask(http: &Http, method: Method, url: &str, body: Vec<u8>) -> Answer {
     Err(format!("it answered {status}: {}", told.trim()))
 }
 
-/// An error and what it comes from; hyper says in the source what went wrong.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
-}
-
 fn shown(duration: Duration) -> String {
     humantime::format_duration(duration).to_string()
 }
@@ -244,6 +217,7 @@ mod tests {
     use super::*;
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
+    use std::sync::Arc;
 
     /// A server that takes one request and answers it so.
     fn answers(answer: &'static str) -> (String, std::thread::JoinHandle<String>) {

@@ -276,12 +276,12 @@ mod tests {
         let response = once(
             &Memory::default(),
             Some("1.0"),
-            &call("SendMessage", words("6 * 7")),
+            &call("SendMessage", words("35 + 7")),
         );
         assert_eq!(response["id"], 7);
         let parts = &response["result"]["message"]["parts"];
         assert_eq!(parts[0]["text"], "42");
-        assert_eq!(parts[1]["data"]["result"], 42.0);
+        assert_eq!(parts[1]["data"]["result"], 42);
     }
 
     #[test]
@@ -356,8 +356,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_body_makes_it_panic(body in proptest::collection::vec(any::<u8>(), 0..80)) {
-            let _ = answer(&Calc, &Memory::default(), Some("1.0"), &body, NOW);
+        fn any_message_gets_a_result(text in "([0-9]{1,20}|[-+,. ]|and|é){0,12}") {
+            let request = call("SendMessage", words(&text));
+            prop_assert!(once(&Memory::default(), Some("1.0"), &request)["result"].is_object());
         }
     }
 }

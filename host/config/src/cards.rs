@@ -2,92 +2,13 @@
 //! codecs own, and Budgets. The doc comments are what editors show, by way of
 //! the schemas.
 
-use std::collections::BTreeMap;
-
 use kgents_document::{Mistake, Value};
 use kgents_gateway::call::Payload;
 use kgents_gateway::card::Card;
-pub use kgents_gateway::resource::AgentCard;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::read::{parse_node, resources};
-use super::values::Label;
-
-/// Tokens that an account may use in a window of time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schemars(title = "Budget")]
-pub struct Budget {
-    /// `policy.kgents.io/v1`
-    pub api_version: BudgetVersion,
-    /// `Budget`
-    pub kind: BudgetKind,
-    /// What the budget is called.
-    pub metadata: Metadata,
-    /// Whose it is and how much.
-    pub spec: BudgetSpec,
-}
-
-/// What a resource is called.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Metadata {
-    /// Unique among resources of its kind.
-    pub name: Label,
-    /// Its Kubernetes namespace; the mesh does not read it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<String>,
-    /// Kubernetes labels; the mesh does not read them.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: BTreeMap<String, String>,
-    /// Kubernetes annotations; the mesh does not read them.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub annotations: BTreeMap<String, String>,
-}
-
-/// The version of the Budget resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum BudgetVersion {
-    /// The only one.
-    #[serde(rename = "policy.kgents.io/v1")]
-    V1,
-}
-
-/// The kind of the Budget resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum BudgetKind {
-    /// The only one.
-    Budget,
-}
-
-/// Whose budget it is and how much.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct BudgetSpec {
-    /// The account; `mesh` is the free pool that others are allocated from.
-    pub account: Label,
-    /// Tokens per window: 1 to 10^15.
-    #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
-    pub tokens: u64,
-    /// When it starts anew.
-    #[serde(default)]
-    pub window: Window,
-}
-
-/// When a budget starts anew.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Window {
-    /// At midnight, UTC.
-    #[default]
-    Day,
-    /// At each full hour.
-    Hour,
-    /// Never: it is all there is.
-    Total,
-}
+use crate::read::{parse_node, resources};
+use crate::resources::AgentCard;
 
 /// As [`cards_json`], for a text that must hold one card.
 ///
@@ -158,8 +79,8 @@ pub fn raw_card(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::read::parse;
     use super::*;
+    use crate::read::parse;
     use proptest::prelude::*;
 
     const CARD: &str = "apiVersion: a2a.kgents.io/v1\nkind: AgentCard\nmetadata: {name: planner}\n\
@@ -248,38 +169,6 @@ mod tests {
         assert_eq!(card_json(&raw).unwrap(), raw);
         let spaced = raw.replace(',', " ,\n  ");
         assert_eq!(card_json(&format!("\n{spaced}\n")).unwrap(), spaced);
-    }
-
-    #[test]
-    fn a_budget_is_read_and_refused_by_field() {
-        let good = "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata: {name: mesh}\n\
-                    spec: {account: mesh, tokens: 1000}\n";
-        assert_eq!(parse::<Budget>(good).unwrap().spec.window, Window::Day);
-        for (from, to, expected) in [
-            (
-                "tokens: 1000",
-                "tokens: 0",
-                "line 4: spec.tokens: is 0, must be at least 1",
-            ),
-            (
-                "tokens: 1000",
-                "tokens: 5, window: week",
-                "line 4: spec.window: `week` is none of `day`, `hour`, `total`",
-            ),
-            (
-                "kind: Budget",
-                "kind: Purse",
-                "line 2: kind: `Purse` is none of `Budget`",
-            ),
-            (
-                "tokens: 1000",
-                "tokens: many",
-                "line 4: spec.tokens: must be a whole number, not text",
-            ),
-        ] {
-            let mistakes = parse::<Budget>(&good.replace(from, to)).unwrap_err();
-            assert_eq!(mistakes[0].to_string(), expected);
-        }
     }
 
     proptest! {

@@ -1,0 +1,98 @@
+//! The validated strings that resources hold.
+
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// An RFC 1123 label: 1 to 63 of a–z, 0–9 and `-`, not at the ends.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(with = "String", extend("format" = "kgents-label", "examples" = ["translation"]))]
+pub struct Label(String);
+
+/// What somebody would ask: a sentence or two, at most 2,048 bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(with = "String", extend("format" = "kgents-example", "examples" = ["how do I get from Berlin to Lisbon by train?"]))]
+pub struct Example(String);
+
+impl Label {
+    /// A default from this program's own constants, which a test checks.
+    pub fn of(text: &'static str) -> Self {
+        Self(text.to_owned())
+    }
+
+    /// The label.
+    pub fn get(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for Label {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        let fits = (1..=63).contains(&text.len())
+            && text.chars().all(allowed)
+            && !text.starts_with('-')
+            && !text.ends_with('-');
+        if fits {
+            return Ok(Self(text.to_owned()));
+        }
+        Err(format!(
+            "`{text}` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)"
+        ))
+    }
+}
+
+impl FromStr for Example {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        const MOST: usize = kgents_mesh::learning::feedback::TEXT_BYTES_MAX;
+        if text.len() > MOST {
+            let bytes = text.len();
+            return Err(format!("has {bytes} bytes, at most {MOST} may be"));
+        }
+        if kgents_mesh::learning::taught::as_learnt(text).is_empty() {
+            return Err("has no word; write what somebody would ask".to_owned());
+        }
+        Ok(Self(text.to_owned()))
+    }
+}
+
+/// Gives a text value its two serde directions.
+macro_rules! written_as_text {
+    ($($name:ident => $show:expr;)*) => {$(
+        impl TryFrom<String> for $name {
+            type Error = String;
+
+            fn try_from(text: String) -> Result<Self, String> {
+                text.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(value: $name) -> Self {
+                let show: fn(&$name) -> String = $show;
+                show(&value)
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                let show: fn(&$name) -> String = $show;
+                formatter.write_str(&show(self))
+            }
+        }
+    )*};
+}
+
+pub(crate) use written_as_text;
+
+written_as_text! {
+    Label => |label| label.0.clone();
+    Example => |example| example.0.clone();
+}

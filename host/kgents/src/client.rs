@@ -1,0 +1,307 @@
+//! Connects commands to the local mesh: finds it by its data folder, issues a short-lived
+//! token, and maps client errors to exit codes.
+
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kgents_client::Client;
+pub use kgents_client::{
+    Answer, Body, Error, Events, Head, MCP_PATH, Message, MessageId, Refusal, Stream, chain,
+};
+use kgents_gateway::call::FailureKind;
+use kgents_mesh::identity::{Authority, Grant};
+
+use crate::config::paths::make_data_dir;
+use crate::config::run::{self, Found, RUN_FILE, Run};
+use crate::exit::{Exit, Failure};
+
+/// How long a command's own token is good for: longer than a command takes,
+/// short enough that one in a core dump is worthless soon.
+const TOKEN_LIFE: Duration = Duration::from_secs(5 * 60);
+/// Where the authority's key lies in the data folder.
+const IDENTITY_DIR: &str = "identity";
+
+const CHECK: &str = "run `kgents check`";
+
+/// A client of the local mesh, as one principal.
+pub struct Mesh {
+    run: Run,
+    client: Client,
+}
+
+/// The local mesh cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// No mesh runs on this data folder.
+    #[error("no mesh is running on `{}`", .0.display())]
+    NotRunning(PathBuf),
+    /// One ran, and was killed.
+    #[error("the mesh that ran on `{}` (process {pid}) is gone", data_dir.display())]
+    Gone {
+        /// The data folder.
+        data_dir: PathBuf,
+        /// The process it was.
+        pid: u32,
+    },
+    /// It serves gateways only.
+    #[error("the mesh at {url} has no public listener: it was started with --gateway-only")]
+    GatewayOnly {
+        /// Its address.
+        url: String,
+    },
+    /// run.json cannot be read.
+    #[error("`{}` cannot be read: {why}", path.display())]
+    RunFile {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        why: String,
+    },
+    /// The data folder cannot be made.
+    #[error("the data folder `{}` cannot be made", path.display())]
+    DataDir {
+        /// The folder.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The mesh's key cannot be used to make a token.
+    #[error("no token can be made")]
+    Token(#[source] kgents_mesh::identity::Error),
+    /// The client failed.
+    #[error(transparent)]
+    Client(#[from] Error),
+}
+
+/// Opens the authority that issues this mesh's tokens, making the data folder
+/// and its key on first use.
+///
+/// # Errors
+/// When the key in the data folder cannot be used.
+pub fn authority(data_dir: &Path, trust_domain: &str) -> Result<Authority, ConnectError> {
+    make_data_dir(data_dir).map_err(|source| ConnectError::DataDir {
+        path: data_dir.to_owned(),
+        source,
+    })?;
+    Authority::open(&data_dir.join(IDENTITY_DIR), trust_domain).map_err(ConnectError::Token)
+}
+
+impl Mesh {
+    /// Finds the mesh that runs on `data_dir` and speaks to it as the SPIFFE
+    /// path `principal`.
+    ///
+    /// # Errors
+    /// When none runs, or no token can be made.
+    pub fn find(data_dir: &Path, principal: &str, now_ms: u64) -> Result<Self, ConnectError> {
+        let run = match run::find(data_dir) {
+            Found::Running(run) => run,
+            Found::Stopped => return Err(ConnectError::NotRunning(data_dir.to_owned())),
+            Found::Stale(run) => {
+                return Err(ConnectError::Gone {
+                    data_dir: data_dir.to_owned(),
+                    pid: run.pid,
+                });
+            }
+            Found::Unreadable(why) => {
+                return Err(ConnectError::RunFile {
+                    path: data_dir.join(RUN_FILE),
+                    why,
+                });
+            }
+        };
+        let grant = Grant {
+            path: principal.to_owned(),
+            audience: run.trust_domain.clone(),
+            ttl: TOKEN_LIFE,
+        };
+        let token = authority(data_dir, &run.trust_domain)?
+            .issue(&grant, now_ms)
+            .map_err(ConnectError::Token)?;
+        let client = Client::new(&run.listen)?.with_token(Some(token));
+        Ok(Self { run, client })
+    }
+
+    /// This mesh, if callers can speak with it.
+    ///
+    /// # Errors
+    /// When only gateways can.
+    pub fn for_callers(self) -> Result<Self, ConnectError> {
+        if self.run.gateway_only {
+            let url = self.run.listen;
+            return Err(ConnectError::GatewayOnly { url });
+        }
+        Ok(self)
+    }
+
+    /// The same mesh, as it is for somebody who shows no token.
+    pub fn without_identity(&self) -> Self {
+        Self {
+            run: self.run.clone(),
+            client: self.client.clone().with_token(None),
+        }
+    }
+
+    /// What the mesh wrote about itself.
+    pub const fn run(&self) -> &Run {
+        &self.run
+    }
+
+    /// Gets a page of the admin listener, such as `/metrics`. It needs no token.
+    ///
+    /// # Errors
+    /// When the listener is unreachable or returns an error status.
+    pub async fn admin(&self, path: &str) -> Result<String, Error> {
+        Client::new(&self.run.admin)?.text(path).await
+    }
+}
+
+impl Deref for Mesh {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+/// The exit code for an error response.
+pub fn exit_of(refusal: &Refusal) -> Exit {
+    match (refusal.kind(), refusal.status) {
+        (Some(kind), _) => exit_of_kind(kind),
+        (None, 401 | 403) => Exit::Denied,
+        (None, 502..=504) => Exit::Unavailable,
+        (None, _) => Exit::Failed,
+    }
+}
+
+/// How a command ends by what the mesh said; exhaustive, so that a new kind
+/// needs a decision here.
+const fn exit_of_kind(kind: FailureKind) -> Exit {
+    use FailureKind as K;
+    match kind {
+        K::Unauthenticated | K::Denied => Exit::Denied,
+        K::NobodyFound => Exit::NobodyFound,
+        K::Unreachable | K::TimedOut | K::Unavailable => Exit::Unavailable,
+        K::Malformed
+        | K::InvalidRequest
+        | K::UnknownMethod
+        | K::InvalidParams
+        | K::TooLarge
+        | K::MethodNotAllowed
+        | K::MediaType
+        | K::TaskNotFound
+        | K::TaskNotCancelable
+        | K::PushNotSupported
+        | K::Unsupported
+        | K::ContentType
+        | K::InvalidAgentResponse
+        | K::NoExtendedCard
+        | K::ExtensionRequired
+        | K::VersionNotSupported
+        | K::Agent
+        | K::UnknownAgent
+        | K::BudgetExhausted
+        | K::RateLimited
+        | K::Refused
+        | K::Internal => Exit::Failed,
+    }
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        let message = chain(&error);
+        match error {
+            ConnectError::NotRunning(_) => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
+                .hint("start one with `kgents up`, or name its data folder with --data"),
+            ConnectError::Gone { .. } => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
+                .hint("start it again with `kgents up`"),
+            ConnectError::GatewayOnly { .. } => Self::new(Exit::Unavailable, "GATEWAY_ONLY", message)
+                .hint(
+                    "ask its gateway: curl GATEWAY/v1/agents -H \"Authorization: Bearer $(kgents token)\"",
+                ),
+            ConnectError::RunFile { .. } => Self::new(Exit::Unavailable, "RUN_FILE", message).hint(CHECK),
+            ConnectError::DataDir { .. } => Self::new(Exit::Failed, "DATA_DIR", message)
+                .hint("name another folder with --data or KGENTS_DATA"),
+            ConnectError::Token(_) => Self::new(Exit::Failed, "TOKEN", message).hint(CHECK),
+            ConnectError::Client(error) => error.into(),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let message = chain(&error);
+        match error {
+            Error::Unreachable { .. } => {
+                Self::new(Exit::Unavailable, "MESH_UNREACHABLE", message).hint(CHECK)
+            }
+            Error::Timeout { .. } => Self::new(Exit::Unavailable, "MESH_LATE", message).hint(CHECK),
+            Error::Malformed(_) => Self::new(Exit::Failed, "MALFORMED_ANSWER", message).hint(
+                "is the mesh of another version? compare `kgents --version` with `kgents check`",
+            ),
+            Error::Refused(refusal) => Self {
+                exit: exit_of(&refusal),
+                code: refusal.reason,
+                message: refusal.message,
+                hint: refusal.hint,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_decides_the_exit_code_and_else_the_status() {
+        for (reason, status, exit) in [
+            ("UNAUTHENTICATED", 401, Exit::Denied),
+            ("DENIED", 403, Exit::Denied),
+            ("UNKNOWN_AGENT", 404, Exit::Failed),
+            ("NOBODY_FOUND", 200, Exit::NobodyFound),
+            ("BUDGET_EXHAUSTED", 429, Exit::Failed),
+            ("UNREACHABLE", 200, Exit::Unavailable),
+            ("TIMED_OUT", 504, Exit::Unavailable),
+            ("UNAVAILABLE", 503, Exit::Unavailable),
+            ("SOMETHING_NEW", 503, Exit::Unavailable),
+            ("SOMETHING_NEW", 200, Exit::Failed),
+            ("403", 403, Exit::Denied),
+        ] {
+            let refusal = Refusal {
+                reason: reason.to_owned(),
+                ..Refusal::bare(status.try_into().unwrap())
+            };
+            assert_eq!(
+                Failure::from(Error::Refused(refusal)).exit,
+                exit,
+                "{reason}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_mesh_that_serves_gateways_only_is_found_and_not_spoken_to() {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = std::fs::File::create(dir.path().join(run::LOCK_FILE)).unwrap();
+        lock.try_lock().unwrap();
+        let find = |gateway_only| {
+            let run = Run {
+                listen: "http://127.0.0.1:1".into(),
+                admin: "http://127.0.0.1:2".into(),
+                pid: 3,
+                mesh_dir: None,
+                trust_domain: "mesh.local".into(),
+                cluster: "local".into(),
+                version: "0.1.0".into(),
+                gateway_only,
+            };
+            run.write(dir.path()).unwrap();
+            Mesh::find(dir.path(), "/users/ada", 0).unwrap()
+        };
+        assert!(find(false).for_callers().is_ok());
+        let refused = find(true).for_callers().err();
+        assert!(matches!(refused, Some(ConnectError::GatewayOnly { .. })));
+    }
+}
