@@ -10,7 +10,7 @@ type Cause = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The request could not be sent, or the connection broke.
-    #[error("the mesh at {url} does not answer")]
+    #[error("cannot reach the mesh at {url}")]
     Unreachable {
         /// The mesh's URL.
         url: String,
@@ -19,7 +19,7 @@ pub enum Error {
         source: Cause,
     },
     /// The mesh did not respond in time.
-    #[error("the mesh at {url} has not answered within {seconds} s")]
+    #[error("timed out after {seconds} s waiting for the mesh at {url}")]
     Timeout {
         /// The mesh's URL.
         url: String,
@@ -27,7 +27,7 @@ pub enum Error {
         seconds: u64,
     },
     /// The response has a form that this version does not know.
-    #[error("the mesh answered something else than expected: {0}")]
+    #[error("unexpected response from the mesh: {0}")]
     Malformed(String),
     /// The mesh or the agent returned an error.
     #[error("{}", .0.message)]
@@ -82,7 +82,7 @@ impl Refusal {
         };
         Some(Self {
             message: text(error.get("message"))
-                .unwrap_or_else(|| format!("it failed with {status}")),
+                .unwrap_or_else(|| format!("request failed with {status}")),
             hint: text(info.and_then(|info| info.pointer("/metadata/hint"))),
             nearest: text(info.and_then(|info| info.pointer("/metadata/nearest"))),
             reason: reason.unwrap_or_else(code),
@@ -94,7 +94,7 @@ impl Refusal {
     pub fn bare(status: StatusCode) -> Self {
         Self {
             reason: status.as_u16().to_string(),
-            message: format!("the mesh answered {status}"),
+            message: format!("the mesh returned {status}"),
             hint: None,
             nearest: None,
             status: status.as_u16(),

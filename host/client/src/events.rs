@@ -24,7 +24,7 @@ impl Events {
     pub fn push(&mut self, chunk: &[u8]) -> Result<Vec<Bytes>, String> {
         let mut events = Vec::new();
         let fed = self.0.feed(chunk, |event| events.push(event.data));
-        fed.map_err(|_| format!("an event is longer than {EVENT_BYTES_MAX} bytes"))?;
+        fed.map_err(|_| format!("stream event is larger than {EVENT_BYTES_MAX} bytes"))?;
         Ok(events)
     }
 }

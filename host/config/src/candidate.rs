@@ -16,18 +16,18 @@ use crate::folder::PolicyFile;
 use crate::read::parse;
 use crate::values::Label;
 
-/// What is tried; whatever is not named stays as it was.
+/// The settings to try; omitted ones are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(title = "candidate.yaml")]
 pub struct Candidate {
-    /// Other thresholds.
+    /// The thresholds to try.
     pub thresholds: TriedThresholds,
-    /// The agent that takes what nobody else takes; `null`: there is none.
+    /// The fallback agent to try; `null` for none.
     #[serde(deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Label>")]
     pub fallback: Option<Option<Label>>,
-    /// Other agents.
+    /// The changes to agents to try.
     pub agents: TriedAgents,
     /// A folder with the policies to try, `*.cedar`, instead of the mesh folder's;
     /// relative to this file.
@@ -43,7 +43,7 @@ pub struct Candidate {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TriedThresholds {
-    /// An agent that was not named is accepted from here on.
+    /// The minimum confidence for routing to an agent that the request does not name.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub accept: Option<f64>,
 }
@@ -52,11 +52,10 @@ pub struct TriedThresholds {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TriedAgents {
-    /// Agents that are not there, by name.
+    /// The names of agents to remove.
     pub without: Vec<Label>,
-    /// Cards of agents that are new or say something else, as in `agents/` of a mesh
-    /// folder; relative to this file. Whose questions they would get only the questions'
-    /// words tell: see `history.text` in mesh.yaml.
+    /// Card files of new or changed agents, in the format of `agents/` and relative to this
+    /// file. Replaying them needs the request text: see `history.text` in mesh.yaml.
     #[schemars(inner(length(min = 1)))]
     pub cards: Vec<String>,
 }
@@ -101,7 +100,7 @@ impl Read {
         if let Some(Some(fallback)) = &self.candidate.fallback {
             let name = fallback.get();
             if without.contains(fallback) {
-                let message = format!("`{name}` is taken out by `agents.without`");
+                let message = format!("`{name}` is removed by `agents.without`");
                 mistakes.push(Mistake::whole("fallback", message));
             } else if !known.contains(name) {
                 mistakes.push(Mistake::whole("fallback", stranger(name, &known)));
@@ -114,8 +113,8 @@ impl Read {
 
 fn stranger(name: &str, known: &BTreeSet<&str>) -> String {
     match known.iter().min_by_key(|other| distance(name, other)) {
-        Some(nearest) => format!("there is no agent `{name}`; the nearest name is `{nearest}`"),
-        None => format!("there is no agent `{name}`, nor any other"),
+        Some(nearest) => format!("unknown agent `{name}`; the closest name is `{nearest}`"),
+        None => format!("unknown agent `{name}`; there are no agents"),
     }
 }
 
@@ -156,7 +155,7 @@ fn read_policies(dir: &Path, folder: &str) -> Result<Vec<PolicyFile>, Vec<FileMi
     if !dir.join(folder).is_dir() {
         let mistake = Mistake::whole(
             "",
-            "is not a folder; `policies` names one with *.cedar files",
+            "is not a folder; `policies` must name a folder with *.cedar files",
         );
         return Err(placed(Path::new(folder), vec![mistake]));
     }
@@ -174,7 +173,9 @@ fn card(text: &str) -> Result<(String, Card), Vec<Mistake>> {
     let raw = Payload::parse(json.into()).map_err(|error| wrong(error.to_string()))?;
     let card = Card::parse(raw).map_err(|failure| wrong(failure.message))?;
     let name = card.label();
-    let name = name.ok_or_else(|| wrong("the card's name gives no RFC 1123 label".to_owned()))?;
+    let name = name.ok_or_else(|| {
+        wrong("the card's name cannot be converted to an RFC 1123 label".to_owned())
+    })?;
     Ok((name, card))
 }
 
@@ -257,13 +258,13 @@ mod tests {
         check(
             "agents: {without: [echo, plannr]}\nfallback: helpdesk\n",
             &[
-                "candidate.yaml: agents.without[1]: there is no agent `plannr`; the nearest name is `planner`",
-                "candidate.yaml: fallback: there is no agent `helpdesk`; the nearest name is `planner`",
+                "candidate.yaml: agents.without[1]: unknown agent `plannr`; the closest name is `planner`",
+                "candidate.yaml: fallback: unknown agent `helpdesk`; the closest name is `planner`",
             ],
         );
         check(
             "agents: {without: [echo]}\nfallback: echo\n",
-            &["candidate.yaml: fallback: `echo` is taken out by `agents.without`"],
+            &["candidate.yaml: fallback: `echo` is removed by `agents.without`"],
         );
     }
 
@@ -279,7 +280,7 @@ mod tests {
             [
                 "candidate.yaml: line 1: `threshold` is not known; did you mean `thresholds`?",
                 "candidate.yaml: line 2: thresholds.accept: is 2, must be at most 1",
-                "candidate.yaml: line 3: agents.without[0]: `No Name` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)",
+                "candidate.yaml: line 3: agents.without[0]: `No Name` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
             ]
         );
         let dir = folder(&[

@@ -19,7 +19,7 @@ pub fn card_json(text: &str) -> Result<String, Vec<Mistake>> {
         Ok([only]) => Ok(only),
         Err(cards) => Err(vec![Mistake::whole(
             "",
-            format!("has {} cards, and must have one", cards.len()),
+            format!("expected one card, found {}", cards.len()),
         )]),
     }
 }

@@ -17,26 +17,26 @@ const ENCODER_BATCH: u32 = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EncoderFile {
-    /// What `/embeddings` is appended to, for example `http://127.0.0.1:11434/v1`. It is
-    /// called wherever it is, whatever `upstreams.allow` says.
+    /// The base URL that `/embeddings` is appended to, for example `http://127.0.0.1:11434/v1`.
+    /// `upstreams.allow` does not apply to it.
     pub url: HttpUrl,
-    /// The model's name there.
+    /// The model's name at the endpoint.
     #[schemars(length(min = 1, max = 256))]
     pub model: String,
-    /// A file that holds the key and that nobody but its owner may read, relative to
-    /// this folder; no key by default. Read for each request.
+    /// A file with the API key, relative to this folder and readable only by its owner; none by
+    /// default. It is read for each request.
     #[serde(default)]
     #[schemars(length(min = 1))]
     pub key_file: Option<String>,
-    /// How long a question waits for its vector; by words alone afterwards.
+    /// How long a request waits for its embedding before it is routed by keywords only.
     #[serde(default = "encoder_timeout")]
     pub timeout: Span,
-    /// Texts in one request, 1 to 2,048.
+    /// The maximum number of texts in one request, 1 to 2,048.
     #[serde(default = "encoder_batch")]
     #[schemars(range(min = 1, max = 2048))]
     pub batch: u32,
-    /// Numbers that vectors are asked to have, 1 to 16,384, where the model can make
-    /// shorter ones: 384 loses least. By default the model's own number.
+    /// The number of dimensions to request, 1 to 16,384, if the model can shorten its vectors;
+    /// 384 loses the least accuracy. By default the model's own.
     #[serde(default)]
     #[schemars(range(min = 1, max = 16384))]
     pub dimensions: Option<u32>,

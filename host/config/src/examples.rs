@@ -58,7 +58,8 @@ fn mistakes(node: &Node) -> Vec<Mistake> {
         .collect();
     let both = |(place, (text, node)): (usize, &(&str, &Node))| {
         let first = first.get(&kgents_mesh::learning::taught::as_learnt(text))?;
-        let message = format!("is an example as well, in line {first}; it can be one of both");
+        let message =
+            format!("is also listed as an example on line {first}; remove one of the two");
         let path = format!("spec.counterExamples[{place}]");
         Some(Mistake::at(node, path, message))
     };
@@ -113,7 +114,7 @@ mod tests {
             (
                 "agent: planner",
                 "agent: Planner",
-                "line 5: spec.agent: `Planner` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)",
+                "line 5: spec.agent: `Planner` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
             ),
             (
                 "counterExamples",
@@ -128,12 +129,12 @@ mod tests {
             (
                 "- take me to Lisbon",
                 "- \"?!\"",
-                "line 8: spec.examples[0]: has no word; write what somebody would ask",
+                "line 8: spec.examples[0]: contains no words; write a request as a caller would",
             ),
             (
                 "- what did my last trip cost?",
                 "- TAKE me  to Lisbon!",
-                "line 11: spec.counterExamples[0]: is an example as well, in line 8; it can be one of both",
+                "line 11: spec.counterExamples[0]: is also listed as an example on line 8; remove one of the two",
             ),
             (
                 "kind: RoutingExamples",
@@ -146,7 +147,7 @@ mod tests {
         let long = GOOD.replace("take me to Lisbon", &"word ".repeat(500));
         assert_eq!(
             told(&long)[0],
-            "line 8: spec.examples[0]: has 2499 bytes, at most 2048 may be"
+            "line 8: spec.examples[0]: is too long (2499 bytes, limit 2048)"
         );
         let empty = "apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\n\
                      metadata: {name: a}\nspec:\n  agent: a\n";

@@ -90,7 +90,7 @@ pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileMistake>> {
         .read_to_end(&mut bytes)
         .map_err(unreadable)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        let message = format!("is above {FILE_BYTES_MAX} bytes, the most that is read");
+        let message = format!("is larger than the limit of {FILE_BYTES_MAX} bytes");
         return Err(whole(file, message));
     }
     Ok(bytes)

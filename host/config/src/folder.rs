@@ -90,9 +90,9 @@ impl Problems {
     /// What to do about it.
     pub fn hint(&self) -> String {
         match self {
-            Self::NotAMeshFolder(dir) => format!("make one with `kgents init {}`", dir.display()),
+            Self::NotAMeshFolder(dir) => format!("create one with `kgents init {}`", dir.display()),
             Self::Mistakes(_) => {
-                "correct the lines named; `kgents schema mesh` prints what is allowed".to_owned()
+                "fix the listed lines; `kgents schema mesh` prints the schema".to_owned()
             }
         }
     }
@@ -103,7 +103,7 @@ fn listed(mistakes: &[FileMistake]) -> String {
     match lines.as_slice() {
         [one] => one.clone(),
         many => format!(
-            "{} mistakes in the mesh folder\n  {}",
+            "{} errors in the mesh folder\n  {}",
             many.len(),
             many.join("\n  ")
         ),
@@ -206,7 +206,7 @@ pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileMistake>> {
         let account = budget.spec.account.get().to_owned();
         match accounts.insert(account.clone(), file.to_owned()) {
             Some(first) => {
-                let message = format!("`{account}` has a budget already, in {}", first.display());
+                let message = format!("`{account}` already has a budget in {}", first.display());
                 Err(vec![Mistake::whole("spec.account", message)])
             }
             None => Ok(budget),
@@ -379,7 +379,7 @@ mod tests {
         );
         assert!(
             problems.to_string().contains(
-                "budgets/b.yaml: spec.account: `a` has a budget already, in budgets/a.yaml"
+                "budgets/b.yaml: spec.account: `a` already has a budget in budgets/a.yaml"
             )
         );
     }
@@ -429,7 +429,7 @@ mod tests {
         std::fs::write(dir.path().join("policies/a.cedar"), "é".repeat(limit)).unwrap();
         assert_eq!(
             read_policies(dir.path()).unwrap_err()[0].to_string(),
-            "policies/a.cedar: is above 1048576 bytes, the most that is read"
+            "policies/a.cedar: is larger than the limit of 1048576 bytes"
         );
     }
 

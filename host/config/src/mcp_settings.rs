@@ -50,7 +50,7 @@ pub fn read(text: &str, file: &Path) -> Option<Result<Vec<Entry>, String>> {
     if settings.get("skills").is_some() {
         return None;
     } else if servers.is_empty() {
-        return Some(Err("it lists no MCP server".to_owned()));
+        return Some(Err("no MCP servers found".to_owned()));
     }
     // The settings of a project are in its `.vscode` or `.cursor`, or in the project itself.
     let folder = file.parent().unwrap_or(file);
@@ -77,12 +77,12 @@ fn server(
 ) -> Result<Option<Server>, String> {
     substitute(&mut written, workspace)?;
     let Value::Object(mut entry) = written else {
-        return Err("it is not an object".to_owned());
+        return Err("the entry is not an object".to_owned());
     };
     if entry.remove("disabled") == Some(json!(true))
         || entry.remove("enabled") == Some(json!(false))
     {
-        notes.push("it is disabled, and is skipped".to_owned());
+        notes.push("skipped because it is disabled".to_owned());
         return Ok(None);
     }
     let limits_tools = |key: &&str| {
@@ -96,7 +96,8 @@ fn server(
         .find(limits_tools)
     {
         return Err(format!(
-            "the mesh would offer all its tools, whatever `{key}` says; remove that key to import it"
+            "`{key}` is not supported, so the mesh would offer all tools; remove that key to \
+             import the server"
         ));
     }
     if entry.contains_key("envFile") {
@@ -110,9 +111,7 @@ fn server(
     }
     entry.retain(|key, value| {
         if !KEYS.contains(&key.as_str()) {
-            notes.push(format!(
-                "`{key}` has no meaning in the mesh, and is ignored"
-            ));
+            notes.push(format!("`{key}` is not supported and is ignored"));
         }
         KEYS.contains(&key.as_str()) && !value.is_null()
     });
@@ -148,7 +147,11 @@ fn substitute(value: &mut Value, workspace: &Path) -> Result<(), String> {
             .try_for_each(|member| substitute(member, workspace))?,
         Value::Number(number) => *value = number.to_string().into(),
         Value::String(text) if text.contains("${input:") => {
-            return Err("it asks for `${input:…}`, and the mesh cannot prompt; write `${env:NAME}` there and set NAME for `kgents up`".to_owned());
+            return Err(
+                "the mesh cannot prompt for `${input:…}`; use `${env:NAME}` and set NAME for \
+                 `kgents up`"
+                    .to_owned(),
+            );
         }
         Value::String(text) => {
             *text = text

@@ -47,86 +47,85 @@ const HISTORY_BYTES: u64 = 256 * 1024 * 1024;
 /// 4 MiB: a long document as text; pictures travel by URL.
 const BODY_BYTES: u64 = 4 * 1024 * 1024;
 
-/// The mesh: who it is, where it listens, whom it may call.
+/// The settings of a mesh: its identity, listeners and allowed upstreams.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(title = "mesh.yaml")]
 pub struct MeshFile {
-    /// Root of all identities here: `spiffe://<trust_domain>/agents/<name>`.
+    /// The SPIFFE trust domain of all identities: `spiffe://<trust_domain>/agents/<name>`.
     pub trust_domain: TrustDomain,
     /// This cluster's name, for routing and audit.
     pub cluster: Label,
-    /// Where it stands, for example `eu-west-1`; it has no effect yet.
+    /// The cluster's region, for example `eu-west-1`; it has no effect yet.
     pub region: Option<Label>,
-    /// Where callers connect: an IP address and a port; port 0 takes a free one.
+    /// The IP address and port that callers connect to; port 0 picks a free port.
     pub listen: Address,
     /// Where `/metrics` is served; keep it on loopback.
     pub admin: Address,
-    /// Whether callers without an identity are let in, as the user `anonymous`.
+    /// Whether unauthenticated callers are accepted, as the user `anonymous`.
     pub anonymous: Anonymous,
-    /// An authorization server whose users are users here; none by default.
+    /// An OAuth authorization server whose tokens are accepted; none by default.
     pub oauth: Option<OAuth>,
-    /// Which addresses agents may have, and how long to wait for them.
+    /// The allowed addresses of agents, and timeouts.
     pub upstreams: Upstreams,
-    /// Where callers may have push notifications of their tasks sent.
+    /// The allowed addresses of push notifications.
     pub notifications: Notifications,
-    /// The agent that takes what nobody else takes; none by default.
+    /// The agent that receives requests that match no other agent; none by default.
     pub fallback: Option<Label>,
-    /// When a searched agent is good enough: calibrated probabilities.
+    /// The confidence thresholds of routing, as calibrated probabilities.
     pub thresholds: Thresholds,
     /// Cards of agents to register at start: URLs, or files in this folder.
     pub agents: Vec<CardSource>,
-    /// Whose signatures of agents' cards count.
+    /// The trusted signers of agent cards.
     pub cards: Cards,
-    /// Servers of the Model Context Protocol, by the names they have as agents.
+    /// MCP servers, by agent name.
     #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
     pub mcp: BTreeMap<Label, Server>,
-    /// How carefully interactions are recorded.
+    /// Durability of the audit trail.
     pub audit: Audit,
-    /// How often agents are probed.
+    /// Health probes of agents.
     pub health: Health,
-    /// The largest things that are accepted.
+    /// Size limits.
     pub limits: Limits,
-    /// The URL that callers see, where a proxy stands in front of the mesh.
+    /// The URL that callers use, if the mesh is behind a proxy.
     pub public_url: Option<HttpUrl>,
-    /// Origins of web pages that may speak MCP with the mesh, such as
-    /// `https://console.example`; those of `public_url` and of this machine may in any case
-    /// send, but not read.
+    /// Origins of web pages that may use the MCP endpoint, such as `https://console.example`.
+    /// Pages from `public_url` and from this machine may always send requests, but cannot read
+    /// responses unless listed.
     pub origins: Vec<HttpUrl>,
-    /// Where the component `decide` is deployed, to ask its deciders instead of the
-    /// mesh's own: the same answers, for an HTTP request each.
+    /// The URL of a deployed `decide` component, to use instead of the built-in deciders. It
+    /// gives the same results, and each costs an HTTP request.
     pub deciders: Option<HttpUrl>,
     /// An OpenAI-compatible embeddings endpoint to use instead of the installed model.
     pub encoder: Option<EncoderFile>,
-    /// What is remembered of routing decisions.
+    /// The cache of routing decisions.
     pub decisions: Decisions,
-    /// The rules that act by themselves; those of this folder lie under `reflexes/`.
+    /// Built-in and remote reflexes; this folder's own are in `reflexes/`.
     pub reflexes: Reflexes,
-    /// What is kept of the past, to try changes on: `kgents router replay`, `kgents reflex
-    /// replay`.
+    /// The history that `kgents router replay` and `kgents reflex replay` test changes against.
     pub history: History,
 }
 
-/// Callers without an identity.
+/// How unauthenticated callers are treated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Anonymous {
-    /// They are refused with 401.
+    /// Refuse them with 401.
     #[default]
     Deny,
-    /// They are the user `anonymous`; policies decide what that may do.
+    /// Accept them as the user `anonymous`; policies decide what that user may do.
     Allow,
 }
 
-/// The addresses of agents, and patience with them.
+/// The allowed addresses of agents, and timeouts.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Upstreams {
-    /// Ranges besides public addresses: `loopback`, `private`, or a CIDR.
+    /// Allowed ranges in addition to public addresses: `loopback`, `private`, or a CIDR.
     pub allow: Vec<Range>,
-    /// How long an agent may stay silent before it has timed out.
+    /// How long an agent may send nothing before the call times out.
     pub timeout: Span,
-    /// How long connecting may take.
+    /// The timeout for connecting to an agent.
     pub connect_timeout: Span,
 }
 
@@ -134,8 +133,8 @@ pub struct Upstreams {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Notifications {
-    /// Ranges besides public addresses: `loopback`, `private`, or a CIDR. Whoever may call
-    /// an agent can have the mesh post there; none by default.
+    /// Allowed ranges in addition to public addresses: `loopback`, `private`, or a CIDR; none
+    /// by default. Any caller that may call an agent can make the mesh post to them.
     pub allow: Vec<Range>,
 }
 
@@ -143,28 +142,29 @@ pub struct Notifications {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Thresholds {
-    /// A searched agent is accepted from here on.
+    /// The minimum confidence for routing to an agent found by search.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub accept: f64,
-    /// A local agent from here on wins over a better one in another cluster.
+    /// The confidence at which a local agent is preferred to a better match in another cluster.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub prefer_local: f64,
 }
 
-/// Cards: whose signatures count, and how they are served.
+/// Trusted signers of agent cards, and how cards are served.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Cards {
-    /// Whose signatures count, by the name that policies know (`resource.signer`): a file
-    /// with their public keys (JWK, JWKS or PEM), or the URL of their JWKS.
+    /// Trusted signers, by the name that policies see in `resource.signer`: a file with the
+    /// public keys (JWK, JWKS or PEM), or the URL of a JWKS.
     #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
     pub signers: BTreeMap<Label, KeySource>,
-    /// Addresses below which a card may say that its keys are (`jku`). That address is the
-    /// signer then.
+    /// URL prefixes under which a card's `jku` may point to its keys. The matching prefix is
+    /// then the signer.
     pub issuers: Vec<HttpUrl>,
-    /// True: a card that is sent or fetched is refused unless one of these signed it.
+    /// If true, a submitted or fetched card is refused unless a trusted signer or issuer signed
+    /// it.
     pub required: bool,
-    /// True: served cards are of A2A 1.0 alone, for clients that refuse unknown members.
+    /// If true, served cards have only A2A 1.0 fields, for clients that reject unknown fields.
     pub omit_legacy: bool,
 }
 
@@ -172,58 +172,58 @@ pub struct Cards {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Audit {
-    /// True: an agent is only called once the intent is safe on disk, which
-    /// costs each call a second wait for the disk. False: a crash may leave a
-    /// call unrecorded that was under way and never answered.
+    /// If true, a call's intent is synced to disk before the agent is called, which adds a
+    /// second disk sync to each call. If false, a crash may lose the record of a call that was
+    /// still in flight.
     pub strict: bool,
 }
 
-/// Probing of agents.
+/// Health probes of agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Health {
-    /// Time between two probes of one agent.
+    /// The interval between probes of one agent.
     pub every: Span,
-    /// A slower answer degrades the agent.
+    /// A slower response marks the agent as degraded.
     pub timeout: Span,
 }
 
-/// Routing decisions that are served again: to the same caller, for the same words, for
-/// as long as nothing they rest on has changed.
+/// The cache of routing decisions. An entry is reused for the same caller and text until one of
+/// its inputs changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Decisions {
-    /// How many are kept in memory, 0 to 1,048,576; each takes two kilobytes at most.
+    /// The number of entries in memory, 0 to 1,048,576; each takes at most 2 kB.
     #[schemars(range(min = 0, max = 1_048_576))]
     pub entries: u32,
-    /// A Redis or Valkey server where they outlive a restart and are shared by meshes
-    /// with the same agents, policies and settings; none by default. Who may write there
-    /// decides where callers are led, within what policies permit.
+    /// A Redis or Valkey server that keeps decisions across restarts and shares them between
+    /// meshes with the same agents, policies and settings; none by default. Write access to it
+    /// controls where requests are routed, within what policies permit.
     pub shared: Option<RedisAddress>,
 }
 
-/// Rules that act by themselves.
+/// Built-in and remote reflexes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Reflexes {
-    /// Which of those are in force that come with the mesh; `[]`: none.
+    /// The built-in reflexes to enable; `[]` disables all.
     pub shipped: Vec<Shipped>,
-    /// Where Spin applications of reflexes are deployed (`kgents reflex build --spin`).
-    /// Theirs are in force here, and asked there.
+    /// URLs of Spin applications with reflexes (`kgents reflex build --spin`). Their reflexes
+    /// apply to this mesh and run remotely.
     pub elsewhere: Vec<HttpUrl>,
 }
 
-/// A reflex that comes with the mesh.
+/// A built-in reflex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Shipped {
-    /// Three strong warnings about an agent make it scarce.
+    /// Emits a scarcity pheromone after three strong warnings about an agent.
     SenseAndWarn,
-    /// A question that begins with @NAME goes to that agent.
+    /// Routes a request that begins with @NAME to that agent.
     RouteByRule,
-    /// Callers without an identity share 20 requests a second.
+    /// Limits unauthenticated callers to 20 requests a second in total.
     LimitCallers,
-    /// An agent that failed is announced by a warning.
+    /// Emits a warning pheromone when an agent fails.
     CheckHealth,
 }
 
@@ -247,29 +247,29 @@ impl Shipped {
     }
 }
 
-/// How questions were decided, without their words (the scores of whoever came near, and
-/// the caller's identity), and what wakes reflexes: pheromones, who called whom, agents'
-/// health.
+/// The history for replays: routing decisions without the request text (candidate scores and
+/// the caller's identity), and the events that trigger reflexes (pheromones, calls, health
+/// changes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct History {
-    /// How long it is kept, 0 to 366 days; 0 keeps nothing.
+    /// Retention, 0 to 366 days; 0 disables the history.
     #[schemars(range(min = 0, max = 366))]
     pub days: u32,
-    /// Bytes it may take, from 1 MiB on; the oldest gives way.
+    /// The maximum size in bytes, at least 1 MiB; the oldest records are deleted first.
     #[schemars(range(min = 1_048_576))]
     pub bytes: u64,
-    /// True: callers' words are kept too, encrypted with a key for each caller, so that new
-    /// cards and rules that read them can be tried on them. Destroying a key erases its
-    /// caller's words.
+    /// If true, request text is stored too, encrypted with one key per caller, so that new
+    /// cards and rules that read the text can be replayed. Destroying a key erases that
+    /// caller's text.
     pub text: bool,
 }
 
-/// The largest things that are accepted.
+/// Size limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Bytes of one request's body: 1 KiB to 64 MiB.
+    /// The maximum size of a request body in bytes: 1 KiB to 64 MiB.
     #[schemars(range(min = 1024, max = 67_108_864))]
     pub body: u64,
 }
@@ -482,7 +482,7 @@ mod tests {
                 "line 2: encoder.url: `ftp://e` is not a URL; write one like `https://mesh.example.com`",
                 "line 3: encoder.model: must not be empty",
                 "line 4: encoder: `kye_file` is not known; did you mean `key_file`?",
-                "line 5: encoder.timeout: `0s` must be above 0 and at most `1day`",
+                "line 5: encoder.timeout: `0s` must be greater than 0 and at most `1day`",
                 "line 6: encoder.batch: is 0, must be at least 1",
                 "line 7: encoder.dimensions: is 20000, must be at most 16384",
             ]
@@ -504,7 +504,7 @@ mod tests {
             ),
             [
                 "line 1: `trust_domian` is not known; did you mean `trust_domain`?",
-                "line 2: cluster: `Not A Label` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)",
+                "line 2: cluster: `Not A Label` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
                 "line 3: listen: `here` is not an address; write an IP address and a port like `127.0.0.1:8420`",
                 "line 4: anonymous: `maybe` is none of `deny`, `allow`",
                 "line 6: upstreams.allow[0]: `10.0.0.0/99` is not loopback, private, or a range like 10.1.0.0/16",
@@ -514,8 +514,8 @@ mod tests {
                 "line 10: limits.body: is 1, must be at least 1024",
                 "line 11: health: must be a mapping, not text",
                 "line 12: agents[0]: `ftp://x` is neither an http(s) URL nor a .json or .yaml file inside the mesh folder",
-                "line 14: mcp: `Bad_Name` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)",
-                "line 15: cards.signers: `ACME` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)",
+                "line 14: mcp: `Bad_Name` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
+                "line 15: cards.signers: `ACME` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
             ]
         );
     }

@@ -10,39 +10,40 @@ const SUBJECT: &str = "sub";
 /// Keeps its users apart from those of the mesh's own tokens.
 const PREFIX: &str = "oauth.";
 
-/// An OAuth 2.1 authorization server whose access tokens (JWTs) count beside the mesh's own.
+/// An OAuth 2.1 authorization server whose access tokens (JWTs) are accepted in addition to the
+/// mesh's own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OAuth {
-    /// Its identifier, to the letter as its tokens have it in `iss`; clients are sent there.
+    /// The issuer, exactly as in the tokens' `iss` claim; clients are directed to it.
     pub issuer: HttpUrl,
-    /// Its public keys (JWKS): their URL, at an address that `upstreams.allow` permits, or a
-    /// file relative to this folder.
+    /// Its public keys (JWKS): a URL that `upstreams.allow` permits, or a file relative to this
+    /// folder.
     pub keys: KeySource,
-    /// A PEM file with the CA of the server at `keys`, where the system does not trust it.
+    /// A PEM file with the CA of the server at `keys`, if the system does not trust it.
     #[serde(default)]
     pub keys_ca_file: Option<String>,
-    /// A file with a bearer token to fetch `keys` with, as the Kubernetes API server wants one.
+    /// A file with a bearer token for fetching `keys`, which the Kubernetes API server
+    /// requires.
     #[serde(default)]
     pub keys_token_file: Option<String>,
     /// The claims whose values become Cedar groups, each after `prefix`. By default `groups`,
     /// `roles` and `realm_access.roles`.
     #[serde(default)]
     pub groups: Option<Vec<String>>,
-    /// What its tokens for this mesh have in `aud`, where that is not the address that callers
-    /// see.
+    /// The expected `aud` claim, if it differs from the URL that callers use.
     #[serde(default)]
     #[schemars(length(min = 1))]
     pub audience: Option<String>,
-    /// Scopes that clients are told to ask for; none by default.
+    /// The scopes that clients are told to request; none by default.
     #[serde(default)]
     pub scopes: Vec<String>,
     /// The claim that names the user.
     #[serde(default = "subject")]
     #[schemars(length(min = 1))]
     pub subject: String,
-    /// What the names of its users begin with in policies, so that none of them passes for a
-    /// user whom the mesh itself gave a token.
+    /// The prefix of its users' names in policies, so that they cannot impersonate users with a
+    /// token from the mesh.
     #[serde(default = "prefix")]
     #[schemars(length(max = 64))]
     pub prefix: String,

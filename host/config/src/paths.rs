@@ -87,7 +87,7 @@ impl Environment {
             Some(dir) => Ok(self.current_dir.join(dir)),
             None => self
                 .own_data_dir()
-                .ok_or_else(|| "there is no home folder to keep data in".to_owned()),
+                .ok_or_else(|| "cannot find a home folder for the data".to_owned()),
         }
     }
 

@@ -14,30 +14,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::values::{HttpUrl, Label};
 
-/// A server of the Model Context Protocol: `url` tells where it is, or `command` how it is
-/// started.
+/// An MCP server: either a `url` to connect to or a `command` to start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Server {
-    /// Its address.
+    /// The server's URL.
     pub url: Option<HttpUrl>,
-    /// The program and its arguments; the mesh starts it, speaks with it over its standard
-    /// streams, and starts it again when it has ended.
+    /// The program and its arguments. The mesh starts it, uses the stdio transport, and
+    /// restarts it when it exits.
     pub command: Command,
     /// More arguments, after those in `command`.
     pub args: Vec<String>,
-    /// Variables of the program; of the mesh's own it gets PATH, HOME and the like alone.
+    /// The program's environment variables. It inherits only PATH, HOME and similar ones from
+    /// the mesh.
     pub env: BTreeMap<String, EnvValue>,
     /// The program's working directory, relative to this folder; by default this folder.
     pub cwd: Option<String>,
-    /// The transport, as MCP clients' settings name it. The mesh detects it, whatever this says.
+    /// The transport, as in the settings of MCP clients. It is ignored: the mesh detects the
+    /// transport.
     #[serde(rename = "type")]
     pub transport: Option<String>,
-    /// Headers to send to `url`; `${NAME}` in a value stands for a variable of the mesh.
+    /// Headers to send to `url`; `${NAME}` in a value is replaced by the mesh's environment
+    /// variable.
     pub headers: BTreeMap<String, String>,
-    /// What it is for, in words that questions may use.
+    /// A description of the server, used for routing.
     pub description: String,
-    /// What the mesh shows it; nothing by default.
+    /// The credentials that the mesh sends to it; none by default.
     pub credentials: Option<CredentialList>,
 }
 

@@ -14,7 +14,7 @@ const REFLEXES_CEDAR: &str = include_str!("templates/reflexes.cedar");
 const BUDGET_YAML: &str = include_str!("templates/budget.yaml");
 const AGENTS_README: &str = include_str!("templates/agents.md");
 const GITIGNORE: &str =
-    "# Secrets that cards point to, and editors' leftovers.\nsecrets/\n*.swp\n*~\n";
+    "# Secrets that cards refer to, and editor temporary files.\nsecrets/\n*.swp\n*~\n";
 const ALLOW_CEDAR: &str = include_str!("templates/allow.cedar");
 const CARD_COMMENT: &str =
     "# Written by `kgents agents add`. Delete this file to remove the agent.\n";
@@ -26,7 +26,7 @@ pub enum Error {
     #[error("`{}` exists", .0.display())]
     Exists(PathBuf),
     /// The operating system said no.
-    #[error("`{}` cannot be written", path.display())]
+    #[error("cannot write `{}`", path.display())]
     Io {
         /// The file.
         path: PathBuf,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::resources::written_as_text;
 pub use crate::resources::{Example, Label};
 
-/// A length of time written like `10s` or `2m 30s`; above 0 and at most a day.
+/// A duration like `10s` or `2m 30s`; greater than 0 and at most a day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String", extend("format" = "kgents-duration", "examples" = ["10s", "2m 30s"]))]
@@ -22,14 +22,13 @@ pub struct Span(Duration);
 /// Longest duration a file may ask for: longer is a slip of the unit.
 const SPAN_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A socket address like `127.0.0.1:8420`; port 0 takes a free one.
+/// A socket address like `127.0.0.1:8420`; port 0 picks a free port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String", extend("format" = "kgents-address", "examples" = ["127.0.0.1:8420", "[::1]:0"]))]
 pub struct Address(SocketAddr);
 
-/// Network addresses that agents may have: `loopback`, `private`, or a range.
-/// What these mean is the dialler's to say; this keeps how it was written.
+/// A range of allowed addresses: `loopback`, `private`, or a CIDR.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String", extend("format" = "kgents-range", "examples" = ["loopback", "private", "10.1.0.0/16"]))]
@@ -38,8 +37,8 @@ pub struct Range {
     rule: Rule,
 }
 
-/// A SPIFFE trust domain: 1 to 255 of a–z, 0–9, `.`, `-` and `_`.
-/// Source: SPIFFE ID specification, section 2.1.
+/// A SPIFFE trust domain: 1 to 255 characters of a–z, 0–9, `.`, `-` and `_`. Source: SPIFFE ID
+/// specification, section 2.1.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String", extend("format" = "kgents-trust-domain", "examples" = ["mesh.local"]))]
@@ -51,8 +50,8 @@ pub struct TrustDomain(String);
 #[schemars(with = "String", extend("format" = "kgents-url", "examples" = ["https://mesh.example.com"]))]
 pub struct HttpUrl(String);
 
-/// A Redis or Valkey server, `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]` or
-/// `rediss://` over TLS. Shown without user and password, and written out with them.
+/// A Redis or Valkey server: `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`, or `rediss://`
+/// for TLS. Messages omit the user and password; serialisation keeps them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String", extend("format" = "kgents-redis", "examples" = ["redis://127.0.0.1:6379/0"]))]
@@ -102,7 +101,9 @@ impl FromStr for Span {
         let duration = humantime::parse_duration(text)
             .map_err(|_| format!("`{text}` is not a duration; {right}"))?;
         if duration.is_zero() || duration > SPAN_MAX {
-            return Err(format!("`{text}` must be above 0 and at most `1day`"));
+            return Err(format!(
+                "`{text}` must be greater than 0 and at most `1day`"
+            ));
         }
         Ok(Self(duration))
     }
@@ -203,7 +204,7 @@ impl FromStr for HttpUrl {
         }
         let authority = uri.authority().ok_or_else(wrong)?;
         if authority.as_str().contains('@') {
-            return Err("a URL must not carry a password; put it under `credentials`".to_owned());
+            return Err("a URL must not contain a password; put it under `credentials`".to_owned());
         }
         Ok(Self(text.to_owned()))
     }

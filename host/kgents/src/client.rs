@@ -37,7 +37,7 @@ pub enum ConnectError {
     #[error("no mesh is running on `{}`", .0.display())]
     NotRunning(PathBuf),
     /// One ran, and was killed.
-    #[error("the mesh that ran on `{}` (process {pid}) is gone", data_dir.display())]
+    #[error("the mesh on `{}` (process {pid}) is no longer running", data_dir.display())]
     Gone {
         /// The data folder.
         data_dir: PathBuf,
@@ -51,7 +51,7 @@ pub enum ConnectError {
         url: String,
     },
     /// run.json cannot be read.
-    #[error("`{}` cannot be read: {why}", path.display())]
+    #[error("cannot read `{}`: {why}", path.display())]
     RunFile {
         /// The file.
         path: PathBuf,
@@ -59,7 +59,7 @@ pub enum ConnectError {
         why: String,
     },
     /// The data folder cannot be made.
-    #[error("the data folder `{}` cannot be made", path.display())]
+    #[error("cannot create the data folder `{}`", path.display())]
     DataDir {
         /// The folder.
         path: PathBuf,
@@ -68,7 +68,7 @@ pub enum ConnectError {
         source: std::io::Error,
     },
     /// The mesh's key cannot be used to make a token.
-    #[error("no token can be made")]
+    #[error("cannot issue a token")]
     Token(#[source] kgents_mesh::identity::Error),
     /// The client failed.
     #[error(transparent)]
@@ -213,16 +213,20 @@ impl From<ConnectError> for Failure {
         let message = chain(&error);
         match error {
             ConnectError::NotRunning(_) => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
-                .hint("start one with `kgents up`, or name its data folder with --data"),
+                .hint("start one with `kgents up`, or set its data folder with --data"),
             ConnectError::Gone { .. } => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
                 .hint("start it again with `kgents up`"),
-            ConnectError::GatewayOnly { .. } => Self::new(Exit::Unavailable, "GATEWAY_ONLY", message)
-                .hint(
-                    "ask its gateway: curl GATEWAY/v1/agents -H \"Authorization: Bearer $(kgents token)\"",
-                ),
-            ConnectError::RunFile { .. } => Self::new(Exit::Unavailable, "RUN_FILE", message).hint(CHECK),
+            ConnectError::GatewayOnly { .. } => {
+                Self::new(Exit::Unavailable, "GATEWAY_ONLY", message).hint(
+                    "use its gateway: curl GATEWAY/v1/agents -H \"Authorization: Bearer \
+                     $(kgents token)\"",
+                )
+            }
+            ConnectError::RunFile { .. } => {
+                Self::new(Exit::Unavailable, "RUN_FILE", message).hint(CHECK)
+            }
             ConnectError::DataDir { .. } => Self::new(Exit::Failed, "DATA_DIR", message)
-                .hint("name another folder with --data or KGENTS_DATA"),
+                .hint("choose another folder with --data or KGENTS_DATA"),
             ConnectError::Token(_) => Self::new(Exit::Failed, "TOKEN", message).hint(CHECK),
             ConnectError::Client(error) => error.into(),
         }
@@ -238,7 +242,7 @@ impl From<Error> for Failure {
             }
             Error::Timeout { .. } => Self::new(Exit::Unavailable, "MESH_LATE", message).hint(CHECK),
             Error::Malformed(_) => Self::new(Exit::Failed, "MALFORMED_ANSWER", message).hint(
-                "is the mesh of another version? compare `kgents --version` with `kgents check`",
+                "the mesh may run another version; compare `kgents --version` with `kgents check`",
             ),
             Error::Refused(refusal) => Self {
                 exit: exit_of(&refusal),

@@ -45,7 +45,7 @@ fn main() -> ExitCode {
         Ok(data_dir) => data_dir,
         Err(message) => {
             let failure = Failure::new(Exit::Failed, "NO_DATA_DIR", message)
-                .hint("name a folder with --data or KGENTS_DATA");
+                .hint("choose a folder with --data or KGENTS_DATA");
             return output.fail(&failure).into();
         }
     };

@@ -40,7 +40,7 @@ fn left_over(home: &Path) -> Vec<String> {
 }
 
 #[test]
-fn the_demo_keeps_every_promise_and_leaves_nothing() {
+fn the_demo_passes_every_step_and_leaves_nothing() {
     let home = tempfile::tempdir().unwrap();
     let output = demo(home.path(), &["--output", "json"]).output().unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -69,7 +69,7 @@ fn every_step_is_told_in_words_without_a_colour_when_piped() {
         "allowed by operator",
         "refused:",
         "changed or damaged at",
-        "went as promised",
+        "steps passed",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }

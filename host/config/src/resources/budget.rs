@@ -14,16 +14,16 @@ pub struct Budget {
     pub api_version: BudgetVersion,
     /// `Budget`
     pub kind: BudgetKind,
-    /// What the budget is called.
+    /// The budget's name and labels.
     pub metadata: Metadata,
-    /// Whose it is and how much.
+    /// The account and its limit.
     pub spec: BudgetSpec,
 }
 
 /// The version of the Budget resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum BudgetVersion {
-    /// The only one.
+    /// The only supported value.
     #[serde(rename = "policy.kgents.io/v1")]
     V1,
 }
@@ -31,11 +31,11 @@ pub enum BudgetVersion {
 /// The kind of the Budget resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum BudgetKind {
-    /// The only one.
+    /// The only supported value.
     Budget,
 }
 
-/// Whose budget it is and how much.
+/// The account and its limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BudgetSpec {
@@ -44,20 +44,20 @@ pub struct BudgetSpec {
     /// Tokens per window: 1 to 10^15.
     #[schemars(range(min = 1, max = 1_000_000_000_000_000_u64))]
     pub tokens: u64,
-    /// When it starts anew.
+    /// When the budget resets.
     #[serde(default)]
     pub window: Window,
 }
 
-/// When a budget starts anew.
+/// When a budget resets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Window {
     /// At midnight, UTC.
     #[default]
     Day,
-    /// At each full hour.
+    /// At the start of each hour.
     Hour,
-    /// Never: it is all there is.
+    /// Never.
     Total,
 }

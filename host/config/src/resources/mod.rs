@@ -16,7 +16,7 @@ pub use routing_examples::{ExamplesKind, ExamplesSpec, ExamplesVersion, RoutingE
 pub(crate) use text::written_as_text;
 pub use text::{Example, Label};
 
-/// What a resource is called.
+/// The metadata of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Metadata {

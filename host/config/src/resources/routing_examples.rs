@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Example, Label, Metadata};
 
-/// What people say who want one agent, and what others say.
+/// Example requests that should, or should not, be routed to one agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(title = "RoutingExamples")]
@@ -14,16 +14,16 @@ pub struct RoutingExamples {
     pub api_version: ExamplesVersion,
     /// `RoutingExamples`
     pub kind: ExamplesKind,
-    /// What the examples are called.
+    /// The resource's name and labels.
     pub metadata: Metadata,
-    /// For whom they are, and what they say.
+    /// The agent and its examples.
     pub spec: ExamplesSpec,
 }
 
 /// The version of the RoutingExamples resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ExamplesVersion {
-    /// The only one.
+    /// The only supported value.
     #[serde(rename = "routing.kgents.io/v1")]
     V1,
 }
@@ -31,26 +31,25 @@ pub enum ExamplesVersion {
 /// The kind of the RoutingExamples resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ExamplesKind {
-    /// The only one.
+    /// The only supported value.
     RoutingExamples,
 }
 
-/// For whom the examples are, and what they say.
+/// The agent and its examples.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ExamplesSpec {
-    /// The agent, by its name in the mesh; it may come later.
+    /// The agent's name in the mesh; it may be registered later.
     pub agent: Label,
-    /// The id of its skill; without it the skill whose words each example shares
-    /// most.
+    /// The id of the agent's skill. By default each example goes to the skill that shares the
+    /// most words with it.
     #[serde(default)]
     #[schemars(length(min = 1, max = 128))]
     pub skill: Option<String>,
-    /// What people say who want this; the last 200 count.
+    /// Requests to route to the agent; the last 200 are used.
     #[serde(default)]
     pub examples: Vec<Example>,
-    /// What people say who want something else: the agent is left out for these
-    /// words.
+    /// Requests not to route to the agent; it is excluded for these texts.
     #[serde(default)]
     pub counter_examples: Vec<Example>,
 }

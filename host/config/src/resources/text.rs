@@ -5,13 +5,13 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An RFC 1123 label: 1 to 63 of a–z, 0–9 and `-`, not at the ends.
+/// An RFC 1123 label: 1 to 63 characters of a–z, 0–9 and `-`, with no `-` at either end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String", extend("format" = "kgents-label", "examples" = ["translation"]))]
 pub struct Label(String);
 
-/// What somebody would ask: a sentence or two, at most 2,048 bytes.
+/// An example request: a sentence or two, at most 2,048 bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String", extend("format" = "kgents-example", "examples" = ["how do I get from Berlin to Lisbon by train?"]))]
@@ -42,7 +42,8 @@ impl FromStr for Label {
             return Ok(Self(text.to_owned()));
         }
         Err(format!(
-            "`{text}` is not a name; use 1 to 63 of a-z, 0-9 and `-`, not at the ends (RFC 1123)"
+            "`{text}` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no \
+             `-` at either end (RFC 1123)"
         ))
     }
 }
@@ -54,10 +55,10 @@ impl FromStr for Example {
         const MOST: usize = kgents_mesh::learning::feedback::TEXT_BYTES_MAX;
         if text.len() > MOST {
             let bytes = text.len();
-            return Err(format!("has {bytes} bytes, at most {MOST} may be"));
+            return Err(format!("is too long ({bytes} bytes, limit {MOST})"));
         }
         if kgents_mesh::learning::taught::as_learnt(text).is_empty() {
-            return Err("has no word; write what somebody would ask".to_owned());
+            return Err("contains no words; write a request as a caller would".to_owned());
         }
         Ok(Self(text.to_owned()))
     }

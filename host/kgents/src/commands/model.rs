@@ -86,7 +86,7 @@ pub fn status(path: Option<PathBuf>) -> Status {
 
 async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Failure> {
     let target = context.environment.model_path().ok_or_else(|| {
-        failed("there is no home folder to keep the model in").hint("set XDG_CACHE_HOME")
+        failed("cannot find a home folder for the model").hint("set XDG_CACHE_HOME")
     })?;
     let from = match args.from {
         Some(dir) => Some(folder(context.environment.current_dir.join(dir))?),
@@ -120,7 +120,7 @@ async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Fail
 async fn make(from: Option<&Path>, hub: hub::Access<'_>, target: &Path) -> Result<(), Failure> {
     let unwritable = |error: std::io::Error| {
         let target = target.display();
-        failed(format!("`{target}` cannot be written: {error}"))
+        failed(format!("cannot write `{target}`: {error}"))
     };
     // Nobody is to wait for a download that cannot be kept.
     let fresh = fresh(target).map_err(unwritable)?;
@@ -139,7 +139,11 @@ async fn make(from: Option<&Path>, hub: hub::Access<'_>, target: &Path) -> Resul
         None => hub::address(hub.0).to_owned(),
     };
     let packing = tokio::task::spawn_blocking(move || {
-        let other = |why: &str| failed(format!("what {source} has is not the model: {why}"));
+        let other = |why: &str| {
+            failed(format!(
+                "the files from {source} are not the expected model: {why}"
+            ))
+        };
         let vocabulary = std::str::from_utf8(&vocabulary)
             .map_err(|_| other(&format!("{VOCABULARY} is not UTF-8")))?;
         pack_pinned(&weights, vocabulary).map_err(|error| other(&chain(&error)))
@@ -174,7 +178,7 @@ fn folder(dir: PathBuf) -> Result<PathBuf, Failure> {
         return Ok(dir);
     }
     let message = format!("`--from`: `{}` is not a folder", dir.display());
-    Err(failed(message).hint("name the folder that holds model.safetensors, or leave `--from` out"))
+    Err(failed(message).hint("pass the folder that contains model.safetensors, or omit `--from`"))
 }
 
 /// The first file of this name, in this folder or below.
@@ -197,12 +201,12 @@ fn find(dir: &Path, name: &str, depth: usize) -> Option<PathBuf> {
 
 fn read(dir: &Path, name: &str) -> Result<Bytes, Failure> {
     let path = find(dir, name, 0).ok_or_else(|| {
-        failed(format!("there is no {name} in `{}`", dir.display()))
-            .hint("it needs model.safetensors and vocab.txt of all-MiniLM-L6-v2")
+        failed(format!("{name} not found in `{}`", dir.display()))
+            .hint("the folder must contain model.safetensors and vocab.txt of all-MiniLM-L6-v2")
     })?;
     let bytes = std::fs::read(&path);
     let bytes =
-        bytes.map_err(|error| failed(format!("`{}` cannot be read: {error}", path.display())))?;
+        bytes.map_err(|error| failed(format!("cannot read `{}`: {error}", path.display())))?;
     Ok(bytes.into())
 }
 
@@ -288,7 +292,7 @@ mod tests {
         let nowhere = Some("http://127.0.0.1:1");
         let failure = make(None, (nowhere, None), &target).await.unwrap_err();
         assert!(
-            failure.message.contains("cannot be written"),
+            failure.message.contains("cannot write"),
             "{}",
             failure.message
         );

@@ -98,7 +98,7 @@ async fn live(args: &UpArgs, from: &str, context: &Context) -> anyhow::Result<()
     let _ = stop.send(true);
     tokio::select! {
         _ = accepting => {}
-        () = told_to_stop() => tracing::warn!("told twice: requests under way are cut off"),
+        () = told_to_stop() => tracing::warn!("second stop signal: aborting requests in flight"),
     }
     runner.close(GRACE).await;
     Ok(())
@@ -110,9 +110,9 @@ async fn packed(from: &str, spin: &SpinArgs, context: &Context) -> Result<Packed
         return app::pack(Path::new(from));
     }
     if !Reference::is_likely(from) {
-        let message = format!("there is no application `{}`", safe(from));
+        let message = format!("application `{}` not found", safe(from));
         return Err(Failure::new(Exit::Failed, "NO_APP", message)
-            .hint("name its folder, its spin.toml, or REGISTRY/NAME:TAG"));
+            .hint("pass its folder, its spin.toml, or REGISTRY/NAME:TAG"));
     }
     let reference = app::reference(from)?;
     let pulled = app::fetch(&reference, spin.insecure, context).await?;
@@ -128,8 +128,8 @@ fn listen(args: &UpArgs) -> Result<SocketAddr, Failure> {
         return Ok(LISTEN);
     };
     SocketAddr::from_str(&text).map_err(|_| {
-        let message = format!("{LISTEN_VARIABLE}: `{}` is no address", safe(&text));
-        Failure::new(Exit::Usage, "ADDRESS", message).hint("write it as 127.0.0.1:3000")
+        let message = format!("{LISTEN_VARIABLE}: `{}` is not an address", safe(&text));
+        Failure::new(Exit::Usage, "ADDRESS", message).hint("use the form 127.0.0.1:3000")
     })
 }
 
@@ -147,9 +147,9 @@ async fn start(
     let data = folder.join(STORES_DIR).join(folder_name(&app.name));
     for folder in [&context.data_dir, &data] {
         paths::make_data_dir(folder).map_err(|error| {
-            let message = format!("cannot make `{}`: {error}", folder.display());
+            let message = format!("cannot create `{}`: {error}", folder.display());
             Failure::new(Exit::Failed, "DATA_DIR", message)
-                .hint("name a folder that can be written to: --data DIR")
+                .hint("choose a writable folder with --data DIR")
         })?;
     }
     let engine = EngineSettings {
@@ -189,12 +189,10 @@ fn folder_name(name: &str) -> String {
 fn failure(error: &RunError) -> Failure {
     let failure = Failure::new(Exit::Failed, "APP_RUN", app::in_full(error));
     match error {
-        RunError::Cache { .. } => {
-            failure.hint("name a data folder that can be written to: --data DIR")
-        }
+        RunError::Cache { .. } => failure.hint("choose a writable data folder with --data DIR"),
         RunError::Store { .. } => failure.hint(
-            "a store is for one process at a time; its file is `path` in the runtime configuration, \
-             or else below --data DIR",
+            "only one process can open a store; its file is `path` in the runtime \
+             configuration, or else under --data DIR",
         ),
         _ => failure,
     }

@@ -156,7 +156,7 @@ pub fn attribution(head: &Head, said: &Said, style: &Style) -> String {
         _ => "the mesh".to_owned(),
     }];
     if head.fallback {
-        facts.push("the fallback, as nobody else fitted".to_owned());
+        facts.push("fallback, no agent matched".to_owned());
     } else if let Some(method) = &head.method {
         facts.push(match head.confidence {
             Some(confidence) => format!("{method}, {} sure", percent(confidence)),
@@ -281,7 +281,7 @@ mod tests {
         };
         assert_eq!(
             line(&fallback),
-            "— b-gent in local · the fallback, as nobody else fitted · evt-1"
+            "— b-gent in local · fallback, no agent matched · evt-1"
         );
         assert_eq!(line(&Head::default()), "— the mesh");
     }

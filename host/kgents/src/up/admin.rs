@@ -43,7 +43,8 @@ impl Admin {
             "/healthz" => front::text(StatusCode::OK, "ok\n"),
             _ => front::text(
                 StatusCode::NOT_FOUND,
-                "only /metrics, /model, /policies, /problems, /reflexes, /routing, /servers and /healthz are here\n",
+                "not found; the endpoints are /metrics, /model, /policies, /problems, \
+                 /reflexes, /routing, /servers and /healthz\n",
             ),
         }
     }

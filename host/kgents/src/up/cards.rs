@@ -47,7 +47,9 @@ pub fn trusted(cards: &Cards, mesh_dir: Option<&Path>) -> Result<Vec<Signer>, Fa
             Failure::new(Exit::Failed, "CARDS", message)
         };
         if name == MESH {
-            return Err(refused("this name is the mesh's own".to_owned()).hint("take another"));
+            return Err(
+                refused("this name is reserved for the mesh".to_owned()).hint("take another")
+            );
         }
         let keys = match source {
             KeySource::Url(url) => SignerKeys::At(url.get().to_owned()),
@@ -55,12 +57,12 @@ pub fn trusted(cards: &Cards, mesh_dir: Option<&Path>) -> Result<Vec<Signer>, Fa
                 let path = mesh_dir.unwrap_or(Path::new(".")).join(file);
                 let shown = path.display();
                 let text = kgents_mesh::dial::secret_file(&path).map_err(|error| {
-                    refused(format!("`{shown}` cannot be read: {error}"))
-                        .hint("name a file with their public key, or the URL of their JWKS")
+                    refused(format!("cannot read `{shown}`: {error}"))
+                        .hint("give a file with the signer's public key, or the URL of its JWKS")
                 })?;
                 let keys = KeySet::read(text.as_bytes()).map_err(|error| {
-                    refused(format!("`{shown}` holds no public key: {error}"))
-                        .hint("a JWK, a JWKS or a PEM for ES256, EdDSA or RS256")
+                    refused(format!("no public key in `{shown}`: {error}"))
+                        .hint("use a JWK, a JWKS or a PEM file for ES256, EdDSA or RS256")
                 })?;
                 SignerKeys::Known(keys)
             }
@@ -96,7 +98,7 @@ mod tests {
         for (signers, message) in [
             ("acme: gone.pem", "mesh.yaml: `cards.signers.acme`: `"),
             ("acme: a.pem", "neither a JWK, a JWKS nor PEM"),
-            ("mesh: a.pem", "the mesh's own"),
+            ("mesh: a.pem", "reserved for the mesh"),
         ] {
             let file = parse::<MeshFile>(&format!("cards: {{signers: {{{signers}}}}}\n")).unwrap();
             let failure = trusted(&file.cards, Some(dir.path())).unwrap_err();

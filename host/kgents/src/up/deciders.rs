@@ -46,8 +46,8 @@ pub fn load(elsewhere: Option<&str>) -> anyhow::Result<Deciders> {
     };
     let remote = OverHttp::new(url)
         .map_err(anyhow::Error::msg)
-        .with_context(|| format!("`deciders`: `{url}` cannot be used"))?;
-    tracing::info!(url, "the deciders are asked elsewhere");
+        .with_context(|| format!("`deciders`: cannot use `{url}`"))?;
+    tracing::info!(url, "using remote deciders");
     let engine = Engine::new(EngineConfig::default())?;
     Ok(Deciders::remote(
         &engine,

@@ -46,9 +46,9 @@ fn refused(error: &EndpointError) -> Failure {
     let message = format!("{MESH_FILE}: {}", crate::client::chain(error));
     let failure = Failure::new(Exit::Failed, "ENCODER", message);
     match error {
-        EndpointError::Url(_) => failure.hint("write one like `http://127.0.0.1:11434/v1`"),
+        EndpointError::Url(_) => failure.hint("use a URL like `http://127.0.0.1:11434/v1`"),
         EndpointError::Key(_) => failure
-            .hint("put the key into a file of its own, for its owner alone, and name that file"),
+            .hint("put the key in a file that only its owner can read, and set `key_file` to it"),
         EndpointError::Start(_) => failure,
     }
 }
@@ -57,14 +57,15 @@ fn installed(config: &Config) -> Option<Arc<dyn Encode>> {
     let path = config.model_path.as_ref().filter(|path| path.is_file());
     let Some(path) = path else {
         tracing::warn!(
-            "no language model is installed, so words alone decide: kgents model install"
+            "no language model is installed, so routing uses keywords only; run `kgents model \
+             install`"
         );
         return None;
     };
     match kgents_encoder::Encoder::open(path) {
         Ok(encoder) => Some(Arc::new(encoder)),
         Err(error) => {
-            tracing::warn!(code = error.code(), %error, "the model cannot be used: kgents model install");
+            tracing::warn!(code = error.code(), %error, "cannot load the language model; run `kgents model install`");
             None
         }
     }
@@ -73,11 +74,11 @@ fn installed(config: &Config) -> Option<Arc<dyn Encode>> {
 /// How questions are routed, for who starts a mesh.
 pub fn described(embedder: &Embedder) -> &'static str {
     match embedder.name() {
-        Some(_) => "by meaning and words",
+        Some(_) => "by meaning and keywords",
         None if embedder.is_there() => {
-            "by words alone, until the encoder's endpoint answers (see the log)"
+            "by keywords only, until the embeddings endpoint responds (see the log)"
         }
-        None => "by words alone (kgents model install adds meaning)",
+        None => "by keywords only (`kgents model install` adds routing by meaning)",
     }
 }
 

@@ -82,10 +82,9 @@ impl Beside {
             self.lines(std::io::stdout().is_terminal())
         });
         output.note(&format!(
-            "kgents {} serves gateways at {}, and nobody else\n  metrics   {}/metrics\n\
-             paste the lines above into the shell that starts Spin\n\
-             their token is good until {}; after that: {invocation} token --gateway {GATEWAY} --ttl 24h\n\
-             Ctrl-C stops it.",
+            "kgents {} serves only gateways at {}\n  metrics   {}/metrics\npaste the lines \
+             above into the shell that starts Spin\nthe token expires at {}; renew it with: \
+             {invocation} token --gateway {GATEWAY} --ttl 24h\nCtrl-C stops it.",
             run.version, run.listen, run.admin, self.token_expires_at
         ));
     }

@@ -68,10 +68,10 @@ const LOCK_WAIT: Duration = Duration::from_millis(10);
 pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<ExitCode> {
     logs::start(args.log, config.verbosity, output.error_style.is_coloured());
     paths::make_data_dir(&config.data_dir)
-        .with_context(|| format!("cannot make `{}`", config.data_dir.display()))?;
+        .with_context(|| format!("cannot create `{}`", config.data_dir.display()))?;
     let lock = lock(&config.data_dir)?;
     if let Err(error) = paths::close_to_others(&config.data_dir) {
-        tracing::warn!(%error, "others may look into the data folder: kgents check");
+        tracing::warn!(%error, "cannot restrict the data folder to its owner; run `kgents check`");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -98,9 +98,9 @@ fn lock(data_dir: &Path) -> anyhow::Result<File> {
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
     }
-    let message = format!("a mesh runs on `{}` already", data_dir.display());
+    let message = format!("a mesh is already running on `{}`", data_dir.display());
     Err(Failure::new(Exit::Failed, "ALREADY_RUNNING", message)
-        .hint("stop it, or give this one a folder of its own: --data DIR")
+        .hint("stop it, or use another data folder with --data DIR")
         .into())
 }
 
@@ -135,7 +135,7 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     for problem in nucleus.policies.status().problems {
         tracing::error!(
             problem,
-            "no policy is in force, so everybody is denied: kgents check"
+            "no policies are loaded, so every request is denied; run `kgents check`"
         );
     }
     tokio::task::block_in_place(|| watch::register(&nucleus, &config.cards));
@@ -207,9 +207,9 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
 async fn cut_off(exchange: &Exchange) {
     tokio::select! {
         () = tokio::time::sleep(serve::GRACE) => {
-            tracing::warn!("some calls did not finish in time and are cut off");
+            tracing::warn!("shutdown grace period expired: aborting calls in flight");
         }
-        () = told_to_stop() => tracing::warn!("told twice: calls under way are cut off"),
+        () = told_to_stop() => tracing::warn!("second stop signal: aborting calls in flight"),
     }
     exchange.cut_off();
     tokio::time::sleep(serve::FAREWELL).await;
@@ -265,7 +265,9 @@ pub async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListene
     TcpListener::bind(address).await.map_err(|error| {
         let message = format!("`{which}`: cannot listen on {address}: {error}");
         Failure::new(Exit::Failed, "ADDRESS", message)
-            .hint(format!("free it, or take another: --{which} 127.0.0.1:0"))
+            .hint(format!(
+                "free the port, or use another: --{which} 127.0.0.1:0"
+            ))
             .into()
     })
 }

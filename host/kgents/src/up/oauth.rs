@@ -27,10 +27,11 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Option<IssuerSett
         ..
     } = oauth.clone();
     if !prefix.is_empty() && !is_segment(&prefix) {
-        return Err(
-            refused("prefix", format!("`{prefix}` begins no user's name"))
-                .hint("use letters, digits, `.`, `_` and `-`"),
-        );
+        return Err(refused(
+            "prefix",
+            format!("`{prefix}` is not a valid prefix for user names"),
+        )
+        .hint("use letters, digits, `.`, `_` and `-`"));
     }
     Ok(Some(IssuerSettings {
         issuer: issuer.get().to_owned(),
@@ -62,12 +63,12 @@ fn read(oauth: &OAuth, mesh_dir: &Path) -> Result<IssuerKeys, Failure> {
     };
     let shown = file.display();
     let text = kgents_mesh::dial::secret_file(&file).map_err(|error| {
-        refused("keys", format!("`{shown}` cannot be read: {error}"))
-            .hint("name a file with the public keys of the authorization server, or their URL")
+        refused("keys", format!("cannot read `{shown}`: {error}"))
+            .hint("give a file with the authorization server's public keys, or their URL")
     })?;
     let keys = key_set(text.as_bytes()).map_err(|why| {
         refused("keys", format!("`{shown}` is {why}"))
-            .hint("the `jwks_uri` in its metadata tells where they are")
+            .hint("the keys are at the `jwks_uri` in the server's metadata")
     })?;
     Ok(IssuerKeys::Known(keys))
 }
@@ -91,7 +92,7 @@ mod tests {
         std::fs::write(dir.path().join("none.json"), r#"{"keys":[]}"#).unwrap();
         std::fs::write(dir.path().join("a.pem"), "-----BEGIN").unwrap();
         for (file, message) in [
-            ("gone.json", "cannot be read"),
+            ("gone.json", "cannot read"),
             ("none.json", "without a key"),
             ("a.pem", "no JWKS"),
         ] {

@@ -68,12 +68,13 @@ impl Inspector {
         let refused = self.nucleus.registry.refused_by_encoder().join(", ");
         if !refused.is_empty() {
             let message = format!(
-                "it refused texts in the cards of {refused}, which are matched by words alone"
+                "the endpoint refused texts in the cards of {refused}, which are matched by \
+                 keywords only"
             );
             problems.push(warning(
                 Subject::Encoder,
                 message,
-                "see the encoder's log; the texts are tried again every 10 minutes",
+                "see the encoder's log; the texts are retried every 10 minutes",
             ));
         }
         let unpermitted = self.nucleus.reflexes.unpermitted().into_iter();
@@ -102,7 +103,7 @@ impl Inspector {
         // `kgents check` reads the folder too, and reports its mistakes.
         if folder::read_mesh(dir).is_ok_and(|now| now != *started_with) {
             let message =
-                "mesh.yaml has changed since the mesh started, and the change is not in force";
+                "mesh.yaml has changed since the mesh started, and the change is not applied";
             problems.push(warning(
                 Subject::Settings,
                 message.to_owned(),
@@ -134,7 +135,7 @@ impl Inspector {
                                 subject: Subject::Agents,
                                 is_error: true,
                                 message: format!(
-                                    "{}: the card is left out: {}",
+                                    "{}: the card was skipped: {}",
                                     path.display(),
                                     failure.message
                                 ),
@@ -173,7 +174,7 @@ impl Inspector {
             let problem = warning(
                 Subject::Agents,
                 message,
-                "correct the cause; the mesh keeps trying",
+                "fix the cause; the mesh keeps retrying",
             );
             return Some(Problem {
                 is_error: is_program,
@@ -197,7 +198,7 @@ impl Inspector {
         } else if !status.left_out.is_empty() {
             (
                 with_lines(
-                    format!("`{name}` lists items that are left out:"),
+                    format!("`{name}` lists items that were skipped:"),
                     status.left_out,
                 ),
                 "correct them in the server",

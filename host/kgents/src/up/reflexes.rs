@@ -126,7 +126,8 @@ impl Rules {
     fn ship_one(&self, shipped: Shipped) -> anyhow::Result<()> {
         let (component, code) = built(shipped);
         let rule = self.shelf.deploy(component, Some(code));
-        let rule = rule.with_context(|| format!("`{}` comes with the mesh", shipped.name()))?;
+        let rule =
+            rule.with_context(|| format!("cannot load the built-in reflex `{}`", shipped.name()))?;
         self.mesh.deploy(Arc::new(rule))?;
         Ok(())
     }
@@ -137,7 +138,10 @@ impl Rules {
         let mut files = self.files.lock();
         // Where nobody can tell which files there are, those that were there stay.
         let mut read = folder::read_rules(dir).unwrap_or_else(|why| {
-            tracing::error!(why, "the reflexes in force stay");
+            tracing::error!(
+                why,
+                "cannot read the reflex files; keeping the active reflexes"
+            );
             let unreadable = |path: &PathBuf| RuleFile {
                 path: path.clone(),
                 is_component: false,
@@ -222,7 +226,7 @@ impl Rules {
         let known = files.get(&file.path).and_then(|known| known.good.as_ref());
         if known.is_some_and(|good| good.taken_back.as_ref() == Some(&digest)) {
             return Err(of_file([
-                "this version erred and was taken back; save another one",
+                "this version failed and was rolled back; save a new one",
             ]));
         }
         let rule = self.shelf.deploy(component, None).map_err(one)?;
@@ -231,7 +235,10 @@ impl Rules {
         if let Some((other, _)) = holder.as_ref().filter(|(_, known)| !known.is_moving) {
             return Err(Wrong {
                 is_name: true,
-                ..one(format!("`{reflex}` is in {} already", other.display()))
+                ..one(format!(
+                    "`{reflex}` is already defined in {}",
+                    other.display()
+                ))
             });
         }
         if self.mesh.deploy(Arc::new(rule)).map_err(one)? != Deployment::Unchanged {
@@ -288,7 +295,7 @@ impl Rules {
         if let Some(good) = again
             && let Err(error) = self.again(good)
         {
-            tracing::error!(%path, reflex = good.reflex, error, "its last good version is gone");
+            tracing::error!(%path, reflex = good.reflex, error, "cannot restore the last good version of a reflex");
             known.good = None;
         }
         let in_force = known.good.as_ref().filter(|good| good.component.is_some());
@@ -297,9 +304,9 @@ impl Rules {
         for problem in problems.iter().filter(|_| is_news) {
             match stays {
                 Some(reflex) => {
-                    tracing::error!(%path, problem, reflex, "the last good version stays")
+                    tracing::error!(%path, problem, reflex, "cannot load a reflex; keeping its last good version")
                 }
-                None => tracing::error!(%path, problem, "a reflex is not in force"),
+                None => tracing::error!(%path, problem, "cannot load a reflex"),
             }
         }
         Known {
@@ -320,19 +327,19 @@ impl Rules {
         let digest = component.parse()?;
         let rule = self.shelf.find(&digest);
         let rule = rule.map_err(|error| error.to_string())?;
-        let rule = rule.ok_or("it is not there any more")?;
+        let rule = rule.ok_or("its component is no longer stored")?;
         let deployed = self.mesh.deploy(Arc::new(rule));
         deployed.map(drop).map_err(|error| error.to_string())
     }
 
     /// A file does not say any more that this reflex is in force.
     fn gone(&self, reflex: &str, path: &Path) {
-        tracing::info!(reflex, file = %path.display(), "no file has it any more, so it is out");
+        tracing::info!(reflex, file = %path.display(), "reflex removed: no file defines it");
         self.mesh.withdraw(reflex);
         // One that comes with the mesh had been replaced.
         let shipped = self.shipped.iter().find(|one| one.name() == reflex);
         if let Some(Err(error)) = shipped.map(|one| self.ship_one(*one)) {
-            tracing::error!(reflex, %error, "the reflex that comes with the mesh does not load");
+            tracing::error!(reflex, %error, "cannot load a built-in reflex");
         }
         self.elsewhere.iter().for_each(Thread::unpark);
     }
@@ -340,7 +347,8 @@ impl Rules {
     fn keep(&self, goods: &BTreeMap<PathBuf, Good>) {
         let text = serde_json::to_string_pretty(goods).unwrap_or_default();
         if let Err(error) = crate::templates::put(&self.in_force, &text) {
-            tracing::warn!(%error, "after a restart a broken reflex has no last good version");
+            tracing::warn!(%error, "cannot save the list of active reflexes; after a restart an invalid reflex has \
+                 no last good version");
         }
     }
 }

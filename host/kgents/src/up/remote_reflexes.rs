@@ -53,7 +53,9 @@ impl Remote for Watched {
             return Ok(list);
         }
         if self.is_silent() {
-            return Err("it did not react in time, and is not asked until it answers".to_owned());
+            return Err(
+                "the application timed out, and is skipped until it responds again".to_owned(),
+            );
         }
         let asked = Instant::now();
         let answer = self.http.ask_within(REACTION_TIMEOUT, path, body);
@@ -87,8 +89,8 @@ pub fn heed(mesh: &Arc<Reflexes>, urls: &[HttpUrl]) -> anyhow::Result<(Problems,
     let mut threads = Vec::new();
     for url in urls {
         let remote = Watched::new(url.get()).map_err(anyhow::Error::msg);
-        let remote = remote
-            .with_context(|| format!("`reflexes.elsewhere`: `{}` cannot be used", url.get()))?;
+        let remote =
+            remote.with_context(|| format!("`reflexes.elsewhere`: cannot use `{}`", url.get()))?;
         let mut application = Application {
             remote: Arc::new(remote),
             mesh: Arc::downgrade(mesh),
@@ -124,7 +126,11 @@ impl Application {
             let stays = names.contains(&**name);
             if !stays && is_one_of(&mesh, name, versions) {
                 if is_down && mesh.may_deny(name) {
-                    tracing::warn!(reflex = name, url, "requests pass that it might refuse");
+                    tracing::warn!(
+                        reflex = name,
+                        url,
+                        "remote reflex is down; requests that it might deny are allowed"
+                    );
                 }
                 mesh.withdraw(name);
             }
@@ -138,7 +144,7 @@ impl Application {
         if let Some(problem) = problem {
             let url = self.remote.url();
             if before.as_ref() != Some(&problem) {
-                tracing::error!(url, problem, "reflexes elsewhere");
+                tracing::error!(url, problem, "cannot load remote reflexes");
             }
             problems.insert(url.to_owned(), problem);
         }
@@ -152,10 +158,12 @@ impl Application {
         };
         let ours = self.ours.entry(name.clone()).or_default();
         if mesh.version(&name).is_some() && !is_one_of(mesh, &name, ours) {
-            return Err(format!("`{name}` is in force here already, and stays"));
+            return Err(format!(
+                "`{name}` is already active in this mesh, so the remote one is ignored"
+            ));
         }
         let deployed = mesh.deploy(Arc::new(reflex));
-        deployed.map_err(|error| format!("`{name}` is not in force: {error}"))?;
+        deployed.map_err(|error| format!("cannot deploy `{name}`: {error}"))?;
         ours.insert(version);
         Ok(())
     }
@@ -179,9 +187,9 @@ mod tests {
         let remote = Watched::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         let react = || remote.ask("/reflexes/a", Some(b"{}".to_vec())).unwrap_err();
         // The system takes the connection, and nobody reads from it.
-        assert_eq!(react(), "it took longer than 1s");
+        assert_eq!(react(), "timed out after 1s");
         assert!(remote.is_silent());
-        assert!(react().contains("is not asked"));
+        assert!(react().contains("is skipped"));
         let serving = thread::spawn(move || {
             let _hung = listener.accept().unwrap();
             let (mut stream, _) = listener.accept().unwrap();

@@ -59,7 +59,7 @@ pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Re
             let (dir, nucleus, mesh) = (dir.clone(), Arc::clone(&nucleus), mesh.clone());
             let reloading = tokio::task::spawn_blocking(move || reload(&dir, &nucleus, &mesh));
             if let Err(error) = reloading.await {
-                tracing::error!(%error, "the mesh folder could not be read again");
+                tracing::error!(%error, "cannot reload the mesh folder");
             }
             // After the policies, which have to permit what reflexes do.
             reloaded.send_replace(());
@@ -142,7 +142,7 @@ async fn reload_rules(
         let (dir, rules) = (dir.clone(), Arc::clone(&rules));
         let reloading = tokio::task::spawn_blocking(move || rules.reload(&dir));
         if let Err(error) = reloading.await {
-            tracing::error!(%error, "the reflexes could not be read again");
+            tracing::error!(%error, "cannot reload the reflexes");
         }
     }
 }
@@ -153,20 +153,26 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
             Ok(()) => tracing::info!(policies = nucleus.policies.status().in_force, "policies"),
             Err(error) => {
                 for problem in nucleus.policies.status().problems {
-                    tracing::error!(problem, "the policies that were in force stay");
+                    tracing::error!(problem, "invalid policies; keeping the active ones");
                 }
                 tracing::debug!(code = error.code(), "policies");
             }
         },
         Err(mistakes) => {
             nucleus.policies.unreadable(listed(&mistakes));
-            tracing::error!(mistakes = listed(&mistakes), "the policies in force stay");
+            tracing::error!(
+                mistakes = listed(&mistakes),
+                "cannot read the policies; keeping the active ones"
+            );
         }
     }
     match folder::read_budgets(dir) {
         Ok(files) => nucleus.journal.configure(&budgets(&files)),
         Err(mistakes) => {
-            tracing::error!(mistakes = listed(&mistakes), "the budgets in force stay");
+            tracing::error!(
+                mistakes = listed(&mistakes),
+                "invalid budgets; keeping the active ones"
+            );
         }
     }
     match folder::read_cards(dir, mesh) {
@@ -174,12 +180,18 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
             warn_of(dir, mesh, &cards);
             register(nucleus, &cards);
         }
-        Err(mistakes) => tracing::error!(mistakes = listed(&mistakes), "the cards in force stay"),
+        Err(mistakes) => tracing::error!(
+            mistakes = listed(&mistakes),
+            "invalid cards; keeping the active ones"
+        ),
     }
     match folder::read_taught(dir) {
         Ok(files) => nucleus.teacher.teach(files),
         Err(mistakes) => {
-            tracing::error!(mistakes = listed(&mistakes), "the examples in force stay");
+            tracing::error!(
+                mistakes = listed(&mistakes),
+                "invalid routing examples; keeping the active ones"
+            );
         }
     }
     match folder::read_mesh(dir) {
@@ -237,7 +249,7 @@ pub fn register(nucleus: &Nucleus, cards: &[Card]) {
         let is_filed = agent.origin.file().is_some();
         if is_filed && !entries.iter().any(|entry| entry.name == agent.name) {
             match nucleus.registry.withdraw(&agent.name) {
-                Ok(_) => tracing::info!(agent = agent.name, "its file is gone, so it is out"),
+                Ok(_) => tracing::info!(agent = agent.name, "agent removed: its file was deleted"),
                 Err(failure) => tracing::error!(agent = agent.name, failure.message, "remove"),
             }
         }
@@ -246,14 +258,14 @@ pub fn register(nucleus: &Nucleus, cards: &[Card]) {
         tracing::error!(
             failure.message,
             failure.hint,
-            "the cards in agents/ are not in force"
+            "cannot register the cards in agents/"
         );
     }
 }
 
 fn log_left_out(source: &str, failure: &Failure) {
     let (message, hint) = (&failure.message, &failure.hint);
-    tracing::error!(source, message, hint, "a card is left out");
+    tracing::error!(source, message, hint, "skipped a card");
 }
 
 /// Fetches the cards that mesh.yaml lists as URLs, until all have come.
@@ -269,7 +281,7 @@ pub async fn fetch(nucleus: Arc<Nucleus>, cards: Vec<Card>) {
         let mut again = Vec::new();
         for url in open {
             if let Err(failure) = fetch_one(&nucleus, &url).await {
-                tracing::warn!(url, failure.message, "a card is not fetched yet");
+                tracing::warn!(url, failure.message, "cannot fetch a card; will retry");
                 again.push(url);
             }
         }
@@ -315,11 +327,11 @@ fn admitted(
     let refused = |message: String| {
         Failure::new(FailureKind::Refused, message).hint("give the card another name")
     };
-    let name = card
-        .label()
-        .ok_or_else(|| refused("the card's name gives no RFC 1123 label".to_owned()))?;
+    let name = card.label().ok_or_else(|| {
+        refused("the card's name cannot be converted to an RFC 1123 label".to_owned())
+    })?;
     if OWN_AGENTS.contains(&name.as_str()) {
-        return Err(refused(format!("`{name}` is one of the mesh's own agents")));
+        return Err(refused(format!("`{name}` is the name of a built-in agent")));
     }
     for interface in &card.interfaces {
         nucleus.exchange.dial.admits(&interface.url)?;

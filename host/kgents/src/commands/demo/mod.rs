@@ -57,7 +57,7 @@ struct Report<'a> {
 pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
     let began = Instant::now();
     let folder = Folder::make(args.keep).map_err(|error| {
-        let message = format!("no folder can be made for the demo: {error}");
+        let message = format!("cannot create the demo folder: {error}");
         Failure::new(Exit::Failed, "DEMO_FOLDER", message)
     })?;
     write_mesh(&folder, &context.environment.operator())?;
@@ -114,7 +114,7 @@ fn interrupted() -> Failure {
     Failure::new(
         Exit::Failed,
         "INTERRUPTED",
-        "the demo was interrupted; its mesh is stopped",
+        "the demo was interrupted and its mesh was stopped",
     )
 }
 
@@ -124,8 +124,8 @@ fn tell_folder(folder: &Folder, context: &Context) {
     }
     let (mesh, data) = (folder.mesh(), folder.data());
     context.output.write(&format!(
-        "\nkept in {}; look at it, or start it again:\n  kgents audit tail --data {data}\n  \
-         kgents up {mesh} --data {data}",
+        "\nfiles kept in {}; read the audit trail, or start the mesh again:\n  kgents audit \
+         tail --data {data}\n  kgents up {mesh} --data {data}",
         folder.path().display(),
         mesh = mesh.display(),
         data = data.display(),
@@ -135,19 +135,13 @@ fn tell_folder(folder: &Folder, context: &Context) {
 fn summary(report: &Report<'_>, style: &Style) -> String {
     let bad = report.steps.iter().filter(|step| !step.ok).count();
     let verdict = match bad {
-        0 => style.green(&format!(
-            "all {} steps went as promised",
-            report.steps.len()
-        )),
-        _ => style.red(&format!(
-            "{bad} of {} steps did not go as promised",
-            report.steps.len()
-        )),
+        0 => style.green(&format!("all {} steps passed", report.steps.len())),
+        _ => style.red(&format!("{bad} of {} steps failed", report.steps.len())),
     };
-    let mut facts = vec![format!("{:.1} s in all", report.took_ms / 1000.0)];
+    let mut facts = vec![format!("{:.1} s total", report.took_ms / 1000.0)];
     if let Some(first_ms) = report.facts.first_answer_ms {
         facts.push(format!(
-            "first answer {:.2} s after the start",
+            "first response {:.2} s after the start",
             first_ms / 1000.0
         ));
     }
@@ -157,7 +151,8 @@ fn summary(report: &Report<'_>, style: &Style) -> String {
     );
     if report.facts.encoder.is_none() {
         text.push_str(&format!(
-            "\n{} questions were routed by words alone; `kgents model install` adds meaning",
+            "\n{} requests were routed by keywords only; `kgents model install` adds routing by \
+             meaning",
             style.cyan("hint:")
         ));
     }

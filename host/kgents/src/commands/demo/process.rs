@@ -38,9 +38,10 @@ impl MeshProcess {
             Failure::new(Exit::Failed, "DEMO_START", format!("{what}: {error}"))
         };
         let binary = std::env::current_exe()
-            .map_err(|error| failed("this binary cannot be found", error))?;
+            .map_err(|error| failed("cannot find the kgents binary", error))?;
         let log = folder.log();
-        let logged = File::create(&log).map_err(|error| failed("no log can be written", error))?;
+        let logged =
+            File::create(&log).map_err(|error| failed("cannot create the log file", error))?;
         let started = Instant::now();
         let child = Command::new(binary)
             .arg("up")
@@ -53,7 +54,7 @@ impl MeshProcess {
             .stdout(Stdio::null())
             .stderr(logged)
             .spawn()
-            .map_err(|error| failed("the mesh cannot be started", error))?;
+            .map_err(|error| failed("cannot start the mesh", error))?;
         Ok(Self {
             child,
             data: folder.data(),
@@ -84,13 +85,13 @@ impl MeshProcess {
                 return Ok(run);
             }
             if let Ok(Some(status)) = self.child.try_wait() {
-                return Err(self.did_not_start(&format!("the mesh ended with {status}")));
+                return Err(self.did_not_start(&format!("the mesh exited with {status}")));
             }
             if self.started.elapsed() > START_MAX {
                 let seconds = START_MAX.as_secs();
-                return Err(
-                    self.did_not_start(&format!("the mesh does not listen after {seconds} s"))
-                );
+                return Err(self.did_not_start(&format!(
+                    "timed out after {seconds} s waiting for the mesh to listen"
+                )));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -103,7 +104,7 @@ impl MeshProcess {
     pub async fn stop(&mut self) -> Result<(), Failure> {
         let failed = |message: String| Failure::new(Exit::Failed, "DEMO_STOP", message);
         if !terminate::process(self.child.id()) {
-            return Err(failed("the mesh cannot be told to stop".to_owned()));
+            return Err(failed("cannot send the stop signal to the mesh".to_owned()));
         }
         let asked = Instant::now();
         loop {
@@ -112,10 +113,12 @@ impl MeshProcess {
                 Ok(None) if asked.elapsed() < STOP_MAX => {}
                 Ok(None) => {
                     let seconds = STOP_MAX.as_secs();
-                    return Err(failed(format!("the mesh has not stopped in {seconds} s")));
+                    return Err(failed(format!(
+                        "timed out after {seconds} s waiting for the mesh to stop"
+                    )));
                 }
                 Err(error) => {
-                    return Err(failed(format!("the mesh cannot be waited for: {error}")));
+                    return Err(failed(format!("cannot wait for the mesh process: {error}")));
                 }
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -130,10 +133,10 @@ impl MeshProcess {
         let message = if last.is_empty() {
             message.to_owned()
         } else {
-            format!("{message}; its last words:\n  {last}")
+            format!("{message}; end of its log:\n  {last}")
         };
         Failure::new(Exit::Failed, "DEMO_START", message)
-            .hint("`kgents demo --keep` leaves its folder and log to look at")
+            .hint("`kgents demo --keep` keeps the folder and the log")
     }
 }
 
@@ -149,6 +152,6 @@ fn ended(status: ExitStatus) -> Result<(), String> {
     if status.success() {
         Ok(())
     } else {
-        Err(format!("the mesh ended with {status}"))
+        Err(format!("the mesh exited with {status}"))
     }
 }

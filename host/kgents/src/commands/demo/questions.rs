@@ -65,7 +65,7 @@ pub async fn call(stage: &mut Stage, plain: &Plain<'_>, says: &[&str]) {
     let kept = heard.map_err(message).and_then(|(head, said)| {
         came_from(&head, plain.agent)?;
         promised(!said.is_failed(), || {
-            format!("the agent says `{}`", said.text)
+            format!("the agent failed: `{}`", said.text)
         })?;
         holds(&said.text, says)
     });
@@ -94,14 +94,14 @@ async fn decided_and_answered(
         stage.tell(
             &stage
                 .style()
-                .dim("its words are on no card; meaning would find it"),
+                .dim("no card has these keywords; routing by meaning would find the agent"),
         );
         return promised(question.needs_model && !has_model, || {
-            format!("{} should have been found", question.agent)
+            format!("expected a route to {}, found none", question.agent)
         });
     };
     promised(found == question.agent, || {
-        format!("{} should have been found, not {found}", question.agent)
+        format!("expected a route to {}, found {found}", question.agent)
     })?;
     for _ in 0..ASKINGS_MAX {
         stage.ask(step, format!("{prompt} ask \"{}\"", question.text));
@@ -113,22 +113,20 @@ async fn decided_and_answered(
         if head.method.as_deref() == Some("cache") {
             return Ok(());
         }
-        let anew = "decided anew, as when the mesh has learnt something in between";
+        let anew = "not from the cache, which is cleared when the mesh finishes training";
         stage.tell(&stage.style().dim(anew));
     }
-    Err(format!(
-        "asked {ASKINGS_MAX} times more, it never came from the cache"
-    ))
+    Err(format!("no cache hit in {ASKINGS_MAX} attempts"))
 }
 
 /// A question that nobody here answers is told as that, and nobody is called.
 pub async fn nobody(stage: &mut Stage, (prompt, mesh): Caller<'_>, text: &str) {
-    let mut step = stage.begin("A question that nobody here can answer");
+    let mut step = stage.begin("A request that matches no agent is refused");
     stage.ask(&mut step, format!("{prompt} route \"{text}\""));
     let kept = match route(stage, mesh, text).await {
         Ok(route) => {
             let kept = promised(route.agent().is_none() && route.is_fallback(), || {
-                format!("it went to {:?}", route.agent())
+                format!("expected no route, found {:?}", route.agent())
             });
             step.decision = Some(route);
             kept
@@ -154,7 +152,7 @@ pub async fn refused(
         Err(error) => return Err(message(error)),
         Ok(answer) => {
             let said = said(&answer.result).text;
-            return Err(format!("it should have been refused, and got `{said}`"));
+            return Err(format!("expected a refusal, got `{said}`"));
         }
     };
     let style = stage.style();
@@ -172,7 +170,7 @@ pub async fn refused(
     let came = format!("{} with HTTP {}", refusal.reason, refusal.status);
     step.refusal = Some(Failure::from(Error::Refused(refusal)));
     promised(as_promised, || {
-        format!("{reason} with HTTP {status} was due, not {came}")
+        format!("expected {reason} with HTTP {status}, got {came}")
     })
 }
 
@@ -182,7 +180,7 @@ async fn route(stage: &Stage, mesh: &Mesh, text: &str) -> Result<Route, Error> {
     let route: Route = mesh.post("/v1/route", body).await?;
     let took_ms = milliseconds(asked.elapsed());
     stage.tell(&explanation(&route, stage.style()));
-    stage.tell(&stage.style().dim(&format!("decided in {took_ms:.1} ms")));
+    stage.tell(&stage.style().dim(&format!("routed in {took_ms:.1} ms")));
     Ok(route)
 }
 
@@ -253,7 +251,10 @@ fn words(text: &str, stream: bool) -> Message<'_> {
 
 fn came_from(head: &Head, agent: &str) -> Kept {
     promised(head.agent.as_deref() == Some(agent), || {
-        format!("{agent} should have answered, not {:?}", head.agent)
+        format!(
+            "expected a response from {agent}, got one from {:?}",
+            head.agent
+        )
     })
 }
 
@@ -261,7 +262,7 @@ fn holds(text: &str, says: &[&str]) -> Kept {
     let missing = says.iter().find(|part| !text.contains(**part));
     match missing {
         None => Ok(()),
-        Some(part) => Err(format!("the answer should hold `{part}`: `{text}`")),
+        Some(part) => Err(format!("expected `{part}` in the response `{text}`")),
     }
 }
 

@@ -11,7 +11,7 @@ const VISITOR: &str = "visitor>";
 pub async fn show(stage: &mut Stage, callers: &Callers, has_model: bool) {
     let visitor = (VISITOR, &callers.visitor);
     let balance = Plain {
-        title: "Somebody else may ask b-gent for a balance, as policies/visitors.cedar says",
+        title: "A visitor may read a balance, as policies/visitors.cedar permits",
         caller: visitor,
         agent: "b-gent",
         text: "what is the balance of translation?",
@@ -19,14 +19,16 @@ pub async fn show(stage: &mut Stage, callers: &Callers, has_model: bool) {
     };
     questions::call(stage, &balance, &["2,000"]).await;
 
-    let mut step = stage.begin("But not move tokens: the operation is judged, not only the call");
+    let mut step = stage.begin(
+        "The visitor may not allocate tokens: policies cover each operation, not only the call",
+    );
     let text = "allocate 500 tokens to visitor";
     stage.ask(&mut step, format!("{VISITOR} call b-gent \"{text}\""));
     let to = (&callers.visitor, Some("b-gent"));
     let kept = refused(stage, &mut step, to, text, (403, "DENIED")).await;
     stage.end(step, kept);
 
-    let mut step = stage.begin("An agent they may not see is answered as one that is not there");
+    let mut step = stage.begin("An agent that the visitor may not call is reported as unknown");
     let text = "which agents are there?";
     stage.ask(&mut step, format!("{VISITOR} call l-gent \"{text}\""));
     let to = (&callers.visitor, Some("l-gent"));
@@ -34,7 +36,7 @@ pub async fn show(stage: &mut Stage, callers: &Callers, has_model: bool) {
     stage.end(step, kept);
 
     let sum = Question {
-        title: "They are only ever routed to what they may call",
+        title: "The visitor's requests are routed only to permitted agents",
         // One of the card's examples, so it is found at every stage of the classifier's training.
         text: "add up the numbers 12, 30 and 38",
         agent: "calc",
@@ -43,7 +45,7 @@ pub async fn show(stage: &mut Stage, callers: &Callers, has_model: bool) {
     };
     questions::ask(stage, visitor, &sum, has_model).await;
 
-    let mut step = stage.begin("Without an identity nobody gets in");
+    let mut step = stage.begin("A caller without a token is rejected");
     let text = "how many tokens are left?";
     stage.ask(
         &mut step,
@@ -56,7 +58,7 @@ pub async fn show(stage: &mut Stage, callers: &Callers, has_model: bool) {
 
 /// Calls an agent that has gone away.
 pub async fn unreachable(stage: &mut Stage, callers: &Callers) {
-    let mut step = stage.begin("An agent that is down");
+    let mut step = stage.begin("A call to a stopped agent fails as unreachable");
     let text = "how many words are in \"nobody is listening\"?";
     stage.ask(&mut step, format!("$ kgents call text-stats '{text}'"));
     let to = (&callers.operator, Some("text-stats"));

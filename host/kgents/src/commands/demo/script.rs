@@ -87,7 +87,7 @@ async fn start(
     context: &Context,
     folder: &Folder,
 ) -> Result<Callers, Failure> {
-    let mut step = stage.begin("A mesh starts: one process, one folder");
+    let mut step = stage.begin("Start a mesh: one process, one folder");
     let typed = format!(
         "$ kgents init {mesh} && kgents up {mesh}",
         mesh = folder.mesh().display()
@@ -98,8 +98,8 @@ async fn start(
     let run = mesh.listening().await?;
     let took_ms = milliseconds(mesh.started().elapsed());
     let routing = match facts.encoder {
-        Some(name) => format!("questions are routed by meaning and words ({name})"),
-        None => "questions are routed by words alone: no language model is installed".to_owned(),
+        Some(name) => format!("requests are routed by meaning and keywords ({name})"),
+        None => "requests are routed by keywords only: no language model is installed".to_owned(),
     };
     stage.tell(&format!(
         "process {} listens on {} after {took_ms:.0} ms\n{routing}",
@@ -123,7 +123,7 @@ async fn start(
 
 async fn first_answer(stage: &mut Stage, facts: &mut Facts, mesh: &MeshProcess, callers: &Callers) {
     let plain = Plain {
-        title: "The first answer",
+        title: "Call a built-in agent",
         caller: ("$ kgents", &callers.operator),
         agent: "l-gent",
         text: "which agents are there?",
@@ -136,13 +136,13 @@ async fn first_answer(stage: &mut Stage, facts: &mut Facts, mesh: &MeshProcess, 
 async fn desk(trade: Arc<dyn Trade>) -> Result<Desk, Failure> {
     let name = trade.name();
     open(trade).await.map_err(|error| {
-        let message = format!("the agent `{name}` cannot listen: {error}");
+        let message = format!("cannot start the agent `{name}`: {error}");
         Failure::new(Exit::Failed, "DEMO_AGENT", message)
     })
 }
 
 async fn register(stage: &mut Stage, callers: &Callers, desks: &[&Desk]) {
-    let mut step = stage.begin("Two agents are registered by their cards' URLs");
+    let mut step = stage.begin("Register two agents by their card URLs");
     let typed = |url: &str| format!("$ kgents agents add {url} --allow everyone");
     let mut all = Vec::new();
     let mut kept: Kept = Ok(());
@@ -164,13 +164,13 @@ async fn register(stage: &mut Stage, callers: &Callers, desks: &[&Desk]) {
         stage.tell(&agents::added_text(added, stage.style()));
         if added.in_force != Some(true) {
             let name = &added.name;
-            kept = Err(format!("the policy for {name} has not come into force"));
+            kept = Err(format!("the policy for {name} was not loaded"));
         }
     }
     let names: Vec<&str> = all.iter().map(|(_, added)| added.name.as_str()).collect();
     step.found = Some(json!({ "registered": names }));
     let both = promised(names == ["calc", "text-stats"], || {
-        format!("registered are {}", names.join(", "))
+        format!("unexpected agents were registered: {}", names.join(", "))
     });
     stage.end(step, kept.and(both));
 }
@@ -186,7 +186,7 @@ async fn register_one(callers: &Callers, url: &str) -> Result<Added, Failure> {
 }
 
 async fn list(stage: &mut Stage, callers: &Callers) {
-    let mut step = stage.begin("Everyone who is in the mesh");
+    let mut step = stage.begin("List the agents");
     stage.ask(&mut step, "$ kgents agents list".to_owned());
     let listing: Result<Value, Error> = callers.operator.get("/v1/agents").await;
     let kept = listing
@@ -205,7 +205,7 @@ async fn list(stage: &mut Stage, callers: &Callers) {
                 .flatten()
                 .filter_map(|agent| agent.get("name")?.as_str())
                 .collect();
-            let kept = promised(wanted == names, || format!("there are {names:?}"));
+            let kept = promised(wanted == names, || format!("unexpected agents: {names:?}"));
             step.found = Some(listing);
             kept
         });
@@ -216,7 +216,7 @@ async fn list(stage: &mut Stage, callers: &Callers) {
 /// need the language model.
 async fn ask_around(stage: &mut Stage, callers: &Callers, has_model: bool) {
     let allocate = Plain {
-        title: "Tokens are allocated to a team: an agent is called by its name",
+        title: "Call an agent by name to allocate tokens to a team",
         caller: ("$ kgents", &callers.operator),
         agent: "b-gent",
         text: "allocate 2000 tokens to translation",
@@ -225,28 +225,28 @@ async fn ask_around(stage: &mut Stage, callers: &Callers, has_model: bool) {
     questions::call(stage, &allocate, &["2,000", "translation"]).await;
     let asked = [
         Question {
-            title: "A question finds its agent: first only the decision, then the answer",
+            title: "Route a request: show the decision, then send the request, which hits the cache",
             text: "how many tokens does the translation team have left?",
             agent: "b-gent",
             says: "2,000",
             needs_model: false,
         },
         Question {
-            title: "The same in other words",
+            title: "Route a paraphrase of the same request",
             text: "how much of translation's token budget is still available?",
             agent: "b-gent",
             says: "2,000",
             needs_model: true,
         },
         Question {
-            title: "A question for an agent that was registered a moment ago",
+            title: "Route a request to a newly registered agent",
             text: "what is the sum of 17 and 391?",
             agent: "calc",
             says: "408",
             needs_model: false,
         },
         Question {
-            title: "One for the other",
+            title: "Route a request to the other new agent",
             text: "count the words and characters of the following text: the mesh routes, the policies decide",
             agent: "text-stats",
             says: "6 words",
@@ -258,7 +258,7 @@ async fn ask_around(stage: &mut Stage, callers: &Callers, has_model: bool) {
         questions::ask(stage, caller, question, has_model).await;
     }
     let steps = Plain {
-        title: "An answer that streams, printed as it comes",
+        title: "Stream a response",
         caller: ("$ kgents", &callers.operator),
         agent: "calc",
         text: "add 72, 12 and 76",
@@ -270,7 +270,7 @@ async fn ask_around(stage: &mut Stage, callers: &Callers, has_model: bool) {
 }
 
 async fn stop(stage: &mut Stage, mesh: &mut MeshProcess, context: &Context) {
-    let mut step = stage.begin("The mesh stops, and its trail holds");
+    let mut step = stage.begin("Stop the mesh and verify the audit trail again");
     stage.ask(&mut step, format!("$ kill -TERM {}", mesh.id()));
     let kept = match mesh.stop().await {
         Ok(()) => trail::holds(stage, context, &mut step),

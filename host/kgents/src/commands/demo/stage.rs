@@ -153,7 +153,7 @@ impl Stage {
         if let Some((dir, latest)) = &mut self.trail {
             match latest.read(dir) {
                 Ok(()) => step.events = latest.take(),
-                Err(error) => kept = kept.and(Err(format!("the trail cannot be read: {error}"))),
+                Err(error) => kept = kept.and(Err(format!("cannot read the audit trail: {error}"))),
             }
         }
         step.took_ms = step
@@ -166,10 +166,10 @@ impl Stage {
         }
         let took = style.dim(&format!("{:.1} ms", step.took_ms));
         match kept {
-            Ok(()) => self.tell(&format!("{} {took}", style.green("as promised,"))),
+            Ok(()) => self.tell(&format!("{} {took}", style.green("ok,"))),
             Err(problem) => {
                 let problem = safe(&problem);
-                self.tell(&format!("{} {problem}", style.red("not as promised:")));
+                self.tell(&format!("{} {problem}", style.red("failed:")));
                 step.problem = Some(problem);
             }
         }

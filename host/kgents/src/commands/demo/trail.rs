@@ -20,7 +20,7 @@ const VICTIM: &[u8] = b"b-gent";
 
 /// Shows the latest events; every answer's event is among all of them.
 pub fn tail(stage: &mut Stage, context: &Context) {
-    let mut step = stage.begin("Everything that happened is in the audit trail");
+    let mut step = stage.begin("Show the audit trail, which records every call");
     stage.ask(&mut step, format!("$ kgents audit tail -n {SHOWN}"));
     let mut latest = Latest::new(SHOWN);
     let kept = match latest.read(&audit::dir(&context.data_dir)) {
@@ -44,13 +44,13 @@ fn every_answer_is_recorded(stage: &Stage) -> Kept {
         !event.is_some_and(|event| recorded.contains(&event))
     });
     promised(lost.is_none(), || {
-        format!("an answer is not in the trail: {lost:?}")
+        format!("a response is missing from the audit trail: {lost:?}")
     })
 }
 
 /// Verifies the trail while the mesh runs.
 pub fn verify(stage: &mut Stage, context: &Context) {
-    let mut step = stage.begin("Nobody has changed it");
+    let mut step = stage.begin("Verify the audit trail");
     stage.ask(&mut step, "$ kgents audit verify".to_owned());
     let kept = holds(stage, context, &mut step);
     stage.end(step, kept);
@@ -63,13 +63,15 @@ pub fn holds(stage: &Stage, context: &Context, step: &mut Step) -> Kept {
     stage.tell(&verdict(&report, stage.style()));
     let recorded = u64::try_from(stage.events().len()).unwrap_or(u64::MAX);
     step.found = serde_json::to_value(&report).ok();
-    promised(report.ok, || "the trail does not hold".to_owned())?;
+    promised(report.ok, || {
+        "the audit trail failed verification".to_owned()
+    })?;
     promised(report.unknown == 0, || {
         format!("{} events have no outcome", report.unknown)
     })?;
     promised(report.events >= recorded, || {
         format!(
-            "it counts {} events, and {recorded} were seen",
+            "verified {} events, expected at least {recorded}",
             report.events
         )
     })
@@ -77,14 +79,15 @@ pub fn holds(stage: &Stage, context: &Context, step: &mut Step) -> Kept {
 
 /// Changes one byte in a copy of the trail: verifying names the event.
 pub fn tamper(stage: &mut Stage, context: &Context, folder: &Folder) {
-    let mut step = stage.begin("One byte changed in a copy of it is found, and the event named");
+    let mut step =
+        stage.begin("Change one byte in a copy of the trail: verification names the altered event");
     let copy = folder.path().join("tampered");
     let kept = tampered(stage, context, &mut step, &copy);
     stage.end(step, kept);
 }
 
 fn tampered(stage: &Stage, context: &Context, step: &mut Step, copy: &Path) -> Kept {
-    let io = |error: std::io::Error| format!("the trail cannot be copied: {error}");
+    let io = |error: std::io::Error| format!("cannot copy the audit trail: {error}");
     // The first call of b-gent, the allocation: somebody might want to hide it.
     let event = stage
         .steps()
@@ -92,14 +95,16 @@ fn tampered(stage: &Stage, context: &Context, step: &mut Step, copy: &Path) -> K
         .filter_map(|step| step.head.as_ref())
         .find(|head| head.agent.as_deref() == Some("b-gent"))
         .and_then(|head| head.event.clone())
-        .ok_or("no allocation was recorded that could be changed")?;
+        .ok_or("the audit trail has no allocation to alter")?;
     let trail = audit::dir(copy);
     copy_files(&audit::dir(&context.data_dir), &trail).map_err(io)?;
     let file = change_one_byte(&trail, &event)
         .map_err(io)?
-        .ok_or_else(|| format!("{event} is in no file of the trail"))?;
+        .ok_or_else(|| format!("{event} not found in the audit trail"))?;
     let name = file.file_name().unwrap_or_default().display();
-    stage.tell(&format!("in {name}, `b-gent` of {event} becomes `c-gent`"));
+    stage.tell(&format!(
+        "in {name}, changed `b-gent` to `c-gent` in {event}"
+    ));
     stage.ask(step, "$ kgents audit verify --data tampered".to_owned());
     let report = audit::report(&trail, None).map_err(|failure| failure.message)?;
     stage.tell(&verdict(&report, stage.style()));
@@ -109,7 +114,7 @@ fn tampered(stage: &Stage, context: &Context, step: &mut Step, copy: &Path) -> K
         .as_ref()
         .and_then(|bad| bad.event.as_deref());
     promised(!report.ok && named == Some(event.as_str()), || {
-        format!("it should have named {event}, not {named:?}")
+        format!("expected verification to name {event}, got {named:?}")
     })
 }
 
@@ -154,7 +159,7 @@ fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
 
 /// Reads what the mesh counted.
 pub async fn metrics(stage: &mut Stage, callers: &Callers) {
-    let mut step = stage.begin("What was counted");
+    let mut step = stage.begin("Read the metrics");
     let mesh = &callers.operator;
     stage.ask(&mut step, format!("$ curl {}/metrics", mesh.run().admin));
     let kept = match mesh.admin("/metrics").await {
@@ -163,12 +168,12 @@ pub async fn metrics(stage: &mut Stage, callers: &Callers) {
             let interactions = total(&text, "kgents_interactions_total");
             let recorded = stage.events().len() as f64;
             stage.tell(&safe(&format!(
-                "{lines} series; {interactions} interactions, {} decisions of the router",
+                "{lines} series; {interactions} interactions, {} routing decisions",
                 total(&text, "kgents_routing_decisions_total"),
             )));
             step.found = Some(json!({ "series": lines, "interactions": interactions }));
             promised(interactions >= recorded, || {
-                format!("{interactions} interactions were counted, and {recorded} recorded")
+                format!("the metrics count {interactions} interactions, the audit trail {recorded}")
             })
         }
         Err(error) => Err(Failure::from(error).message),

@@ -59,7 +59,7 @@ pub async fn fetch(
 /// Gets `url` and follows its redirects. They are followed here because each hop has its own
 /// proxy, and only the first origin gets the token.
 async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, String> {
-    let mut url = Url::parse(url).map_err(|error| format!("it is no URL: {error}"))?;
+    let mut url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
     let is_secure = url.scheme() == "https";
     let hub = url.origin();
     for _ in 0..=REDIRECTS_MAX {
@@ -69,7 +69,7 @@ async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, Stri
         }
         let response = request.send().await;
         let response = response.map_err(|error| match error.is_timeout() {
-            true => "it does not answer".to_owned(),
+            true => "timed out waiting for a response".to_owned(),
             false => chain(&error.without_url()),
         })?;
         if response.status() == StatusCode::OK {
@@ -78,21 +78,21 @@ async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, Stri
         let next = response.headers().get(header::LOCATION);
         let next = next.filter(|_| response.status().is_redirection());
         let Some(next) = next.and_then(|next| next.to_str().ok()) else {
-            return Err(format!("it answers {}", response.status()));
+            return Err(format!("the server returned {}", response.status()));
         };
         url = url
             .join(next)
-            .map_err(|error| format!("it leads to no URL: {error}"))?;
+            .map_err(|error| format!("invalid redirect URL: {error}"))?;
         if is_secure && url.scheme() != "https" {
-            return Err("it leads to an address without TLS".to_owned());
+            return Err("refused a redirect from HTTPS to HTTP".to_owned());
         }
     }
-    Err("it leads in circles".to_owned())
+    Err("too many redirects".to_owned())
 }
 
 fn client(url: &Url) -> Result<Client, String> {
     let tls = kgents_tls::client_config(Roots::System)
-        .map_err(|error| format!("the system's certificate roots cannot be read: {error}"))?;
+        .map_err(|error| format!("cannot load the system's root certificates: {error}"))?;
     let mut builder = Client::builder()
         .tls_backend_preconfigured(tls)
         .user_agent(concat!("kgents/", env!("CARGO_PKG_VERSION")))
@@ -101,7 +101,7 @@ fn client(url: &Url) -> Result<Client, String> {
     let uri = url
         .as_str()
         .parse()
-        .map_err(|error| format!("it is no URL: {error}"))?;
+        .map_err(|error| format!("invalid URL: {error}"))?;
     // Otherwise reqwest finds the same proxy in the environment.
     if proxy(&Matcher::from_env(), &uri)?.is_none() {
         builder = builder.no_proxy();
@@ -115,7 +115,7 @@ fn proxy(known: &Matcher, url: &Uri) -> Result<Option<Intercept>, String> {
     let proxy = proxy.filter(|_| url.scheme_str() == Some("https"));
     match proxy {
         Some(proxy) if proxy.uri().scheme_str() != Some("http") => Err(format!(
-            "the proxy {} cannot be used: its address has to begin with http://",
+            "unsupported proxy {}: its URL must begin with http://",
             proxy.uri()
         )),
         proxy => Ok(proxy),
@@ -127,12 +127,15 @@ async fn read(mut response: Response, bar: &ProgressBar) -> Result<Bytes, String
     bar.set_length(length);
     let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0).min(BYTES_MAX));
     let failed = |error: reqwest::Error| match error.is_timeout() {
-        true => "it stopped in the middle".to_owned(),
-        false => format!("it broke off: {}", chain(&error.without_url())),
+        true => "the download stalled".to_owned(),
+        false => format!(
+            "the download was interrupted: {}",
+            chain(&error.without_url())
+        ),
     };
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         if bytes.len() + chunk.len() > BYTES_MAX {
-            return Err("it is longer than the model".to_owned());
+            return Err("the file is larger than the model".to_owned());
         }
         bytes.extend_from_slice(&chunk);
         bar.set_position(bytes.len() as u64);
@@ -209,7 +212,7 @@ mod tests {
             ("HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n", "404"),
             (
                 "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nwords",
-                "broke off",
+                "interrupted",
             ),
         ];
         for (answer, problem) in answers {

@@ -58,7 +58,7 @@ impl OverHttp {
     /// or no thread can be had.
     pub fn new(url: &str) -> Result<Self, String> {
         if url.contains(['?', '#']) {
-            return Err("write it without `?` and `#`".to_owned());
+            return Err("the URL must not contain `?` or `#`".to_owned());
         }
         let http = client(url.starts_with("https:"))?;
         let runtime = Builder::new_current_thread()
@@ -84,14 +84,14 @@ impl OverHttp {
         let body = self.ask(kgents_decide_wire::PATH, None)?;
         let list: List = serde_json::from_slice(&body).map_err(|_| {
             format!(
-                "what answers under {} are no deciders",
+                "the response from {} is not a list of deciders",
                 kgents_decide_wire::PATH
             )
         })?;
         let is_there = |name: &&str| list.deciders.iter().any(|decider| decider.name == **name);
         match NAMES.iter().find(|name| !is_there(name)) {
             None => Ok(()),
-            Some(missing) => Err(format!("there is no decider `{missing}`")),
+            Some(missing) => Err(format!("the decider `{missing}` is missing")),
         }
     }
 
@@ -113,7 +113,7 @@ impl OverHttp {
             within,
             answer,
         };
-        let gone = || "the thread that asks is gone".to_owned();
+        let gone = || "the HTTP client thread has stopped".to_owned();
         self.jobs.send(job).map_err(|_| gone())?;
         let wait = || answered.recv().unwrap_or_else(|_| Err(gone()));
         let answer = match Handle::try_current().map(|handle| handle.runtime_flavor()) {
@@ -159,7 +159,7 @@ struct Reason {
 
 fn client(tls: bool) -> Result<Client, String> {
     let tls = kgents_tls::client_config(if tls { Roots::System } else { Roots::Empty })
-        .map_err(|error| format!("the system's certificate roots cannot be read: {error}"))?;
+        .map_err(|error| format!("cannot load the system's root certificates: {error}"))?;
     Client::builder()
         .tls_backend_preconfigured(tls)
         .no_proxy()
@@ -176,7 +176,7 @@ async fn work(http: Client, mut arriving: UnboundedReceiver<Job>) {
         tokio::spawn(async move {
             let asking = ask(&http, job.method, &job.url, job.body);
             let answer = tokio::time::timeout(job.within, asking).await;
-            let late = || Err(format!("it took longer than {}", shown(job.within)));
+            let late = || Err(format!("timed out after {}", shown(job.within)));
             // Who no longer waits does not want to know.
             let _ = job.answer.send(answer.unwrap_or_else(|_| late()));
         });
@@ -195,7 +195,7 @@ async fn ask(http: &Client, method: Method, url: &str, body: Vec<u8>) -> Answer 
     let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX)
         .collect()
         .await
-        .map_err(|error| format!("the answer broke off: {}", chain(&*error)))?
+        .map_err(|error| format!("cannot read the response: {}", chain(&*error)))?
         .to_bytes();
     if status.is_success() {
         return Ok(body);
@@ -205,7 +205,7 @@ async fn ask(http: &Client, method: Method, url: &str, body: Vec<u8>) -> Answer 
         Err(_) => String::from_utf8_lossy(&body).into_owned(),
     };
     let told: String = told.chars().take(QUOTED_CHARS_MAX).collect();
-    Err(format!("it answered {status}: {}", told.trim()))
+    Err(format!("the server returned {status}: {}", told.trim()))
 }
 
 fn shown(duration: Duration) -> String {
@@ -307,7 +307,7 @@ mod tests {
             .ask("/v1/decide/router", Some(b"{}".to_vec()));
         assert_eq!(
             told.unwrap_err(),
-            "it answered 413 Payload Too Large: the body is above 1048576 bytes"
+            "the server returned 413 Payload Too Large: the body is above 1048576 bytes"
         );
         serving.join().unwrap();
     }
@@ -328,7 +328,7 @@ mod tests {
         let told = OverHttp::new(&url)
             .unwrap()
             .ask("/v1/decide/router", Some(b"{}".to_vec()));
-        assert!(told.unwrap_err().starts_with("the answer broke off"));
+        assert!(told.unwrap_err().starts_with("cannot read the response"));
         serving.join().unwrap();
     }
 
@@ -339,11 +339,11 @@ mod tests {
             (LIST.to_owned(), None),
             (
                 LIST.replace("pheromone", "x"),
-                Some("there is no decider `pheromone`"),
+                Some("the decider `pheromone` is missing"),
             ),
             (
                 format!("{other}hello"),
-                Some("what answers under /v1/decide are no deciders"),
+                Some("the response from /v1/decide is not a list of deciders"),
             ),
         ] {
             let (url, serving) = answers(answer.leak());

@@ -125,7 +125,8 @@ pub fn known(in_force: &Path) -> Files {
     let goods = read().unwrap_or_else(|error| {
         if in_force.exists() {
             let file = in_force.display();
-            tracing::warn!(%file, %error, "damaged: a broken reflex has no last good version");
+            tracing::warn!(%file, %error, "cannot read the list of active reflexes; an invalid reflex has no last good \
+                 version");
         }
         BTreeMap::new()
     });

@@ -59,7 +59,7 @@ pub fn answer(
     let request: Value = match serde_json::from_slice(body) {
         Ok(request) => request,
         Err(error) => {
-            let fault = Fault::new(-32700, format!("the body is not JSON: {error}"));
+            let fault = Fault::new(-32700, format!("invalid JSON: {error}"));
             return Reply::Once(refusal(&Value::Null, &fault));
         }
     };
@@ -89,10 +89,10 @@ fn act(
     let method = request.get("method").and_then(Value::as_str);
     let is_call = request.get("jsonrpc").and_then(Value::as_str) == Some("2.0");
     let Some(method) = method.filter(|_| is_call) else {
-        return Err(Fault::new(-32600, "that is no JSON-RPC 2.0 request"));
+        return Err(Fault::new(-32600, "not a JSON-RPC 2.0 request"));
     };
     if !version.is_some_and(|version| version == "1.0" || version.starts_with("1.0.")) {
-        let message = "only A2A 1.0 is spoken here; send the header A2A-Version: 1.0";
+        let message = "only A2A 1.0 is supported; send the header A2A-Version: 1.0";
         return Err(Fault::new(-32009, message));
     }
     let params = request.get("params").unwrap_or(&Value::Null);
@@ -115,11 +115,11 @@ fn act(
         "CancelTask" => {
             memory.task(params)?;
             // Every task has ended by the time its id is known.
-            Err(Fault::new(-32002, "the task has ended already"))
+            Err(Fault::new(-32002, "the task has already ended"))
         }
         _ => Err(Fault::new(
             -32601,
-            "only SendMessage, SendStreamingMessage, GetTask and CancelTask are known here",
+            "only SendMessage, SendStreamingMessage, GetTask and CancelTask are supported",
         )),
     }
 }
@@ -135,7 +135,7 @@ fn text_of(params: &Value) -> Result<String, Fault> {
         .filter_map(|part| part.get("text").and_then(Value::as_str))
         .collect();
     if texts.is_empty() {
-        return Err(Fault::new(-32005, "only text parts are understood here"));
+        return Err(Fault::new(-32005, "only text parts are supported"));
     }
     Ok(texts.join("\n"))
 }
@@ -236,7 +236,7 @@ impl Memory {
             .find(|task| task.get("id").and_then(Value::as_str) == Some(id));
         found
             .cloned()
-            .ok_or_else(|| Fault::new(-32001, "there is no such task, or no more"))
+            .ok_or_else(|| Fault::new(-32001, "task not found"))
     }
 }
 

@@ -37,7 +37,7 @@ impl Trade for TextStats {
 
     fn work(&self, text: &str) -> Result<Work, String> {
         let Some(text) = text_in(text) else {
-            return Err("there is no text to count: put it after a colon, or in quotes".to_owned());
+            return Err("no text to count: put it after a colon or in quotes".to_owned());
         };
         let lines = text.lines().count();
         let words: Vec<String> = words(text);
