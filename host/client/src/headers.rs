@@ -1,4 +1,4 @@
-//! The `kgents-*` headers of an answer: who gave it, how it was found.
+//! The `kgents-*` response headers: which agent responded, and how it was chosen.
 
 use http::HeaderMap;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! What is sent: A2A 1.0 messages in JSON-RPC.
+//! Encodes A2A 1.0 messages as JSON-RPC requests.
 
 use serde::Serialize;
 use serde_json::value::RawValue;

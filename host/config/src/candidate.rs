@@ -1,5 +1,5 @@
-//! `candidate.yaml`: settings that `kgents router replay` tries on the past. The doc
-//! comments are what editors show, by way of the schema.
+//! `candidate.yaml`: the settings that `kgents router replay` tests against the history. The
+//! doc comments of its types are published in the JSON schema.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -92,7 +92,7 @@ impl Read {
         for (place, name) in without.iter().enumerate() {
             if !known.contains(name.get()) {
                 let path = format!("agents.without[{place}]");
-                mistakes.push(Mistake::whole(path, stranger(name.get(), &known)));
+                mistakes.push(Mistake::whole(path, unknown_agent(name.get(), &known)));
             }
         }
         known.extend(self.cards.iter().map(|(name, _)| name.as_str()));
@@ -103,7 +103,7 @@ impl Read {
                 let message = format!("`{name}` is removed by `agents.without`");
                 mistakes.push(Mistake::whole("fallback", message));
             } else if !known.contains(name) {
-                mistakes.push(Mistake::whole("fallback", stranger(name, &known)));
+                mistakes.push(Mistake::whole("fallback", unknown_agent(name, &known)));
             }
         }
         let name = Path::new(file.file_name().unwrap_or_default());
@@ -111,7 +111,7 @@ impl Read {
     }
 }
 
-fn stranger(name: &str, known: &BTreeSet<&str>) -> String {
+fn unknown_agent(name: &str, known: &BTreeSet<&str>) -> String {
     match known.iter().min_by_key(|other| distance(name, other)) {
         Some(nearest) => format!("unknown agent `{name}`; the closest name is `{nearest}`"),
         None => format!("unknown agent `{name}`; there are no agents"),

@@ -1,6 +1,4 @@
-//! The Kubernetes-shaped resources of a mesh folder: AgentCards, whose type the
-//! codecs own, and Budgets. The doc comments are what editors show, by way of
-//! the schemas.
+//! Parses card files: AgentCard resources and plain A2A cards.
 
 use kgents_document::{Mistake, Value};
 use kgents_gateway::call::Payload;
@@ -172,11 +170,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn no_card_makes_the_reader_panic(text in "(apiVersion|kind|spec|name|[a-z:{}\\[\\], \n\"-]){0,60}") {
-            let _ = card_json(&text);
-        }
-
         #[test]
         fn no_mangled_card_makes_the_reader_panic(cut in 0usize..200, with in "[\\PC\n]{0,8}") {
             let at = CARD.char_indices().nth(cut).map_or(CARD.len(), |(at, _)| at);

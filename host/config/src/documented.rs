@@ -1,4 +1,4 @@
-//! The files that the documentation shows are files that the mesh reads.
+//! Tests that the examples and defaults in the documentation match the parser.
 
 use crate::cards::card_json;
 use crate::examples::taught;

@@ -1,5 +1,4 @@
-//! `routing/*.yaml`: what operators teach the router beside what the cards say.
-//! The doc comments are what editors show, by way of the schema.
+//! Parses and validates the RoutingExamples resources in `routing/*.yaml`.
 
 use kgents_document::{Mistake, Node, Value};
 use kgents_mesh::learning::Taught;

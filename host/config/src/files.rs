@@ -1,5 +1,4 @@
-//! Files of a folder that people write: read whole, up to a size, and mistakes in them with
-//! the file's name.
+//! Reads configuration files up to a size limit, and attaches the file name to errors.
 
 use std::fs::File;
 use std::io::Read as _;

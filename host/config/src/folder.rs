@@ -1,5 +1,4 @@
-//! A mesh folder: mesh.yaml, policies/, budgets/, agents/, routing/, reflexes/. Each part can be read
-//! on its own, for the watcher of a running mesh.
+//! Reads a mesh folder. Each part can be read separately, so a running mesh can reload it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

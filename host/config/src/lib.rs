@@ -1,10 +1,10 @@
-//! Configuration: the only reader of environment and files of a mesh folder.
+//! Reads and validates the configuration: the mesh folder, the environment and the data folder.
 //!
-//! Reading order: `mesh_file` with `encoder`, `servers` and `oauth`, `resources` and `examples` (what may be written, which is
-//! also what the schemas publish) · `values` (durations, addresses, names) ·
-//! `read` (text to type, every mistake with its line) ·
-//! `walk`, `files` and `folder` with `secrets` and `ignored` (a whole mesh folder) ·
-//! `candidate` (what is tried on the past) · `place` and `run` (this machine).
+//! Invariants: unknown keys are errors, all errors are reported together with file and line,
+//! and the published JSON schemas are generated from the types that are parsed.
+//!
+//! Reading order: `mesh_file` and `resources` (the types), `values` (validated strings),
+//! `read` (text to type), `folder` (a whole mesh folder), `paths` and `run` (this machine).
 
 pub mod ambiguous;
 pub mod candidate;

@@ -1,5 +1,4 @@
-//! `mesh.yaml`: who this mesh is and how it behaves. The doc comments below are
-//! what editors show, by way of the published schema.
+//! The types and defaults of `mesh.yaml`. Their doc comments are published in the JSON schema.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

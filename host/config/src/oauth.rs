@@ -1,4 +1,4 @@
-//! `oauth` in mesh.yaml: an authorization server whose users are users here.
+//! `oauth` in mesh.yaml: an external authorization server.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,4 @@
-//! What the command line learns from its environment, read once: where the
-//! data lies, who is logged in, whether colours are wanted.
+//! The process environment, read once, and the location and permissions of the data folder.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -60,7 +59,9 @@ impl Environment {
             data_home: directories::BaseDirs::new().map(|dirs| dirs.data_dir().to_owned()),
             cache_home: std::env::var_os("XDG_CACHE_HOME"),
             home: std::env::var_os("HOME"),
-            login: text("USER").or_else(|| text("LOGNAME")).or_else(ask_id),
+            login: text("USER")
+                .or_else(|| text("LOGNAME"))
+                .or_else(login_from_id),
             model_hub: text("HF_ENDPOINT"),
             model_hub_token: text("HF_TOKEN").and_then(|token| {
                 let mut value =
@@ -210,7 +211,7 @@ fn quoted(path: &Path) -> String {
     }
 }
 
-fn ask_id() -> Option<String> {
+fn login_from_id() -> Option<String> {
     let output = std::process::Command::new("id").arg("-un").output().ok()?;
     let name = String::from_utf8(output.stdout).ok()?.trim().to_owned();
     (output.status.success() && !name.is_empty()).then_some(name)

@@ -1,4 +1,4 @@
-//! From a file's text to its type, by the formats of a mesh folder.
+//! Parses YAML documents into types, checking the string formats of `values`.
 
 use kgents_document::{Mistake, Node};
 use schemars::JsonSchema;

@@ -1,5 +1,4 @@
-//! `run.json`: what a running mesh tells the other commands about itself, and
-//! the lock that only one mesh can hold on a data folder.
+//! `run.json`, by which commands find a running mesh, and the lock on the data folder.
 
 use std::fs::File;
 use std::io::Write as _;

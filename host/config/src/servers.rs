@@ -1,5 +1,4 @@
-//! Servers of tools in mesh.yaml: agents whose card the mesh makes from what they say they
-//! have.
+//! `mcp` in mesh.yaml: MCP servers, and the AgentCard resource for each.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! What `kgents init` writes. The texts are files under `templates/`, so that
-//! they can be read as what they are.
+//! The files that `kgents init` writes, from `templates/`, and atomic file writes.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,4 @@
-//! Values that a configuration file writes as text: durations, addresses,
-//! ranges, names. Each is parsed once, and knows how to say what is right.
+//! Validated strings of configuration files: durations, addresses, ranges and URLs.
 
 use std::net::SocketAddr;
 use std::str::FromStr;

@@ -1,5 +1,4 @@
-//! The only caller of `now()` in the command line. Everything that depends on
-//! the time takes it as an argument, so that tests choose it.
+//! The wall clock. Other code takes the time as an argument, so that tests can set it.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! Exit codes, and the one shape in which a command reports that it failed.
+//! Exit codes, and the error type of all commands.
 
 use serde::Serialize;
 

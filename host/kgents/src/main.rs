@@ -1,8 +1,7 @@
-//! The `kgents` binary: arguments, signals, exit codes.
+//! The `kgents` binary: parses the arguments, runs a command and sets the exit code.
 //!
-//! Reading order: `cli` (what may be asked) · `commands` (what is done) ·
-//! `client` (the running mesh) · `config` (files and environment) · `output`
-//! (how results look) · `up` (the mesh itself).
+//! Reading order: `cli` (the arguments), `commands` (their implementation), `client` (the
+//! connection to the local mesh), `output` (formatting), `up` (the mesh process).
 
 // They panic where a reader went away, as `| head` does; `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]

@@ -1,5 +1,5 @@
-//! `kgents model`: fetches the published weights, packs them, and puts the packed
-//! model where every mesh of this user finds it.
+//! `kgents model`: downloads the published weights, packs them, and installs the result in
+//! the user's cache folder.
 
 mod hub;
 

@@ -1,5 +1,5 @@
-//! `kgents up -f APP`: a Spin application instead of a mesh, as `spin up` runs
-//! it and as spin-operator starts an executor.
+//! `kgents up -f APP`: runs a Spin application instead of a mesh, like `spin up`. This is also
+//! how spin-operator starts an executor.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -72,12 +72,12 @@ pub fn run(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    let ended = runtime.block_on(live(args, from, context));
+    let ended = runtime.block_on(serve_until_stopped(args, from, context));
     runtime.shutdown_timeout(Duration::from_secs(1));
     ended.map(|()| ExitCode::SUCCESS)
 }
 
-async fn live(args: &UpArgs, from: &str, context: &Context) -> anyhow::Result<()> {
+async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> anyhow::Result<()> {
     let packed = packed(from, &args.spin, context).await?;
     let app = App::open(&packed, &args.spin.component_ids)
         .map_err(|error| app::failure_of_app(&error))?;

@@ -1,5 +1,4 @@
-//! What an agent said: the words in an A2A answer, and the line that tells who
-//! gave it.
+//! Extracts the text of an A2A response, and formats the line that names its agent.
 
 use serde_json::Value;
 

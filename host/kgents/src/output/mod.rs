@@ -1,5 +1,4 @@
-//! How results reach a person or a program: text, JSON or YAML on stdout,
-//! errors and progress on stderr.
+//! Command output: text, JSON or YAML on stdout, errors and progress on stderr.
 
 mod answer;
 mod style;

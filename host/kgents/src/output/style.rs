@@ -1,5 +1,4 @@
-//! Colours, sparingly: green and red for good and bad, dim for what is beside
-//! the point. Source: ECMA-48, SGR.
+//! Terminal colours (ECMA-48 SGR) and the escaping of untrusted text.
 
 /// Whether, and so how, text is coloured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

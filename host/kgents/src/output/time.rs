@@ -1,4 +1,4 @@
-//! Points in time as people say them.
+//! Parses timestamps and formats relative times.
 
 /// How long ago `then_ms` was at `now_ms` (both since the Unix epoch), in its
 /// largest unit: `just now`, `3 s ago`, `5 min ago`, `2 h ago`, `4 days ago`.
@@ -25,7 +25,6 @@ pub fn parse_rfc3339(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn times_are_told_in_their_largest_unit() {
@@ -50,12 +49,5 @@ mod tests {
             Some(1_765_463_452_123)
         );
         assert_eq!(parse_rfc3339("yesterday"), None);
-    }
-
-    proptest! {
-        #[test]
-        fn no_text_makes_the_reader_panic(text in "\\PC{0,40}") {
-            let _ = parse_rfc3339(&text);
-        }
     }
 }

@@ -1,9 +1,8 @@
-//! The admin listener: metrics, and what the mesh has to say of itself, which
-//! `kgents check` asks for.
+//! The admin listener: metrics, and the status pages that `kgents check` reads.
 
 use super::front::{self, Body};
 use super::problems::Inspector;
-use super::reflexes::Rules;
+use super::reflexes::ReflexLoader;
 use super::remote_reflexes::Problems;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -21,7 +20,7 @@ pub(super) struct Admin {
     pub metrics: Metrics,
     pub exchange: Exchange,
     pub policies: Arc<PolicyStore>,
-    pub rules: Arc<Rules>,
+    pub rules: Arc<ReflexLoader>,
     /// Of the applications that `reflexes.elsewhere` names.
     pub elsewhere: Problems,
     pub inspector: Inspector,
@@ -31,7 +30,7 @@ impl Admin {
     /// Answers a request for this path.
     pub fn answer(&self, path: &str) -> Response<Body> {
         match path {
-            "/metrics" => self.measured(),
+            "/metrics" => self.encode_metrics(),
             "/model" => front::json(&self.model()),
             "/policies" => front::json(&self.policies()),
             "/problems" => front::json(&json!(tokio::task::block_in_place(|| self
@@ -49,7 +48,7 @@ impl Admin {
         }
     }
 
-    fn measured(&self) -> Response<Body> {
+    fn encode_metrics(&self) -> Response<Body> {
         let mut text = String::new();
         if prometheus_client::encoding::text::encode(&mut text, &self.metrics).is_err() {
             return front::text(StatusCode::INTERNAL_SERVER_ERROR, "metrics\n");

@@ -1,5 +1,4 @@
-//! Whose signatures of cards count, as mesh.yaml says, and for which addresses the mesh
-//! signs its own.
+//! Builds the card signing and verification settings from mesh.yaml.
 
 use crate::config::mesh_file::Cards;
 use crate::config::values::KeySource;

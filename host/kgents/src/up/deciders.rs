@@ -1,9 +1,8 @@
-//! The deciders that are built into this binary, or those deployed elsewhere that
-//! are asked instead (`remote`).
+//! Loads the deciders: those embedded in this binary, or remote ones.
 
 mod remote;
 
-pub use remote::OverHttp;
+pub use remote::HttpRemote;
 
 use crate::config::PolicyFile;
 use anyhow::Context as _;
@@ -44,7 +43,7 @@ pub fn load(elsewhere: Option<&str>) -> anyhow::Result<Deciders> {
     let Some(url) = elsewhere else {
         return Ok(built_in()?);
     };
-    let remote = OverHttp::new(url)
+    let remote = HttpRemote::new(url)
         .map_err(anyhow::Error::msg)
         .with_context(|| format!("`deciders`: cannot use `{url}`"))?;
     tracing::info!(url, "using remote deciders");
@@ -62,7 +61,7 @@ pub fn load(elsewhere: Option<&str>) -> anyhow::Result<Deciders> {
 /// # Errors
 /// When it cannot be loaded.
 pub fn router() -> Result<Router, Error> {
-    Router::load(&Engine::new(alone())?, &embedded!("router"))
+    Router::load(&Engine::new(single_instance())?, &embedded!("router"))
 }
 
 fn built_in() -> Result<Deciders, Error> {
@@ -95,7 +94,7 @@ pub fn router_of(wasm: &[u8]) -> Result<Router, Error> {
         wasm,
         precompiled: None,
     };
-    Router::load(&Engine::new(alone())?, &artifact)
+    Router::load(&Engine::new(single_instance())?, &artifact)
 }
 
 /// The pheromone decider alone, in one instance, to tell how strong they were.
@@ -103,7 +102,7 @@ pub fn router_of(wasm: &[u8]) -> Result<Router, Error> {
 /// # Errors
 /// When it cannot be loaded.
 pub fn pheromones() -> Result<Pheromones, Error> {
-    Pheromones::load(&Engine::new(alone())?, &embedded!("pheromone"))
+    Pheromones::load(&Engine::new(single_instance())?, &embedded!("pheromone"))
 }
 
 /// The policy decider alone, in one instance.
@@ -111,10 +110,10 @@ pub fn pheromones() -> Result<Pheromones, Error> {
 /// # Errors
 /// When it cannot be loaded.
 pub fn policy() -> Result<Policy, Error> {
-    Policy::load_decider(&Engine::new(alone())?, &embedded!("policy"))
+    Policy::load_decider(&Engine::new(single_instance())?, &embedded!("policy"))
 }
 
-fn alone() -> EngineConfig {
+fn single_instance() -> EngineConfig {
     EngineConfig {
         instances: NonZeroUsize::MIN,
         ..EngineConfig::default()

@@ -1,5 +1,4 @@
-//! What turns texts into vectors here: the endpoint that mesh.yaml names, else the
-//! model that is installed.
+//! Opens the text encoder: the embeddings endpoint in mesh.yaml, or else the installed model.
 
 use crate::config::encoder::EncoderFile;
 use crate::config::{Config, MESH_FILE};

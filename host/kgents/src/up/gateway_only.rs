@@ -1,6 +1,6 @@
-//! A mesh beside Spin: it serves gateways only, and tells the variables that the
-//! gateway of `spin.toml` is started with, ready to be pasted into a shell. Output that
-//! is not a terminal may be a log, so there the token is read from a file instead.
+//! `kgents up --gateway-only`: prints the environment variables for the gateway in
+//! `spin.toml` as shell commands. Output that is not a terminal may be a log, so there the
+//! token is read from a file instead.
 
 use crate::config::Config;
 use crate::config::run::Run;
@@ -20,7 +20,7 @@ const PREFIX: &str = "SPIN_VARIABLE_";
 
 /// What a gateway needs to know of its mesh. Holds a token.
 #[derive(Serialize)]
-pub struct Beside {
+pub struct GatewayEnv {
     /// By name in the environment.
     variables: BTreeMap<String, String>,
     /// Until when the gateway's token is good, RFC 3339.
@@ -31,14 +31,14 @@ pub struct Beside {
 
 /// What a program is told.
 #[derive(Serialize)]
-struct Told<'a> {
+struct Announcement<'a> {
     #[serde(flatten)]
     run: &'a Run,
     #[serde(flatten)]
-    beside: &'a Beside,
+    gateway: &'a GatewayEnv,
 }
 
-impl Beside {
+impl GatewayEnv {
     /// The variables of a gateway that reaches the mesh at `listen`.
     ///
     /// # Errors
@@ -77,8 +77,8 @@ impl Beside {
 
     /// Says them: the lines alone on stdout, the words around them on stderr.
     pub fn announce(&self, run: &Run, output: Output, invocation: &str) {
-        let beside = self;
-        output.show_next(&Told { run, beside }, |_| {
+        let gateway = self;
+        output.show_next(&Announcement { run, gateway }, |_| {
             self.lines(std::io::stdout().is_terminal())
         });
         output.note(&format!(
@@ -136,15 +136,15 @@ mod tests {
         let mut config = config();
         let data = tempfile::tempdir().unwrap();
         config.data_dir = data.path().join("it's data");
-        let beside = Beside::new(&config, listen, &authority, 1_000).unwrap();
-        let lines = beside.lines(true);
+        let gateway = GatewayEnv::new(&config, listen, &authority, 1_000).unwrap();
+        let lines = gateway.lines(true);
         let lines: Vec<&str> = lines.lines().collect();
         assert_eq!(lines[0], "export SPIN_VARIABLE_BODY_MAX='4194304'");
         let token = lines[1].strip_prefix("export SPIN_VARIABLE_GATEWAY_TOKEN='");
         let token = token.unwrap().trim_end_matches('\'');
         let who = authority.verify(token, 2_000).unwrap();
         assert_eq!(who.name(), "spin");
-        let for_a_log = beside.lines(false);
+        let for_a_log = gateway.lines(false);
         assert!(!for_a_log.contains(token));
         let script = for_a_log + "printf %s \"$SPIN_VARIABLE_GATEWAY_TOKEN\"";
         let shell = std::process::Command::new("sh")
@@ -157,12 +157,12 @@ mod tests {
             "export SPIN_VARIABLE_NUCLEUS_URL='http://127.0.0.1:8420'"
         );
         assert_eq!(lines.len(), 3);
-        assert_eq!(beside.token_expires_at, "1970-01-02T00:00:01Z");
+        assert_eq!(gateway.token_expires_at, "1970-01-02T00:00:01Z");
 
         config.mesh.public_url = Some("https://m.example".parse().unwrap());
-        let beside = Beside::new(&config, listen, &authority, 1_000).unwrap();
+        let gateway = GatewayEnv::new(&config, listen, &authority, 1_000).unwrap();
         let url = "export SPIN_VARIABLE_PUBLIC_URL='https://m.example";
-        assert!(beside.lines(true).contains(url), "the token aside");
+        assert!(gateway.lines(true).contains(url), "the token aside");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Logs: for people on a terminal, JSON otherwise, always on stderr.
+//! Sets up logging to stderr: text on a terminal, JSON otherwise.
 
 use crate::cli::LogFormat;
 use std::io::IsTerminal as _;

@@ -1,9 +1,5 @@
-//! The mesh itself, as a process: state opened, listeners bound, the folder
-//! watched, and everything brought home at the end.
-//!
-//! Reading order: this file, `serve` (sockets), `front` (requests), `gateways`
-//! (`/v1/exchange`), `grpc`, `mcp`, `heartbeat`, `beside` (a mesh beside Spin), `admin`, `watch`
-//! (the mesh folder), `reflexes` and those `elsewhere`, `deciders`, `encoder`, `cards`, `oauth`, `logs`.
+//! The mesh process: opens the state, binds the listeners, watches the mesh folder, and shuts
+//! down gracefully.
 
 mod admin;
 mod cards;
@@ -25,7 +21,7 @@ mod serve;
 mod watch;
 
 pub use cards::trusted;
-pub use deciders::{OverHttp, pheromones, policy, router, router_of, sources, validate_policies};
+pub use deciders::{HttpRemote, pheromones, policy, router, router_of, sources, validate_policies};
 pub use encoder::open_endpoint;
 pub use oauth::settings as issuer;
 pub use problems::{Problem, Subject};
@@ -40,12 +36,12 @@ use crate::output::Output;
 use admin::Admin;
 use anyhow::Context as _;
 use front::Front;
-use gateway_only::Beside;
+use gateway_only::GatewayEnv;
 use kgents_mesh::dial::{Allow, Timeouts};
 use kgents_mesh::exchange::Exchange;
 use kgents_mesh::nucleus::{self, Kept, Nucleus, Settings};
 use prometheus_client::registry::Registry as Metrics;
-use reflexes::Rules;
+use reflexes::ReflexLoader;
 use std::fs::{File, TryLockError};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -76,7 +72,7 @@ pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<Exit
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    let ended = runtime.block_on(live(config, args.gateway_only, output));
+    let ended = runtime.block_on(serve_until_stopped(config, args.gateway_only, output));
     runtime.shutdown_timeout(Duration::from_secs(1));
     drop(lock);
     ended.map(|()| ExitCode::SUCCESS)
@@ -104,7 +100,11 @@ fn lock(data_dir: &Path) -> anyhow::Result<File> {
         .into())
 }
 
-async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Result<()> {
+async fn serve_until_stopped(
+    config: Config,
+    gateway_only: bool,
+    output: Output,
+) -> anyhow::Result<()> {
     let data_dir = config.data_dir.clone();
     let invocation = config.invocation.clone();
     let listener = bind(config.mesh.listen.get(), "listen").await?;
@@ -115,19 +115,19 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     let opened = tokio::task::block_in_place(|| -> anyhow::Result<Nucleus> {
         let elsewhere = config.mesh.deciders.as_ref();
         let deciders = deciders::load(elsewhere.map(|url| url.get()))?;
-        Nucleus::open(settings, &deciders, &mut metrics).map_err(not_opened)
+        Nucleus::open(settings, &deciders, &mut metrics).map_err(open_error)
     })?;
     let nucleus = Arc::new(opened);
     let (rules, elsewhere) = tokio::task::block_in_place(|| -> anyhow::Result<_> {
         let shipped = config.mesh.reflexes.shipped.clone();
-        let mut rules = Rules::open(&data_dir, Arc::clone(&nucleus.reflexes), shipped)?;
+        let mut rules = ReflexLoader::open(&data_dir, Arc::clone(&nucleus.reflexes), shipped)?;
         rules.ship()?;
         if let Some(dir) = &config.mesh_dir {
             rules.reload(dir);
         }
         // After those from here: of two with one name the nearer one is in force.
         let urls = &config.mesh.reflexes.elsewhere;
-        let (elsewhere, threads) = remote_reflexes::heed(&nucleus.reflexes, urls)?;
+        let (elsewhere, threads) = remote_reflexes::watch(&nucleus.reflexes, urls)?;
         rules.elsewhere = threads;
         Ok((rules, elsewhere))
     })?;
@@ -143,9 +143,14 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     nucleus.teacher.begin();
     let listen = listener.local_addr()?;
     let run = describe(&config, listen, admin.local_addr()?, gateway_only);
-    let beside = if gateway_only {
+    let gateway = if gateway_only {
         let now_ms = nucleus.exchange.clock.now_ms();
-        Some(Beside::new(&config, listen, &nucleus.authority, now_ms)?)
+        Some(GatewayEnv::new(
+            &config,
+            listen,
+            &nucleus.authority,
+            now_ms,
+        )?)
     } else {
         None
     };
@@ -173,8 +178,8 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     run.write(&data_dir)
         .with_context(|| format!("cannot write `{RUN_FILE}`"))?;
     let routing = encoder::described(nucleus.registry.embedder());
-    match &beside {
-        Some(beside) => beside.announce(&run, output, &invocation),
+    match &gateway {
+        Some(gateway) => gateway.announce(&run, output, &invocation),
         None => announce(&run, output, &invocation, routing),
     }
     let listened_to = Arc::clone(&front);
@@ -216,7 +221,7 @@ async fn cut_off(exchange: &Exchange) {
 }
 
 /// A damaged state comes with what to do about it.
-fn not_opened(error: nucleus::Error) -> anyhow::Error {
+fn open_error(error: nucleus::Error) -> anyhow::Error {
     if let nucleus::Error::Store(damaged) = &error
         && let Some(mend) = damaged.mend()
     {

@@ -1,4 +1,4 @@
-//! Whose access tokens count, as mesh.yaml says.
+//! Builds the settings of the external token issuer from mesh.yaml.
 
 use super::cards::own;
 use crate::config::oauth::OAuth;

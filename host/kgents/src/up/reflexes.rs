@@ -1,13 +1,15 @@
-//! The reflexes of a mesh: those that come with it, and those of its folder, which are
-//! compiled, tried on their examples and put in force as they are saved. What is wrong is
-//! said, and the version that was in force stays, over a restart too.
+//! Loads the built-in reflexes and those of the mesh folder. A saved file is compiled, tested
+//! on its examples and deployed. If that fails, the last good version stays active, also
+//! across a restart.
 
 mod files;
 
 use crate::config::folder::{self, RuleFile};
 use crate::config::mesh_file::Shipped;
 use anyhow::Context as _;
-use files::{Files, Good, Known, follow, goods, holder, known, problems};
+use files::{
+    ActiveVersion, FileState, Files, active_versions, holder, known, problems, track_renames,
+};
 use kgents_engine::reflexes::{ReflexConfig, ReflexEngine, Shelf, ShelfConfig};
 use kgents_engine::sealed::Digest;
 use kgents_mesh::reflexes::{Deployment, Reflexes, Rule};
@@ -56,7 +58,7 @@ const fn built(shipped: Shipped) -> (&'static [u8], &'static [u8]) {
 }
 
 /// Puts reflexes in force.
-pub struct Rules {
+pub struct ReflexLoader {
     mesh: Arc<Reflexes>,
     engine: ReflexEngine,
     shelf: Shelf,
@@ -72,15 +74,15 @@ pub struct Rules {
 }
 
 /// Why a file is not in force as it is now.
-struct Wrong {
+struct LoadFailure {
     problems: Vec<String>,
     /// Whether it stays wrong until somebody changes the file.
-    is_of_file: bool,
+    is_permanent: bool,
     /// Whether only its name is not free.
-    is_name: bool,
+    is_name_conflict: bool,
 }
 
-impl Rules {
+impl ReflexLoader {
     /// Sets up what reflexes need; none is in force yet.
     ///
     /// # Errors
@@ -96,8 +98,10 @@ impl Rules {
         let in_force = folder.join(IN_FORCE);
         let files = known(&in_force);
         // Older versions, which nobody can go back to any more.
-        let goods = files.values().filter_map(|known| known.good.as_ref());
-        let stays: BTreeSet<String> = goods.filter_map(|good| good.component.clone()).collect();
+        let active_versions = files.values().filter_map(|known| known.good.as_ref());
+        let stays: BTreeSet<String> = active_versions
+            .filter_map(|good| good.component.clone())
+            .collect();
         shelf.retain(|digest| stays.contains(&digest.to_string()))?;
         Ok(Self {
             mesh,
@@ -118,12 +122,12 @@ impl Rules {
     /// When one does not load, which is a mistake of ours.
     pub fn ship(&self) -> anyhow::Result<()> {
         for shipped in &self.shipped {
-            self.ship_one(*shipped)?;
+            self.deploy_built_in(*shipped)?;
         }
         Ok(())
     }
 
-    fn ship_one(&self, shipped: Shipped) -> anyhow::Result<()> {
+    fn deploy_built_in(&self, shipped: Shipped) -> anyhow::Result<()> {
         let (component, code) = built(shipped);
         let rule = self.shelf.deploy(component, Some(code));
         let rule =
@@ -149,21 +153,21 @@ impl Rules {
             };
             files.keys().map(unreadable).collect()
         });
-        let before = goods(&files);
+        let before = active_versions(&files);
         // At once, as others may take long to compile; the shortest take least.
-        let out = follow(&mut files, &read);
+        let out = track_renames(&mut files, &read);
         out.iter()
-            .for_each(|(path, good)| self.gone(&good.reflex, path));
+            .for_each(|(path, good)| self.withdraw(&good.reflex, path));
         read.sort_by_key(|file| (!file.is_component, file.read.as_ref().map_or(0, Vec::len)));
         // A name that one file gives up may be what another waits for.
-        let mut now = goods(&files);
+        let mut now = active_versions(&files);
         for _ in 0..=read.len() {
             let last = now;
             for file in &read {
-                let fresh = self.bring(file, &mut files);
+                let fresh = self.load_file(file, &mut files);
                 files.insert(file.path.clone(), fresh);
             }
-            now = goods(&files);
+            now = active_versions(&files);
             if now == last {
                 break;
             }
@@ -172,7 +176,7 @@ impl Rules {
         let held: BTreeSet<&str> = now.values().map(|good| &*good.reflex).collect();
         for (path, good) in &before {
             if !held.contains(&*good.reflex) && !out.contains_key(path) {
-                self.gone(&good.reflex, path);
+                self.withdraw(&good.reflex, path);
             }
         }
         for good in files.values_mut().filter_map(|known| known.good.as_mut()) {
@@ -180,9 +184,9 @@ impl Rules {
                 good.taken_back_for(rule.component());
             }
         }
-        let now = goods(&files);
+        let now = active_versions(&files);
         if now != before {
-            self.keep(&now);
+            self.save(&now);
         }
         *self.problems.lock() = problems(&files);
     }
@@ -193,61 +197,66 @@ impl Rules {
     }
 
     /// Brings one file into force if it is not as it was, or leaves what is.
-    fn bring(&self, file: &RuleFile, files: &mut Files) -> Known {
+    fn load_file(&self, file: &RuleFile, files: &mut Files) -> FileState {
         let known = files.get(&file.path).cloned().unwrap_or_default();
         let bytes = match &file.read {
             Ok(bytes) => bytes,
-            Err(mistake) => return self.stay(file, known, None, vec![mistake.clone()]),
+            Err(mistake) => return self.keep_last_good(file, known, None, vec![mistake.clone()]),
         };
         let read = Some(Digest::of(bytes));
         if known.read == read {
             return known;
         }
-        let made = self.made(file, bytes);
-        match made.and_then(|component| self.deploy(file, &component, files)) {
-            Ok(good) => Known {
+        let compile = self.compile(file, bytes);
+        match compile.and_then(|component| self.deploy(file, &component, files)) {
+            Ok(good) => FileState {
                 read,
                 good: Some(good),
-                ..Known::default()
+                ..FileState::default()
             },
             Err(wrong) => {
-                let read = read.filter(|_| wrong.is_of_file);
-                Known {
-                    is_moving: wrong.is_name,
-                    ..self.stay(file, known, read, wrong.problems)
+                let read = read.filter(|_| wrong.is_permanent);
+                FileState {
+                    is_moving: wrong.is_name_conflict,
+                    ..self.keep_last_good(file, known, read, wrong.problems)
                 }
             }
         }
     }
 
     /// Puts in force what a file came to.
-    fn deploy(&self, file: &RuleFile, component: &[u8], files: &mut Files) -> Result<Good, Wrong> {
+    fn deploy(
+        &self,
+        file: &RuleFile,
+        component: &[u8],
+        files: &mut Files,
+    ) -> Result<ActiveVersion, LoadFailure> {
         let digest = Digest::of(component).to_string();
         let known = files.get(&file.path).and_then(|known| known.good.as_ref());
         if known.is_some_and(|good| good.taken_back.as_ref() == Some(&digest)) {
-            return Err(of_file([
+            return Err(permanent([
                 "this version failed and was rolled back; save a new one",
             ]));
         }
-        let rule = self.shelf.deploy(component, None).map_err(one)?;
+        let rule = self.shelf.deploy(component, None).map_err(transient)?;
         let reflex = rule.manifest().name.clone();
         let holder = holder(files, &reflex, &file.path);
         if let Some((other, _)) = holder.as_ref().filter(|(_, known)| !known.is_moving) {
-            return Err(Wrong {
-                is_name: true,
-                ..one(format!(
+            return Err(LoadFailure {
+                is_name_conflict: true,
+                ..transient(format!(
                     "`{reflex}` is already defined in {}",
                     other.display()
                 ))
             });
         }
-        if self.mesh.deploy(Arc::new(rule)).map_err(one)? != Deployment::Unchanged {
+        if self.mesh.deploy(Arc::new(rule)).map_err(transient)? != Deployment::Unchanged {
             tracing::info!(file = %file.path.display(), reflex, "reflex");
         }
         if let Some((_, known)) = holder {
             known.good = None;
         }
-        Ok(Good {
+        Ok(ActiveVersion {
             reflex,
             component: Some(digest),
             taken_back: None,
@@ -255,19 +264,19 @@ impl Rules {
     }
 
     /// The component that a file is, or becomes.
-    fn made(&self, file: &RuleFile, bytes: &[u8]) -> Result<Vec<u8>, Wrong> {
+    fn compile(&self, file: &RuleFile, bytes: &[u8]) -> Result<Vec<u8>, LoadFailure> {
         if file.is_component {
             return Ok(bytes.to_vec());
         }
-        let text = kgents_reflex::text(bytes).map_err(|mistake| of_file([mistake]))?;
-        let checked = kgents_reflex::check(text).map_err(of_file)?;
+        let text = kgents_reflex::text(bytes).map_err(|mistake| permanent([mistake]))?;
+        let checked = kgents_reflex::check(text).map_err(permanent)?;
         let built = self.builder.build(&checked.program, &checked.manifest);
         let built = built.map_err(|error| match error.is_of_rule() {
-            true => of_file([error]),
-            false => one(error),
+            true => permanent([error]),
+            false => transient(error),
         })?;
         let component = built.component;
-        let reflex = self.engine.load(&component, None).map_err(one)?;
+        let reflex = self.engine.load(&component, None).map_err(transient)?;
         let unmet = prove(&reflex, &checked.examples);
         if unmet.is_empty() {
             return Ok(component);
@@ -278,22 +287,22 @@ impl Rules {
                 unmet.line, unmet.name, unmet.reason
             )
         };
-        Err(of_file(unmet.iter().map(said)))
+        Err(permanent(unmet.iter().map(said)))
     }
 
     /// Something is wrong with a file: what was in force because of it stays, or comes back
     /// after a restart. Without a digest the file is tried again at the next change.
-    fn stay(
+    fn keep_last_good(
         &self,
         file: &RuleFile,
-        mut known: Known,
+        mut known: FileState,
         read: Option<Digest>,
         problems: Vec<String>,
-    ) -> Known {
+    ) -> FileState {
         let path = file.path.display();
-        let again = known.good.as_ref().filter(|_| known.read.is_none());
-        if let Some(good) = again
-            && let Err(error) = self.again(good)
+        let restore = known.good.as_ref().filter(|_| known.read.is_none());
+        if let Some(good) = restore
+            && let Err(error) = self.restore(good)
         {
             tracing::error!(%path, reflex = good.reflex, error, "cannot restore the last good version of a reflex");
             known.good = None;
@@ -309,7 +318,7 @@ impl Rules {
                 None => tracing::error!(%path, problem, "cannot load a reflex"),
             }
         }
-        Known {
+        FileState {
             // Of no file that anybody writes.
             read: read.or(Some(Digest::of(b"\0"))),
             problems,
@@ -319,7 +328,7 @@ impl Rules {
     }
 
     /// Brings back what an earlier process had in force.
-    fn again(&self, good: &Good) -> Result<(), String> {
+    fn restore(&self, good: &ActiveVersion) -> Result<(), String> {
         // One that is elsewhere comes by itself.
         let Some(component) = &good.component else {
             return Ok(());
@@ -333,19 +342,19 @@ impl Rules {
     }
 
     /// A file does not say any more that this reflex is in force.
-    fn gone(&self, reflex: &str, path: &Path) {
+    fn withdraw(&self, reflex: &str, path: &Path) {
         tracing::info!(reflex, file = %path.display(), "reflex removed: no file defines it");
         self.mesh.withdraw(reflex);
         // One that comes with the mesh had been replaced.
         let shipped = self.shipped.iter().find(|one| one.name() == reflex);
-        if let Some(Err(error)) = shipped.map(|one| self.ship_one(*one)) {
+        if let Some(Err(error)) = shipped.map(|one| self.deploy_built_in(*one)) {
             tracing::error!(reflex, %error, "cannot load a built-in reflex");
         }
         self.elsewhere.iter().for_each(Thread::unpark);
     }
 
-    fn keep(&self, goods: &BTreeMap<PathBuf, Good>) {
-        let text = serde_json::to_string_pretty(goods).unwrap_or_default();
+    fn save(&self, active_versions: &BTreeMap<PathBuf, ActiveVersion>) {
+        let text = serde_json::to_string_pretty(active_versions).unwrap_or_default();
         if let Err(error) = crate::templates::put(&self.in_force, &text) {
             tracing::warn!(%error, "cannot save the list of active reflexes; after a restart an invalid reflex has \
                  no last good version");
@@ -383,19 +392,19 @@ pub fn in_force(
 
 /// What may be over without a change of the file: a name that another one has, a compiler
 /// that is not there.
-fn one(error: impl std::fmt::Display) -> Wrong {
-    Wrong {
+fn transient(error: impl std::fmt::Display) -> LoadFailure {
+    LoadFailure {
         problems: vec![error.to_string()],
-        is_of_file: false,
-        is_name: false,
+        is_permanent: false,
+        is_name_conflict: false,
     }
 }
 
-fn of_file(mistakes: impl IntoIterator<Item = impl std::fmt::Display>) -> Wrong {
+fn permanent(mistakes: impl IntoIterator<Item = impl std::fmt::Display>) -> LoadFailure {
     let problems = mistakes.into_iter().map(|one| one.to_string());
-    Wrong {
+    LoadFailure {
         problems: problems.collect(),
-        is_of_file: true,
-        is_name: false,
+        is_permanent: true,
+        is_name_conflict: false,
     }
 }

@@ -1,6 +1,6 @@
-//! Reflexes that are deployed elsewhere, in Spin applications: in force here for as long as
-//! their application answers. What they want is judged, done and remembered as if they ran
-//! here; only reacting is a request to them.
+//! Polls Spin applications for remote reflexes, which stay active while their application
+//! responds. Their actions are authorized, executed and recorded locally; only the reaction
+//! is a remote request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,11 +14,11 @@ use kgents_engine::reflexes::Elsewhere;
 use kgents_mesh::reflexes::Reflexes;
 use parking_lot::Mutex;
 
-use super::OverHttp;
+use super::HttpRemote;
 use crate::config::values::HttpUrl;
 
 /// Between two looks at an application at most: whether it answers, and which reflexes it has.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Longest wait for a reaction: callers wait for those to their requests.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -27,21 +27,21 @@ pub type Problems = Arc<Mutex<BTreeMap<String, String>>>;
 
 /// The way to an application. After it did not react in time nobody waits for it, until it
 /// has answered a look.
-struct Watched {
-    http: OverHttp,
+struct CircuitBreaker {
+    http: HttpRemote,
     is_silent: AtomicBool,
 }
 
-impl Watched {
+impl CircuitBreaker {
     fn new(url: &str) -> Result<Self, String> {
         Ok(Self {
-            http: OverHttp::new(url)?,
+            http: HttpRemote::new(url)?,
             is_silent: AtomicBool::new(false),
         })
     }
 }
 
-impl Remote for Watched {
+impl Remote for CircuitBreaker {
     fn url(&self) -> &str {
         self.http.url()
     }
@@ -79,16 +79,16 @@ struct Application {
     problems: Problems,
 }
 
-/// Heeds these applications from now on, each on a thread of its own that looks at once when
+/// Watches these applications from now on, each on a thread of its own that looks at once when
 /// it is unparked. Gives what is wrong with them from then on.
 ///
 /// # Errors
 /// When a URL cannot be used, or the system gives no thread.
-pub fn heed(mesh: &Arc<Reflexes>, urls: &[HttpUrl]) -> anyhow::Result<(Problems, Vec<Thread>)> {
+pub fn watch(mesh: &Arc<Reflexes>, urls: &[HttpUrl]) -> anyhow::Result<(Problems, Vec<Thread>)> {
     let problems = Problems::default();
     let mut threads = Vec::new();
     for url in urls {
-        let remote = Watched::new(url.get()).map_err(anyhow::Error::msg);
+        let remote = CircuitBreaker::new(url.get()).map_err(anyhow::Error::msg);
         let remote =
             remote.with_context(|| format!("`reflexes.elsewhere`: cannot use `{}`", url.get()))?;
         let mut application = Application {
@@ -97,21 +97,21 @@ pub fn heed(mesh: &Arc<Reflexes>, urls: &[HttpUrl]) -> anyhow::Result<(Problems,
             ours: BTreeMap::new(),
             problems: Arc::clone(&problems),
         };
-        let looks = thread::Builder::new()
+        let poller = thread::Builder::new()
             .name("elsewhere".to_owned())
             .spawn(move || {
-                while application.look() {
-                    thread::park_timeout(LOOK_EVERY);
+                while application.sync() {
+                    thread::park_timeout(POLL_INTERVAL);
                 }
             })?;
-        threads.push(looks.thread().clone());
+        threads.push(poller.thread().clone());
     }
     Ok((problems, threads))
 }
 
 impl Application {
     /// Brings what is there into force; false when the mesh is gone.
-    fn look(&mut self) -> bool {
+    fn sync(&mut self) -> bool {
         let found = Elsewhere::all(Arc::clone(&self.remote));
         let Some(mesh) = self.mesh.upgrade() else {
             return false;
@@ -137,7 +137,7 @@ impl Application {
             stays
         });
         for reflex in there {
-            problem = self.take(&mesh, reflex).err().or(problem);
+            problem = self.deploy(&mesh, reflex).err().or(problem);
         }
         let mut problems = self.problems.lock();
         let before = problems.remove(self.remote.url());
@@ -151,7 +151,7 @@ impl Application {
         true
     }
 
-    fn take(&mut self, mesh: &Reflexes, reflex: Elsewhere) -> Result<(), String> {
+    fn deploy(&mut self, mesh: &Reflexes, reflex: Elsewhere) -> Result<(), String> {
         let (name, version) = {
             let manifest = reflex.manifest();
             (manifest.name.clone(), manifest.version.clone())
@@ -184,7 +184,8 @@ mod tests {
     #[test]
     fn an_application_that_hangs_is_waited_for_once_until_it_answers_a_look() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let remote = Watched::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        let remote =
+            CircuitBreaker::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         let react = || remote.ask("/reflexes/a", Some(b"{}".to_vec())).unwrap_err();
         // The system takes the connection, and nobody reads from it.
         assert_eq!(react(), "timed out after 1s");

@@ -1,8 +1,8 @@
-//! Watches the mesh folder: policies, budgets, cards, examples and reflexes come into
-//! force as they are saved; what is wrong is said, and what was in force stays.
+//! Reloads policies, budgets, cards, examples and reflexes when the mesh folder changes. An
+//! invalid file is logged, and the active version stays.
 
 use super::deciders::sources;
-use super::reflexes::Rules;
+use super::reflexes::ReflexLoader;
 use crate::config::folder;
 use crate::config::values::CardSource;
 use crate::config::walk::has_extension;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// Editors save in several steps; they are taken for one.
-const SETTLE: Duration = Duration::from_millis(150);
+const DEBOUNCE: Duration = Duration::from_millis(150);
 /// How long to wait before a card's URL is tried again.
 const RETRY: Duration = Duration::from_secs(15);
 
@@ -29,12 +29,16 @@ const RETRY: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// When the system cannot watch the folder.
-pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Result<impl Sized> {
+pub fn start(
+    dir: &Path,
+    nucleus: Arc<Nucleus>,
+    rules: Arc<ReflexLoader>,
+) -> notify::Result<impl Sized> {
     let (changed, mut changes) = mpsc::unbounded_channel();
     let mesh = folder::read_mesh(dir).unwrap_or_default();
     // As events name it.
     let root = std::path::absolute(dir)?;
-    let read = Read::of(&root, &mesh);
+    let read = WatchedFiles::of(&root, &mesh);
     tokio::spawn(super::poll::run(root.clone(), changed.clone()));
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
         if event.is_ok_and(|event| read.is_changed(&event)) {
@@ -54,7 +58,7 @@ pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Re
     tokio::spawn(reload_rules(dir.clone(), rules, reflexes, reloads));
     tokio::spawn(async move {
         while changes.recv().await.is_some() {
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(DEBOUNCE).await;
             while changes.try_recv().is_ok() {}
             let (dir, nucleus, mesh) = (dir.clone(), Arc::clone(&nucleus), mesh.clone());
             let reloading = tokio::task::spawn_blocking(move || reload(&dir, &nucleus, &mesh));
@@ -70,13 +74,13 @@ pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Re
 
 /// What the mesh reads of its folder. Anything else may lie there too, such as the log that
 /// it writes of each reading.
-struct Read {
+struct WatchedFiles {
     root: PathBuf,
     /// Cards that mesh.yaml lists, wherever they lie.
     cards: Vec<PathBuf>,
 }
 
-impl Read {
+impl WatchedFiles {
     fn of(root: &Path, mesh: &MeshFile) -> Self {
         let card = |source: &CardSource| match source {
             CardSource::File(file) => Some(root.join(file)),
@@ -127,7 +131,7 @@ impl Read {
 /// changes meanwhile is seen to after that.
 async fn reload_rules(
     dir: PathBuf,
-    rules: Arc<Rules>,
+    rules: Arc<ReflexLoader>,
     reflexes: Arc<Reflexes>,
     mut reloads: watch::Receiver<()>,
 ) {
@@ -367,7 +371,7 @@ mod tests {
             agents: vec![CardSource::File("cards/a.yaml".into())],
             ..MeshFile::default()
         };
-        let read = Read::of(Path::new("/mesh"), &mesh);
+        let read = WatchedFiles::of(Path::new("/mesh"), &mesh);
         let event = || notify::Event::new(EventKind::Modify(ModifyKind::Any));
         for (path, expected) in [
             ("/mesh/up.log", false),

@@ -2,12 +2,12 @@
 
 use super::Finding;
 use super::files::Folder;
-use crate::up::OverHttp;
+use crate::up::HttpRemote;
 
 /// Whether they answer; nothing where the mesh asks its own.
 pub fn elsewhere(folder: &Folder) -> Option<Finding> {
     let url = folder.config.mesh.deciders.as_ref()?.get();
-    let checked = OverHttp::new(url).and_then(|remote| remote.check());
+    let checked = HttpRemote::new(url).and_then(|remote| remote.check());
     Some(found(url, checked))
 }
 

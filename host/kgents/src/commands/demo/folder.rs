@@ -1,4 +1,4 @@
-//! The folder that a demo lives in: the user's own alone, gone when the demo is.
+//! The demo's private temporary folder.
 
 use std::path::{Path, PathBuf};
 
@@ -71,12 +71,12 @@ mod tests {
         assert!(path.is_dir());
         drop(folder);
         assert!(!path.exists());
-        let kept = Folder {
+        let outcome = Folder {
             path: tempfile::tempdir().unwrap().keep(),
             keep: true,
         };
-        let path = kept.path().to_owned();
-        drop(kept);
+        let path = outcome.path().to_owned();
+        drop(outcome);
         assert!(path.is_dir());
         std::fs::remove_dir(path).unwrap();
     }

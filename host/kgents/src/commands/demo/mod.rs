@@ -1,18 +1,14 @@
-//! `kgents demo`: a mesh of its own on this machine, real A2A requests through
-//! it, every decision shown, the trail verified, and everything put away again.
-//! What is shown is promised, so it is a smoke test as well.
-//!
-//! Reading order: this file, `script` (what is shown) with `questions`,
-//! `rights` and `trail`, `stage` (how), `process` and `folder` (the mesh),
-//! `agents` (two small agents).
+//! `kgents demo`: starts a temporary mesh, sends it A2A requests, shows each decision,
+//! verifies the audit trail and cleans up. Every step checks its result, so the demo is also
+//! a smoke test. `scenario` lists the steps.
 
 mod agents;
+mod authorization;
 mod folder;
 mod process;
-mod questions;
-mod rights;
-mod script;
-mod stage;
+mod reporter;
+mod requests;
+mod scenario;
 mod trail;
 
 use std::time::Instant;
@@ -29,8 +25,8 @@ use crate::templates;
 use crate::up::told_to_stop;
 use folder::Folder;
 use process::MeshProcess;
-use script::Facts;
-use stage::{Stage, Step, milliseconds};
+use reporter::{Reporter, Step, milliseconds};
+use scenario::RunInfo;
 
 /// Where the demo's mesh listens unless it is told: any free port of loopback.
 const LISTEN: &str = "127.0.0.1:0";
@@ -42,7 +38,7 @@ const VISITORS: (&str, &str) = ("visitors.cedar", include_str!("visitors.cedar")
 struct Report<'a> {
     ok: bool,
     #[serde(flatten)]
-    facts: &'a Facts,
+    facts: &'a RunInfo,
     steps: &'a [Step],
     took_ms: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,7 +48,7 @@ struct Report<'a> {
 /// Runs the demo.
 ///
 /// # Errors
-/// When no mesh comes up, or it was interrupted; what is not as promised is no
+/// When no mesh comes up, or it was interrupted; a failed step is not an
 /// error but exit code 1.
 pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
     let began = Instant::now();
@@ -72,25 +68,25 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
         data_dir: folder.data(),
         environment: context.environment.clone(),
     };
-    let mut stage = Stage::new(context.output);
-    let mut facts = Facts::default();
-    // Dropping it kills the mesh, so it outlives the play, however that ends.
+    let mut reporter = Reporter::new(context.output);
+    let mut facts = RunInfo::default();
+    // Dropping it kills the mesh, so it outlives the scenario, however that ends.
     let mut mesh = MeshProcess::start(&folder, &listen)?;
-    let played = tokio::select! {
+    let result = tokio::select! {
         biased;
         () = told_to_stop() => Err(interrupted()),
-        played = script::play(&mut stage, &mut facts, &mut mesh, &own, &folder) => played,
+        result = scenario::run(&mut reporter, &mut facts, &mut mesh, &own, &folder) => result,
     };
-    if played.is_err() {
+    if result.is_err() {
         let _ = mesh.stop().await;
     }
     drop(mesh);
-    tell_folder(&folder, context);
-    played?;
+    print_folder(&folder, context);
+    result?;
     let report = Report {
-        ok: stage.steps().iter().all(|step| step.ok),
+        ok: reporter.steps().iter().all(|step| step.ok),
         facts: &facts,
-        steps: stage.steps(),
+        steps: reporter.steps(),
         took_ms: milliseconds(began.elapsed()),
         folder: folder
             .is_kept()
@@ -118,7 +114,7 @@ fn interrupted() -> Failure {
     )
 }
 
-fn tell_folder(folder: &Folder, context: &Context) {
+fn print_folder(folder: &Folder, context: &Context) {
     if !folder.is_kept() || context.output.format != Format::Text {
         return;
     }

@@ -1,4 +1,4 @@
-//! The demo's mesh: `kgents up` as a process of its own, of this very binary.
+//! Runs the demo's mesh: this binary's `kgents up` as a child process.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ const START_MAX: Duration = Duration::from_secs(60);
 /// How long it may take to stop: its own grace for calls under way, and a bit.
 const STOP_MAX: Duration = Duration::from_secs(15);
 /// Between two looks; a person does not notice less.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Lines of the log that are shown when it does not start.
 const LOG_LINES: usize = 8;
 
@@ -93,7 +93,7 @@ impl MeshProcess {
                     "timed out after {seconds} s waiting for the mesh to listen"
                 )));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -121,7 +121,7 @@ impl MeshProcess {
                     return Err(failed(format!("cannot wait for the mesh process: {error}")));
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -1,12 +1,12 @@
-//! Steps about the audit trail, and what was counted.
+//! Steps that show the audit trail and the metrics.
 
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
 use super::folder::Folder;
-use super::script::Callers;
-use super::stage::{Kept, Stage, Step, promised};
+use super::reporter::{Outcome, Reporter, Step, ensure};
+use super::scenario::Callers;
 use crate::clock;
 use crate::commands::Context;
 use crate::commands::audit::{self, Latest, line, verdict};
@@ -16,60 +16,63 @@ use crate::output::safe;
 /// Events that are shown at the end.
 const SHOWN: usize = 8;
 /// The name that is changed in a copy of the trail.
-const VICTIM: &[u8] = b"b-gent";
+const ALTERED_NAME: &[u8] = b"b-gent";
 
 /// Shows the latest events; every answer's event is among all of them.
-pub fn tail(stage: &mut Stage, context: &Context) {
-    let mut step = stage.begin("Show the audit trail, which records every call");
-    stage.ask(&mut step, format!("$ kgents audit tail -n {SHOWN}"));
+pub fn tail(reporter: &mut Reporter, context: &Context) {
+    let mut step = reporter.begin("Show the audit trail, which records every call");
+    reporter.command(&mut step, format!("$ kgents audit tail -n {SHOWN}"));
     let mut latest = Latest::new(SHOWN);
-    let kept = match latest.read(&audit::dir(&context.data_dir)) {
+    let outcome = match latest.read(&audit::dir(&context.data_dir)) {
         Ok(()) => {
             let now_ms = clock::now_ms();
             for entry in latest.take() {
-                stage.tell(&line(&entry, Some(now_ms), stage.style()));
+                reporter.print(&line(&entry, Some(now_ms), reporter.style()));
             }
-            every_answer_is_recorded(stage)
+            every_answer_is_recorded(reporter)
         }
         Err(error) => Err(error.to_string()),
     };
-    stage.end(step, kept);
+    reporter.end(step, outcome);
 }
 
-fn every_answer_is_recorded(stage: &Stage) -> Kept {
-    let recorded = stage.events();
-    let mut heads = stage.steps().iter().filter_map(|step| step.head.as_ref());
+fn every_answer_is_recorded(reporter: &Reporter) -> Outcome {
+    let recorded = reporter.events();
+    let mut heads = reporter
+        .steps()
+        .iter()
+        .filter_map(|step| step.head.as_ref());
     let lost = heads.find(|head| {
         let event = head.event.as_deref();
         !event.is_some_and(|event| recorded.contains(&event))
     });
-    promised(lost.is_none(), || {
+    ensure(lost.is_none(), || {
         format!("a response is missing from the audit trail: {lost:?}")
     })
 }
 
 /// Verifies the trail while the mesh runs.
-pub fn verify(stage: &mut Stage, context: &Context) {
-    let mut step = stage.begin("Verify the audit trail");
-    stage.ask(&mut step, "$ kgents audit verify".to_owned());
-    let kept = holds(stage, context, &mut step);
-    stage.end(step, kept);
+pub fn verify(reporter: &mut Reporter, context: &Context) {
+    let mut step = reporter.begin("Verify the audit trail");
+    reporter.command(&mut step, "$ kgents audit verify".to_owned());
+    let outcome = check(reporter, context, &mut step);
+    reporter.end(step, outcome);
 }
 
 /// Verifies the trail and shows the verdict: it holds, and nothing is open.
-pub fn holds(stage: &Stage, context: &Context, step: &mut Step) -> Kept {
+pub fn check(reporter: &Reporter, context: &Context, step: &mut Step) -> Outcome {
     let report =
         audit::report(&audit::dir(&context.data_dir), None).map_err(|failure| failure.message)?;
-    stage.tell(&verdict(&report, stage.style()));
-    let recorded = u64::try_from(stage.events().len()).unwrap_or(u64::MAX);
+    reporter.print(&verdict(&report, reporter.style()));
+    let recorded = u64::try_from(reporter.events().len()).unwrap_or(u64::MAX);
     step.found = serde_json::to_value(&report).ok();
-    promised(report.ok, || {
+    ensure(report.ok, || {
         "the audit trail failed verification".to_owned()
     })?;
-    promised(report.unknown == 0, || {
+    ensure(report.unknown == 0, || {
         format!("{} events have no outcome", report.unknown)
     })?;
-    promised(report.events >= recorded, || {
+    ensure(report.events >= recorded, || {
         format!(
             "verified {} events, expected at least {recorded}",
             report.events
@@ -78,18 +81,18 @@ pub fn holds(stage: &Stage, context: &Context, step: &mut Step) -> Kept {
 }
 
 /// Changes one byte in a copy of the trail: verifying names the event.
-pub fn tamper(stage: &mut Stage, context: &Context, folder: &Folder) {
-    let mut step =
-        stage.begin("Change one byte in a copy of the trail: verification names the altered event");
+pub fn tamper(reporter: &mut Reporter, context: &Context, folder: &Folder) {
+    let mut step = reporter
+        .begin("Change one byte in a copy of the trail: verification names the altered event");
     let copy = folder.path().join("tampered");
-    let kept = tampered(stage, context, &mut step, &copy);
-    stage.end(step, kept);
+    let outcome = tampered(reporter, context, &mut step, &copy);
+    reporter.end(step, outcome);
 }
 
-fn tampered(stage: &Stage, context: &Context, step: &mut Step, copy: &Path) -> Kept {
+fn tampered(reporter: &Reporter, context: &Context, step: &mut Step, copy: &Path) -> Outcome {
     let io = |error: std::io::Error| format!("cannot copy the audit trail: {error}");
     // The first call of b-gent, the allocation: somebody might want to hide it.
-    let event = stage
+    let event = reporter
         .steps()
         .iter()
         .filter_map(|step| step.head.as_ref())
@@ -102,18 +105,18 @@ fn tampered(stage: &Stage, context: &Context, step: &mut Step, copy: &Path) -> K
         .map_err(io)?
         .ok_or_else(|| format!("{event} not found in the audit trail"))?;
     let name = file.file_name().unwrap_or_default().display();
-    stage.tell(&format!(
+    reporter.print(&format!(
         "in {name}, changed `b-gent` to `c-gent` in {event}"
     ));
-    stage.ask(step, "$ kgents audit verify --data tampered".to_owned());
+    reporter.command(step, "$ kgents audit verify --data tampered".to_owned());
     let report = audit::report(&trail, None).map_err(|failure| failure.message)?;
-    stage.tell(&verdict(&report, stage.style()));
+    reporter.print(&verdict(&report, reporter.style()));
     step.found = serde_json::to_value(&report).ok();
     let named = report
         .first_bad
         .as_ref()
         .and_then(|bad| bad.event.as_deref());
-    promised(!report.ok && named == Some(event.as_str()), || {
+    ensure(!report.ok && named == Some(event.as_str()), || {
         format!("expected verification to name {event}, got {named:?}")
     })
 }
@@ -143,7 +146,9 @@ fn change_one_byte(trail: &Path, event: &str) -> std::io::Result<Option<PathBuf>
         let Some(record) = find(&bytes, event.as_bytes()) else {
             continue;
         };
-        let name = bytes.get(record..).and_then(|rest| find(rest, VICTIM));
+        let name = bytes
+            .get(record..)
+            .and_then(|rest| find(rest, ALTERED_NAME));
         let letter = name.and_then(|name| bytes.get_mut(record + name));
         let Some(letter) = letter else { continue };
         *letter += 1;
@@ -158,27 +163,27 @@ fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
 }
 
 /// Reads what the mesh counted.
-pub async fn metrics(stage: &mut Stage, callers: &Callers) {
-    let mut step = stage.begin("Read the metrics");
+pub async fn metrics(reporter: &mut Reporter, callers: &Callers) {
+    let mut step = reporter.begin("Read the metrics");
     let mesh = &callers.operator;
-    stage.ask(&mut step, format!("$ curl {}/metrics", mesh.run().admin));
-    let kept = match mesh.admin("/metrics").await {
+    reporter.command(&mut step, format!("$ curl {}/metrics", mesh.run().admin));
+    let outcome = match mesh.admin("/metrics").await {
         Ok(text) => {
             let lines = text.lines().filter(|line| !line.starts_with('#')).count();
             let interactions = total(&text, "kgents_interactions_total");
-            let recorded = stage.events().len() as f64;
-            stage.tell(&safe(&format!(
+            let recorded = reporter.events().len() as f64;
+            reporter.print(&safe(&format!(
                 "{lines} series; {interactions} interactions, {} routing decisions",
                 total(&text, "kgents_routing_decisions_total"),
             )));
             step.found = Some(json!({ "series": lines, "interactions": interactions }));
-            promised(interactions >= recorded, || {
+            ensure(interactions >= recorded, || {
                 format!("the metrics count {interactions} interactions, the audit trail {recorded}")
             })
         }
         Err(error) => Err(Failure::from(error).message),
     };
-    stage.end(step, kept);
+    reporter.end(step, outcome);
 }
 
 /// The sum of a metric's series. Source: OpenMetrics 1.0, text format.

@@ -1,5 +1,5 @@
-//! Fetches the model's files from the Hugging Face hub or a mirror of it, through the
-//! proxy that the environment names, if it names one.
+//! Downloads the model's files from the Hugging Face hub or a mirror, through the proxy in
+//! the environment.
 
 use std::time::Duration;
 

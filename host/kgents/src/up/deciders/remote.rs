@@ -1,9 +1,8 @@
-//! Deciders that are deployed elsewhere, asked over HTTP.
+//! A blocking HTTP client for remote deciders and reflexes.
 //!
-//! The nucleus asks its deciders where it stands: on a worker of its runtime,
-//! sometimes with a lock held. So the connections live on a thread with a runtime
-//! of its own: whoever waits for an answer waits for that thread and never, by a
-//! chain of locks, for itself.
+//! The nucleus calls its deciders synchronously on a runtime worker, sometimes with a lock
+//! held. The connections therefore run on a thread with its own runtime: a caller waits only
+//! for that thread, and cannot deadlock on a worker that needs its lock.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
@@ -24,7 +23,7 @@ use crate::client::chain;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// From question to answer. Longer than loading as many policies as fit into a
 /// body takes; a caller that waited longer would have given up.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest answer that is read: every policy considered for every query of the
 /// largest body.
 const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -36,7 +35,7 @@ const NAMES: [&str; 4] = ["router", "policy", "pheromone", "health"];
 type Answer = Result<Bytes, String>;
 
 /// The way to them.
-pub struct OverHttp {
+pub struct HttpRemote {
     /// Without a slash at the end.
     url: String,
     jobs: UnboundedSender<Job>,
@@ -50,7 +49,7 @@ struct Job {
     answer: SyncSender<Answer>,
 }
 
-impl OverHttp {
+impl HttpRemote {
     /// The way to the deciders at `url`; nothing is asked yet.
     ///
     /// # Errors
@@ -125,35 +124,35 @@ impl OverHttp {
     }
 }
 
-impl Remote for OverHttp {
+impl Remote for HttpRemote {
     fn url(&self) -> &str {
         &self.url
     }
 
     fn ask(&self, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>, String> {
-        self.ask_within(ANSWER_TIMEOUT, path, body)
+        self.ask_within(REQUEST_TIMEOUT, path, body)
     }
 }
 
 /// What of the list of deciders is read here.
 #[derive(Deserialize)]
 struct List {
-    deciders: Vec<Listed>,
+    deciders: Vec<ListEntry>,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct ListEntry {
     name: String,
 }
 
 /// What of an error is read here.
 #[derive(Deserialize)]
-struct Refused {
-    error: Reason,
+struct ErrorBody {
+    error: ErrorDetail,
 }
 
 #[derive(Deserialize)]
-struct Reason {
+struct ErrorDetail {
     message: String,
 }
 
@@ -200,7 +199,7 @@ async fn ask(http: &Client, method: Method, url: &str, body: Vec<u8>) -> Answer 
     if status.is_success() {
         return Ok(body);
     }
-    let told = match serde_json::from_slice::<Refused>(&body) {
+    let told = match serde_json::from_slice::<ErrorBody>(&body) {
         Ok(refused) => refused.error.message,
         Err(_) => String::from_utf8_lossy(&body).into_owned(),
     };
@@ -245,7 +244,7 @@ mod tests {
     #[test]
     fn a_question_is_posted_and_its_answer_returned() {
         let (url, serving) = answers("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}");
-        let remote = OverHttp::new(&url).unwrap();
+        let remote = HttpRemote::new(&url).unwrap();
         assert_eq!(
             remote.ask("/v1/decide/health", Some(b"{\"x\":1}".to_vec())),
             Ok(b"{}".to_vec())
@@ -266,7 +265,7 @@ mod tests {
     async fn a_worker_may_ask_while_it_holds_what_others_wait_for() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let remote = OverHttp::new(&url).unwrap();
+        let remote = HttpRemote::new(&url).unwrap();
         let (asked, was_asked) = tokio::sync::oneshot::channel();
         let (waits, is_waited_for) = sync_channel(1);
         // Answers only once the runtime's other worker waits for the lock, too.
@@ -302,7 +301,7 @@ mod tests {
         let (url, serving) = answers(
             "HTTP/1.1 413 Payload Too Large\r\nconnection: close\r\n\r\n{\"error\":{\"code\":413,\"message\":\"the body is above 1048576 bytes\"}}",
         );
-        let told = OverHttp::new(&url)
+        let told = HttpRemote::new(&url)
             .unwrap()
             .ask("/v1/decide/router", Some(b"{}".to_vec()));
         assert_eq!(
@@ -318,14 +317,14 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             format!("http://{}", listener.local_addr().unwrap())
         };
-        let told = OverHttp::new(&url).unwrap().check().unwrap_err();
+        let told = HttpRemote::new(&url).unwrap().check().unwrap_err();
         assert!(told.contains("refused"), "{told}");
     }
 
     #[test]
     fn a_connection_that_is_cut_is_no_answer() {
         let (url, serving) = answers("HTTP/1.1 200 OK\r\ncontent-length: 20\r\n\r\n{}");
-        let told = OverHttp::new(&url)
+        let told = HttpRemote::new(&url)
             .unwrap()
             .ask("/v1/decide/router", Some(b"{}".to_vec()));
         assert!(told.unwrap_err().starts_with("cannot read the response"));
@@ -347,7 +346,7 @@ mod tests {
             ),
         ] {
             let (url, serving) = answers(answer.leak());
-            let checked = OverHttp::new(&url).unwrap().check();
+            let checked = HttpRemote::new(&url).unwrap().check();
             assert_eq!(checked.err().as_deref(), told);
             serving.join().unwrap();
         }
@@ -356,7 +355,7 @@ mod tests {
     #[test]
     fn an_address_with_a_query_is_refused() {
         for url in ["http://a.example/?x", "http://a.example/#x"] {
-            assert!(OverHttp::new(url).is_err(), "{url}");
+            assert!(HttpRemote::new(url).is_err(), "{url}");
         }
     }
 }

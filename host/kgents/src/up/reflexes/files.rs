@@ -1,4 +1,4 @@
-//! What the files of a mesh folder came to, and what of that outlives the process.
+//! The state of each reflex file, and the part of it that is saved across restarts.
 
 use crate::config::folder::RuleFile;
 use kgents_engine::reflexes::Manifest;
@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// By the path of each file.
-pub type Files = BTreeMap<PathBuf, Known>;
+pub type Files = BTreeMap<PathBuf, FileState>;
 
 /// What a file came to.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct FileState {
     /// Of its bytes; none for one that was read by an earlier process only.
     pub read: Option<Digest>,
     /// The reflex in force because of it.
-    pub good: Option<Good>,
+    pub good: Option<ActiveVersion>,
     /// What is wrong with it as it is now.
     pub problems: Vec<String>,
     /// Whether it is another reflex now, whose name is not free yet.
@@ -26,7 +26,7 @@ pub struct Known {
 /// A reflex that is in force because of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Good {
+pub struct ActiveVersion {
     pub reflex: String,
     /// Hexadecimal SHA-256 of its component; none where the file's own erred, and one that
     /// is elsewhere took over again.
@@ -37,7 +37,7 @@ pub struct Good {
     pub taken_back: Option<String>,
 }
 
-impl Good {
+impl ActiveVersion {
     /// What is in force after the mesh took this one back for `component`, or for one that
     /// is elsewhere.
     pub fn taken_back_for(&mut self, component: Option<Digest>) {
@@ -53,20 +53,20 @@ pub fn holder<'a>(
     files: &'a mut Files,
     reflex: &str,
     path: &Path,
-) -> Option<(&'a PathBuf, &'a mut Known)> {
-    let holds = |known: &Known| known.good.as_ref().is_some_and(|g| g.reflex == reflex);
+) -> Option<(&'a PathBuf, &'a mut FileState)> {
+    let holds = |known: &FileState| known.good.as_ref().is_some_and(|g| g.reflex == reflex);
     let mut files = files.iter_mut();
     files.find(|(other, known)| other.as_path() != path && holds(known))
 }
 
 /// Forgets the files that are not there any more. What was known of one goes to a file that
 /// names the same reflex and has none in force. Returns what no file names any more.
-pub fn follow(files: &mut Files, read: &[RuleFile]) -> BTreeMap<PathBuf, Good> {
+pub fn track_renames(files: &mut Files, read: &[RuleFile]) -> BTreeMap<PathBuf, ActiveVersion> {
     let there: BTreeSet<&Path> = read.iter().map(|file| file.path.as_path()).collect();
-    let (stay, gone): (Files, Files) = std::mem::take(files)
+    let (keep_last_good, gone): (Files, Files) = std::mem::take(files)
         .into_iter()
         .partition(|(path, _)| there.contains(path.as_path()));
-    *files = stay;
+    *files = keep_last_good;
     let mut out = BTreeMap::new();
     if gone.is_empty() {
         return out;
@@ -101,14 +101,14 @@ fn name(file: &RuleFile) -> Option<String> {
 }
 
 /// What is in force because of which file.
-pub fn goods(files: &Files) -> BTreeMap<PathBuf, Good> {
-    let good = |(path, known): (&PathBuf, &Known)| Some((path.clone(), known.good.clone()?));
+pub fn active_versions(files: &Files) -> BTreeMap<PathBuf, ActiveVersion> {
+    let good = |(path, known): (&PathBuf, &FileState)| Some((path.clone(), known.good.clone()?));
     files.iter().filter_map(good).collect()
 }
 
 /// What is wrong with files, one line each.
 pub fn problems(files: &Files) -> Vec<String> {
-    let lines = |(path, known): (&PathBuf, &Known)| {
+    let lines = |(path, known): (&PathBuf, &FileState)| {
         let path = path.display().to_string();
         let problems = known.problems.clone().into_iter();
         problems.map(move |problem| format!("{path}: {problem}"))
@@ -119,10 +119,10 @@ pub fn problems(files: &Files) -> Vec<String> {
 /// What an earlier process had in force. All of it can be made again from the files, but
 /// for those that are broken now, so a mesh does without where it cannot be read.
 pub fn known(in_force: &Path) -> Files {
-    let read = || -> anyhow::Result<BTreeMap<PathBuf, Good>> {
+    let read = || -> anyhow::Result<BTreeMap<PathBuf, ActiveVersion>> {
         Ok(serde_json::from_slice(&std::fs::read(in_force)?)?)
     };
-    let goods = read().unwrap_or_else(|error| {
+    let active_versions = read().unwrap_or_else(|error| {
         if in_force.exists() {
             let file = in_force.display();
             tracing::warn!(%file, %error, "cannot read the list of active reflexes; an invalid reflex has no last good \
@@ -131,11 +131,11 @@ pub fn known(in_force: &Path) -> Files {
         BTreeMap::new()
     });
     let known = |(path, good)| {
-        let known = Known {
+        let known = FileState {
             good: Some(good),
-            ..Known::default()
+            ..FileState::default()
         };
         (path, known)
     };
-    goods.into_iter().map(known).collect()
+    active_versions.into_iter().map(known).collect()
 }

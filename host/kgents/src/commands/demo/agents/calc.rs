@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::{Trade, Work};
+use super::{Agent, Solution};
 
 /// Adds numbers, one step each.
 pub struct Calc;
 
-impl Trade for Calc {
+impl Agent for Calc {
     fn name(&self) -> &'static str {
         "calc"
     }
@@ -30,7 +30,7 @@ impl Trade for Calc {
         }])
     }
 
-    fn work(&self, text: &str) -> Result<Work, String> {
+    fn solve(&self, text: &str) -> Result<Solution, String> {
         let words = text.split_whitespace();
         let mut numbers =
             words.filter_map(|word| word.trim_end_matches([',', '.', '?']).parse::<i64>().ok());
@@ -44,7 +44,7 @@ impl Trade for Calc {
         if steps.is_empty() {
             return Err("expected at least two whole numbers".to_owned());
         }
-        Ok(Work {
+        Ok(Solution {
             answer: sum.to_string(),
             data: json!({ "result": sum, "steps": steps }),
             steps,
@@ -58,11 +58,11 @@ mod tests {
 
     #[test]
     fn each_addition_is_a_step() {
-        let work = Calc.work("add 12, 30 and -2.").unwrap();
+        let work = Calc.solve("add 12, 30 and -2.").unwrap();
         assert_eq!(work.steps, ["12 + 30 = 42", "42 + -2 = 40"]);
         assert_eq!(work.answer, "40");
         for text in ["", "7", "9223372036854775807 + 1"] {
-            assert!(Calc.work(text).is_err(), "{text}");
+            assert!(Calc.solve(text).is_err(), "{text}");
         }
     }
 }

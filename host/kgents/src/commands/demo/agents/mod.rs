@@ -1,22 +1,18 @@
-//! Two small agents for the demo, real ones: they work on what they are sent,
-//! and speak A2A 1.0 over JSON-RPC on loopback.
-//!
-//! Reading order: this file (what an agent is), `calc`, `text_stats` (two of
-//! them), `protocol` (A2A), `desk` (HTTP).
+//! The demo's two agents, which serve A2A 1.0 over JSON-RPC on loopback.
 
 mod calc;
-mod desk;
 mod protocol;
+mod server;
 mod text_stats;
 
 use serde_json::{Value, json};
 
 pub use calc::Calc;
-pub use desk::{Desk, open};
+pub use server::{AgentServer, open};
 pub use text_stats::TextStats;
 
-/// An agent's trade: what it is and how it works on words.
-pub trait Trade: Send + Sync + 'static {
+/// A demo agent: its card and its logic.
+pub trait Agent: Send + Sync + 'static {
     /// Its name, an RFC 1123 label.
     fn name(&self) -> &'static str;
 
@@ -30,12 +26,12 @@ pub trait Trade: Send + Sync + 'static {
     ///
     /// # Errors
     /// A sentence for the asker when the words ask for nothing it can do.
-    fn work(&self, text: &str) -> Result<Work, String>;
+    fn solve(&self, text: &str) -> Result<Solution, String>;
 }
 
 /// What came of a message.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Work {
+pub struct Solution {
     /// How it got there, a line each, in order; told one by one when streamed.
     pub steps: Vec<String>,
     /// The answer in words.
@@ -45,10 +41,10 @@ pub struct Work {
 }
 
 /// An agent's card, reached at `url`. Source: A2A 1.0, 4.4.1.
-fn card(trade: &dyn Trade, url: &str) -> Value {
+fn card(agent: &dyn Agent, url: &str) -> Value {
     json!({
-        "name": trade.name(),
-        "description": trade.description(),
+        "name": agent.name(),
+        "description": agent.description(),
         "version": env!("CARGO_PKG_VERSION"),
         "supportedInterfaces": [
             {"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"},
@@ -56,7 +52,7 @@ fn card(trade: &dyn Trade, url: &str) -> Value {
         "capabilities": {"streaming": true, "pushNotifications": false},
         "defaultInputModes": ["text/plain"],
         "defaultOutputModes": ["text/plain", "application/json"],
-        "skills": trade.skills(),
+        "skills": agent.skills(),
     })
 }
 
@@ -66,21 +62,21 @@ mod tests {
 
     #[test]
     fn both_agents_have_cards_that_the_mesh_takes() {
-        let trades: [&dyn Trade; 2] = [&Calc, &TextStats];
-        for trade in trades {
-            let raw = card(trade, "http://127.0.0.1:9/").to_string();
+        let agents: [&dyn Agent; 2] = [&Calc, &TextStats];
+        for agent in agents {
+            let raw = card(agent, "http://127.0.0.1:9/").to_string();
             let payload = kgents_gateway::call::Payload::parse(raw.into()).unwrap();
             let card = kgents_gateway::Card::parse(payload).unwrap();
-            assert_eq!(card.label().as_deref(), Some(trade.name()));
+            assert_eq!(card.label().as_deref(), Some(agent.name()));
             assert!(card.streaming && !card.skills.is_empty());
         }
     }
 
     #[test]
     fn every_example_on_a_card_is_one_that_the_agent_can_do() {
-        let trades: [&dyn Trade; 2] = [&Calc, &TextStats];
-        for trade in trades {
-            let skills = trade.skills();
+        let agents: [&dyn Agent; 2] = [&Calc, &TextStats];
+        for agent in agents {
+            let skills = agent.skills();
             let examples = skills
                 .as_array()
                 .unwrap()
@@ -88,7 +84,7 @@ mod tests {
                 .flat_map(|skill| skill["examples"].as_array().unwrap());
             for example in examples {
                 let text = example.as_str().unwrap();
-                assert!(trade.work(text).is_ok(), "{}: {text}", trade.name());
+                assert!(agent.solve(text).is_ok(), "{}: {text}", agent.name());
             }
         }
     }

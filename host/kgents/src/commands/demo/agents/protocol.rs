@@ -1,12 +1,11 @@
-//! A2A 1.0 over JSON-RPC as far as these agents speak it: messages, streams,
-//! and the tasks that streams make. Bytes in, bytes out.
+//! The subset of A2A 1.0 that the demo agents implement: messages, streams and their tasks.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use serde_json::{Value, json};
 
-use super::{Trade, Work};
+use super::{Agent, Solution};
 
 /// Tasks that can still be read; the oldest goes.
 const TASKS_MAX: usize = 64;
@@ -22,23 +21,23 @@ pub enum Reply {
 
 /// What the agent remembers.
 #[derive(Default)]
-pub struct Memory {
-    made: Mutex<Made>,
+pub struct TaskStore {
+    state: Mutex<Tasks>,
 }
 
 #[derive(Default)]
-struct Made {
+struct Tasks {
     count: u64,
     tasks: VecDeque<Value>,
 }
 
 /// A JSON-RPC error. Source: A2A 1.0, 9.5.
-struct Fault {
+struct RpcError {
     code: i32,
     message: String,
 }
 
-impl Fault {
+impl RpcError {
     fn new(code: i32, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -50,8 +49,8 @@ impl Fault {
 /// Answers a request: `version` is its A2A-Version header, `now` the time in
 /// RFC 3339.
 pub fn answer(
-    trade: &dyn Trade,
-    memory: &Memory,
+    agent: &dyn Agent,
+    store: &TaskStore,
     version: Option<&str>,
     body: &[u8],
     now: &str,
@@ -59,65 +58,65 @@ pub fn answer(
     let request: Value = match serde_json::from_slice(body) {
         Ok(request) => request,
         Err(error) => {
-            let fault = Fault::new(-32700, format!("invalid JSON: {error}"));
-            return Reply::Once(refusal(&Value::Null, &fault));
+            let error = RpcError::new(-32700, format!("invalid JSON: {error}"));
+            return Reply::Once(refusal(&Value::Null, &error));
         }
     };
     let id = request.get("id").cloned().unwrap_or_default();
-    match act(trade, memory, version, &request, now) {
-        Ok(Acted::Result(result)) => Reply::Once(success(&id, result)),
-        Ok(Acted::Events(events)) => {
+    match dispatch(agent, store, version, &request, now) {
+        Ok(Handled::Result(result)) => Reply::Once(success(&id, result)),
+        Ok(Handled::Events(events)) => {
             let events = events.into_iter().map(|event| success(&id, event));
             Reply::Events(events.collect())
         }
-        Err(fault) => Reply::Once(refusal(&id, &fault)),
+        Err(error) => Reply::Once(refusal(&id, &error)),
     }
 }
 
-enum Acted {
+enum Handled {
     Result(Value),
     Events(Vec<Value>),
 }
 
-fn act(
-    trade: &dyn Trade,
-    memory: &Memory,
+fn dispatch(
+    agent: &dyn Agent,
+    store: &TaskStore,
     version: Option<&str>,
     request: &Value,
     now: &str,
-) -> Result<Acted, Fault> {
+) -> Result<Handled, RpcError> {
     let method = request.get("method").and_then(Value::as_str);
     let is_call = request.get("jsonrpc").and_then(Value::as_str) == Some("2.0");
     let Some(method) = method.filter(|_| is_call) else {
-        return Err(Fault::new(-32600, "not a JSON-RPC 2.0 request"));
+        return Err(RpcError::new(-32600, "not a JSON-RPC 2.0 request"));
     };
     if !version.is_some_and(|version| version == "1.0" || version.starts_with("1.0.")) {
         let message = "only A2A 1.0 is supported; send the header A2A-Version: 1.0";
-        return Err(Fault::new(-32009, message));
+        return Err(RpcError::new(-32009, message));
     }
     let params = request.get("params").unwrap_or(&Value::Null);
     match method {
         "SendMessage" => {
-            let worked = trade.work(&text_of(params)?);
-            Ok(Acted::Result(match worked {
-                Ok(work) => json!({"message": memory.message(trade, params, &work)}),
-                Err(why) => json!({"task": memory.rejected(trade, params, &why, now)}),
+            let worked = agent.solve(&text_of(params)?);
+            Ok(Handled::Result(match worked {
+                Ok(work) => json!({"message": store.message(agent, params, &work)}),
+                Err(why) => json!({"task": store.rejected(agent, params, &why, now)}),
             }))
         }
         "SendStreamingMessage" => {
-            let worked = trade.work(&text_of(params)?);
-            Ok(Acted::Events(match worked {
-                Ok(work) => memory.events(trade, params, &work, now),
-                Err(why) => vec![json!({"task": memory.rejected(trade, params, &why, now)})],
+            let worked = agent.solve(&text_of(params)?);
+            Ok(Handled::Events(match worked {
+                Ok(work) => store.events(agent, params, &work, now),
+                Err(why) => vec![json!({"task": store.rejected(agent, params, &why, now)})],
             }))
         }
-        "GetTask" => memory.task(params).map(Acted::Result),
+        "GetTask" => store.task(params).map(Handled::Result),
         "CancelTask" => {
-            memory.task(params)?;
+            store.task(params)?;
             // Every task has ended by the time its id is known.
-            Err(Fault::new(-32002, "the task has already ended"))
+            Err(RpcError::new(-32002, "the task has already ended"))
         }
-        _ => Err(Fault::new(
+        _ => Err(RpcError::new(
             -32601,
             "only SendMessage, SendStreamingMessage, GetTask and CancelTask are supported",
         )),
@@ -125,52 +124,52 @@ fn act(
 }
 
 /// The words of a message.
-fn text_of(params: &Value) -> Result<String, Fault> {
+fn text_of(params: &Value) -> Result<String, RpcError> {
     let parts = params.pointer("/message/parts").and_then(Value::as_array);
     let Some(parts) = parts.filter(|parts| !parts.is_empty()) else {
-        return Err(Fault::new(-32602, "`message.parts` is missing or empty"));
+        return Err(RpcError::new(-32602, "`message.parts` is missing or empty"));
     };
     let texts: Vec<&str> = parts
         .iter()
         .filter_map(|part| part.get("text").and_then(Value::as_str))
         .collect();
     if texts.is_empty() {
-        return Err(Fault::new(-32005, "only text parts are supported"));
+        return Err(RpcError::new(-32005, "only text parts are supported"));
     }
     Ok(texts.join("\n"))
 }
 
-impl Memory {
+impl TaskStore {
     /// A new id, unique while the agent runs.
-    fn id(&self, trade: &dyn Trade, kind: &str) -> String {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        made.count += 1;
-        format!("{}-{kind}-{}", trade.name(), made.count)
+    fn id(&self, agent: &dyn Agent, kind: &str) -> String {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.count += 1;
+        format!("{}-{kind}-{}", agent.name(), state.count)
     }
 
-    fn context(&self, trade: &dyn Trade, params: &Value) -> String {
+    fn context(&self, agent: &dyn Agent, params: &Value) -> String {
         let given = params.pointer("/message/contextId").and_then(Value::as_str);
-        given.map_or_else(|| self.id(trade, "context"), str::to_owned)
+        given.map_or_else(|| self.id(agent, "context"), str::to_owned)
     }
 
-    fn message(&self, trade: &dyn Trade, params: &Value, work: &Work) -> Value {
+    fn message(&self, agent: &dyn Agent, params: &Value, work: &Solution) -> Value {
         json!({
-            "messageId": self.id(trade, "message"),
-            "contextId": self.context(trade, params),
+            "messageId": self.id(agent, "message"),
+            "contextId": self.context(agent, params),
             "role": "ROLE_AGENT",
             "parts": [{"text": work.answer}, {"data": work.data}],
         })
     }
 
-    fn rejected(&self, trade: &dyn Trade, params: &Value, why: &str, now: &str) -> Value {
+    fn rejected(&self, agent: &dyn Agent, params: &Value, why: &str, now: &str) -> Value {
         let words = json!({
-            "messageId": self.id(trade, "message"),
+            "messageId": self.id(agent, "message"),
             "role": "ROLE_AGENT",
             "parts": [{"text": why}],
         });
         let task = json!({
-            "id": self.id(trade, "task"),
-            "contextId": self.context(trade, params),
+            "id": self.id(agent, "task"),
+            "contextId": self.context(agent, params),
             "status": {"state": "TASK_STATE_REJECTED", "timestamp": now, "message": words},
         });
         self.keep(task.clone());
@@ -178,8 +177,8 @@ impl Memory {
     }
 
     /// A task told event by event: begun, each step, the answer, done.
-    fn events(&self, trade: &dyn Trade, params: &Value, work: &Work, now: &str) -> Vec<Value> {
-        let (task, context) = (self.id(trade, "task"), self.context(trade, params));
+    fn events(&self, agent: &dyn Agent, params: &Value, work: &Solution, now: &str) -> Vec<Value> {
+        let (task, context) = (self.id(agent, "task"), self.context(agent, params));
         let status = |state: &str| json!({"state": state, "timestamp": now});
         let mut events = vec![json!({"task": {
             "id": task, "contextId": context, "status": status("TASK_STATE_WORKING"),
@@ -218,25 +217,25 @@ impl Memory {
     }
 
     fn keep(&self, task: Value) {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        made.tasks.push_back(task);
-        if made.tasks.len() > TASKS_MAX {
-            made.tasks.pop_front();
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.tasks.push_back(task);
+        if state.tasks.len() > TASKS_MAX {
+            state.tasks.pop_front();
         }
     }
 
-    fn task(&self, params: &Value) -> Result<Value, Fault> {
+    fn task(&self, params: &Value) -> Result<Value, RpcError> {
         let Some(id) = params.get("id").and_then(Value::as_str) else {
-            return Err(Fault::new(-32602, "`id` is missing"));
+            return Err(RpcError::new(-32602, "`id` is missing"));
         };
-        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = made
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = state
             .tasks
             .iter()
             .find(|task| task.get("id").and_then(Value::as_str) == Some(id));
         found
             .cloned()
-            .ok_or_else(|| Fault::new(-32001, "task not found"))
+            .ok_or_else(|| RpcError::new(-32001, "task not found"))
     }
 }
 
@@ -244,8 +243,8 @@ fn success(id: &Value, result: Value) -> Value {
     json!({"jsonrpc": "2.0", "id": id, "result": result})
 }
 
-fn refusal(id: &Value, fault: &Fault) -> Value {
-    json!({"jsonrpc": "2.0", "id": id, "error": {"code": fault.code, "message": fault.message}})
+fn refusal(id: &Value, error: &RpcError) -> Value {
+    json!({"jsonrpc": "2.0", "id": id, "error": {"code": error.code, "message": error.message}})
 }
 
 #[cfg(test)]
@@ -256,8 +255,8 @@ mod tests {
 
     const NOW: &str = "2026-01-01T00:00:00.000Z";
 
-    fn once(memory: &Memory, version: Option<&str>, body: &Value) -> Value {
-        match answer(&Calc, memory, version, body.to_string().as_bytes(), NOW) {
+    fn once(store: &TaskStore, version: Option<&str>, body: &Value) -> Value {
+        match answer(&Calc, store, version, body.to_string().as_bytes(), NOW) {
             Reply::Once(value) => value,
             Reply::Events(events) => panic!("events: {events:?}"),
         }
@@ -274,7 +273,7 @@ mod tests {
     #[test]
     fn a_message_is_answered_with_words_and_data() {
         let response = once(
-            &Memory::default(),
+            &TaskStore::default(),
             Some("1.0"),
             &call("SendMessage", words("35 + 7")),
         );
@@ -286,10 +285,9 @@ mod tests {
 
     #[test]
     fn a_stream_tells_each_step_and_its_task_can_be_read_but_not_cancelled() {
-        let memory = Memory::default();
+        let store = TaskStore::default();
         let body = call("SendStreamingMessage", words("1 + 2 + 3")).to_string();
-        let Reply::Events(events) = answer(&Calc, &memory, Some("1.0"), body.as_bytes(), NOW)
-        else {
+        let Reply::Events(events) = answer(&Calc, &store, Some("1.0"), body.as_bytes(), NOW) else {
             panic!("no events")
         };
         let text = |place: usize| {
@@ -301,15 +299,15 @@ mod tests {
             (json!("1 + 2 = 3\n"), json!("3 + 3 = 6"), json!("6"))
         );
         let id = events[0]["result"]["task"]["id"].clone();
-        let task = once(&memory, Some("1.0"), &call("GetTask", json!({"id": id})));
+        let task = once(&store, Some("1.0"), &call("GetTask", json!({"id": id})));
         assert_eq!(task["result"]["status"]["state"], "TASK_STATE_COMPLETED");
-        let cancelled = once(&memory, Some("1.0"), &call("CancelTask", json!({"id": id})));
+        let cancelled = once(&store, Some("1.0"), &call("CancelTask", json!({"id": id})));
         assert_eq!(cancelled["error"]["code"], -32002);
     }
 
     #[test]
     fn bad_requests_get_the_errors_of_the_protocol() {
-        let memory = Memory::default();
+        let store = TaskStore::default();
         let ok = call("SendMessage", words("1+1"));
         for (version, body, code) in [
             (Some("1.0"), json!([]), -32600),
@@ -330,12 +328,12 @@ mod tests {
             (Some("1.0"), call("GetTask", json!({"id": "x"})), -32001),
         ] {
             assert_eq!(
-                once(&memory, version, &body)["error"]["code"],
+                once(&store, version, &body)["error"]["code"],
                 code,
                 "{body}"
             );
         }
-        let broken = answer(&Calc, &memory, Some("1.0"), b"{", NOW);
+        let broken = answer(&Calc, &store, Some("1.0"), b"{", NOW);
         let Reply::Once(response) = broken else {
             panic!("events")
         };
@@ -344,9 +342,9 @@ mod tests {
 
     #[test]
     fn what_it_cannot_do_is_a_rejected_task() {
-        let memory = Memory::default();
+        let store = TaskStore::default();
         let response = once(
-            &memory,
+            &store,
             Some("1.0"),
             &call("SendMessage", words("good morning")),
         );
@@ -358,7 +356,7 @@ mod tests {
         #[test]
         fn any_message_gets_a_result(text in "([0-9]{1,20}|[-+,. ]|and|é){0,12}") {
             let request = call("SendMessage", words(&text));
-            prop_assert!(once(&Memory::default(), Some("1.0"), &request)["result"].is_object());
+            prop_assert!(once(&TaskStore::default(), Some("1.0"), &request)["result"].is_object());
         }
     }
 }

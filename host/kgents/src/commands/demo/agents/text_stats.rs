@@ -1,10 +1,10 @@
-//! `text-stats`: counts what a text is made of.
+//! `text-stats`: counts the lines, words and characters of a text.
 
 use std::collections::HashMap;
 
 use serde_json::{Value, json};
 
-use super::{Trade, Work};
+use super::{Agent, Solution};
 
 /// Words that are named as the most frequent ones.
 const FREQUENT: usize = 3;
@@ -12,7 +12,7 @@ const FREQUENT: usize = 3;
 /// Counts lines, words and characters, and finds the most frequent words.
 pub struct TextStats;
 
-impl Trade for TextStats {
+impl Agent for TextStats {
     fn name(&self) -> &'static str {
         "text-stats"
     }
@@ -35,7 +35,7 @@ impl Trade for TextStats {
         }])
     }
 
-    fn work(&self, text: &str) -> Result<Work, String> {
+    fn solve(&self, text: &str) -> Result<Solution, String> {
         let Some(text) = text_in(text) else {
             return Err("no text to count: put it after a colon or in quotes".to_owned());
         };
@@ -53,7 +53,7 @@ impl Trade for TextStats {
             counted(characters, "character"),
             format!("most frequent: {}", listed.join(", ")),
         ];
-        Ok(Work {
+        Ok(Solution {
             answer: format!(
                 "{}, {}, {}; most frequent: {}",
                 counted(words.len(), "word"),
@@ -165,7 +165,11 @@ mod tests {
                 "3 words, 2 lines, 22 characters; most frequent: don't (1), panic (1), well-known (1)",
             ),
         ] {
-            assert_eq!(TextStats.work(request).unwrap().answer, answer, "{request}");
+            assert_eq!(
+                TextStats.solve(request).unwrap().answer,
+                answer,
+                "{request}"
+            );
         }
     }
 
@@ -173,7 +177,7 @@ mod tests {
     fn a_request_without_text_is_refused_with_what_is_needed() {
         for request in ["", "count the words", "count: ", "count \"…\""] {
             assert!(
-                TextStats.work(request).unwrap_err().contains("colon"),
+                TextStats.solve(request).unwrap_err().contains("colon"),
                 "{request}"
             );
         }
@@ -182,7 +186,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_text_is_too_odd_and_no_word_is_counted_twice(text in "(\\PC|[\"“”«»:\n]){0,60}") {
-            if let Ok(work) = TextStats.work(&text) {
+            if let Ok(work) = TextStats.solve(&text) {
                 let frequent = work.data["frequent"].as_array().unwrap();
                 let counted: u64 = frequent.iter().map(|one| one["count"].as_u64().unwrap()).sum();
                 prop_assert!(counted <= work.data["words"].as_u64().unwrap());

@@ -1,4 +1,4 @@
-//! The demo's steps: shown as they happen to a person, gathered for a program.
+//! Prints the demo's steps as they run, and collects them for JSON and YAML output.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -14,7 +14,7 @@ use crate::output::{Format, Output, Style, safe};
 /// How far what belongs to a step stands from the edge.
 const INDENT: &str = "    ";
 
-/// One thing that was shown, and whether it went as promised.
+/// One thing that was shown, and whether it passed.
 #[derive(Debug, Default, Serialize)]
 pub struct Step {
     /// What it shows.
@@ -30,7 +30,7 @@ pub struct Step {
     /// The answer in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answer: Option<String>,
-    /// What was refused, where that was the promise.
+    /// What was refused, if that was expected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<Failure>,
     /// Anything else that was found out.
@@ -40,7 +40,7 @@ pub struct Step {
     events: Vec<Entry>,
     /// Milliseconds from its beginning to its end.
     took_ms: f64,
-    /// Whether it went as promised.
+    /// Whether it passed.
     pub ok: bool,
     /// Why not.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,25 +49,25 @@ pub struct Step {
     began: Option<Instant>,
 }
 
-/// Where steps are shown.
-pub struct Stage {
+/// Prints steps as they run, and collects them for the report.
+pub struct Reporter {
     output: Output,
     trail: Option<(PathBuf, Latest)>,
     steps: Vec<Step>,
 }
 
-/// A promise that was not kept, in words.
-pub type Kept = Result<(), String>;
+/// The result of a step; the error says why it failed.
+pub type Outcome = Result<(), String>;
 
-/// Whether what was promised holds; else `otherwise` says what came instead.
+/// Fails with the message of `otherwise` unless `holds`.
 ///
 /// # Errors
 /// What came instead.
-pub fn promised(holds: bool, otherwise: impl FnOnce() -> String) -> Kept {
+pub fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Outcome {
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
-impl Stage {
+impl Reporter {
     /// An empty one.
     pub fn new(output: Output) -> Self {
         Self {
@@ -122,13 +122,13 @@ impl Stage {
     }
 
     /// Tells what is asked, as one would type it.
-    pub fn ask(&self, step: &mut Step, asked: String) {
-        self.tell(&self.style().cyan(&safe(&asked)));
+    pub fn command(&self, step: &mut Step, asked: String) {
+        self.print(&self.style().cyan(&safe(&asked)));
         step.asked.push(asked);
     }
 
     /// Shows lines that belong to the step.
-    pub fn tell(&self, text: &str) {
+    pub fn print(&self, text: &str) {
         let lines: Vec<String> = text
             .lines()
             .map(|line| format!("{INDENT}{line}\n"))
@@ -137,8 +137,8 @@ impl Stage {
     }
 
     /// Shows a piece of a line as it comes; the first of a line stands where a
-    /// line of [`Self::tell`] would.
-    pub fn tell_part(&self, piece: &str, begins_line: bool) {
+    /// line of [`Self::print`] would.
+    pub fn print_part(&self, piece: &str, begins_line: bool) {
         let indent = if begins_line { INDENT } else { "" };
         let piece = match piece.strip_suffix('\n') {
             Some(line) => format!("{}\n", line.replace('\n', &format!("\n{INDENT}"))),
@@ -147,29 +147,30 @@ impl Stage {
         self.show(&format!("{indent}{piece}"));
     }
 
-    /// Ends a step: tells the last thing that was recorded, and whether it went
-    /// as promised.
-    pub fn end(&mut self, mut step: Step, mut kept: Kept) {
+    /// Ends a step: tells the last thing that was recorded, and whether it passed.
+    pub fn end(&mut self, mut step: Step, mut outcome: Outcome) {
         if let Some((dir, latest)) = &mut self.trail {
             match latest.read(dir) {
                 Ok(()) => step.events = latest.take(),
-                Err(error) => kept = kept.and(Err(format!("cannot read the audit trail: {error}"))),
+                Err(error) => {
+                    outcome = outcome.and(Err(format!("cannot read the audit trail: {error}")))
+                }
             }
         }
         step.took_ms = step
             .began
             .map_or(0.0, |began| milliseconds(began.elapsed()));
-        step.ok = kept.is_ok();
+        step.ok = outcome.is_ok();
         let style = *self.style();
         if let Some(entry) = step.events.last() {
-            self.tell(&style.dim(&format!("recorded: {}", safe(&entry.verdict()))));
+            self.print(&style.dim(&format!("recorded: {}", safe(&entry.verdict()))));
         }
         let took = style.dim(&format!("{:.1} ms", step.took_ms));
-        match kept {
-            Ok(()) => self.tell(&format!("{} {took}", style.green("ok,"))),
+        match outcome {
+            Ok(()) => self.print(&format!("{} {took}", style.green("ok,"))),
             Err(problem) => {
                 let problem = safe(&problem);
-                self.tell(&format!("{} {problem}", style.red("failed:")));
+                self.print(&format!("{} {problem}", style.red("failed:")));
                 step.problem = Some(problem);
             }
         }
@@ -193,8 +194,8 @@ pub fn milliseconds(duration: std::time::Duration) -> f64 {
 mod tests {
     use super::*;
 
-    fn stage() -> Stage {
-        Stage::new(Output {
+    fn reporter() -> Reporter {
+        Reporter::new(Output {
             format: Format::Json,
             style: Style::plain(),
             error_style: Style::plain(),
@@ -203,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_was_not_kept_says_why() {
-        let mut stage = stage();
-        let mut step = stage.begin("one");
-        stage.ask(&mut step, "$ kgents agents list".to_owned());
-        stage.end(step, promised(false, || "nobody came".to_owned()));
-        let step = stage.begin("two");
-        stage.end(step, promised(true, || "unused".to_owned()));
-        let value = serde_json::to_value(stage.steps()).unwrap();
+    fn a_failed_step_says_why() {
+        let mut reporter = reporter();
+        let mut step = reporter.begin("one");
+        reporter.command(&mut step, "$ kgents agents list".to_owned());
+        reporter.end(step, ensure(false, || "nobody came".to_owned()));
+        let step = reporter.begin("two");
+        reporter.end(step, ensure(true, || "unused".to_owned()));
+        let value = serde_json::to_value(reporter.steps()).unwrap();
         assert_eq!(value[0]["ok"], false);
         assert_eq!(value[0]["problem"], "nobody came");
         assert_eq!(value[0]["asked"][0], "$ kgents agents list");

@@ -1,11 +1,10 @@
-//! Steps that put a question to the mesh, and look at the decision and the
-//! answer.
+//! Steps that send a request and check the routing decision and the response.
 
 use std::time::Instant;
 
 use serde_json::json;
 
-use super::stage::{Kept, Stage, Step, milliseconds, promised};
+use super::reporter::{Outcome, Reporter, Step, ensure, milliseconds};
 use crate::client::{Answer, Error, Head, Mesh, Message, MessageId, exit_of};
 use crate::clock;
 use crate::commands::ask::Printed;
@@ -15,13 +14,13 @@ use crate::output::{Said, attribution, said};
 
 /// How often a question that was decided is asked, until it comes from the cache. The mesh is
 /// still learning the new cards, and each model that comes into force forgets what was decided.
-const ASKINGS_MAX: usize = 3;
+const ATTEMPTS_MAX: usize = 3;
 
 /// Who calls: how a line that they type begins, and the mesh as they see it.
 pub type Caller<'a> = (&'a str, &'a Mesh);
 
 /// A message to an agent by its name.
-pub struct Plain<'a> {
+pub struct DirectCall<'a> {
     /// The step's title.
     pub title: &'static str,
     /// Who calls.
@@ -35,7 +34,7 @@ pub struct Plain<'a> {
 }
 
 /// A question to whoever fits.
-pub struct Question {
+pub struct RoutedRequest {
     /// The step's title.
     pub title: &'static str,
     /// The question.
@@ -43,110 +42,122 @@ pub struct Question {
     /// Who shall answer it.
     pub agent: &'static str,
     /// What the answer shall hold.
-    pub says: &'static str,
+    pub expected: &'static str,
     /// Whether words alone may not find the agent.
     pub needs_model: bool,
 }
 
-/// Calls an agent; what it says shall hold all of `says`.
-pub async fn call(stage: &mut Stage, plain: &Plain<'_>, says: &[&str]) {
-    let mut step = stage.begin(plain.title);
+/// Calls an agent; what it says shall hold all of `expected`.
+pub async fn call(reporter: &mut Reporter, plain: &DirectCall<'_>, expected: &[&str]) {
+    let mut step = reporter.begin(plain.title);
     let stream = if plain.stream { "--stream " } else { "" };
     let (prompt, mesh) = plain.caller;
-    stage.ask(
+    reporter.command(
         &mut step,
         format!("{prompt} call {stream}{} \"{}\"", plain.agent, plain.text),
     );
     let heard = if plain.stream {
-        listen(stage, &mut step, plain).await
+        listen(reporter, &mut step, plain).await
     } else {
-        send(stage, &mut step, mesh, Some(plain.agent), plain.text).await
+        send(reporter, &mut step, mesh, Some(plain.agent), plain.text).await
     };
-    let kept = heard.map_err(message).and_then(|(head, said)| {
-        came_from(&head, plain.agent)?;
-        promised(!said.is_failed(), || {
+    let outcome = heard.map_err(message).and_then(|(head, said)| {
+        expect_agent(&head, plain.agent)?;
+        ensure(!said.is_failed(), || {
             format!("the agent failed: `{}`", said.text)
         })?;
-        holds(&said.text, says)
+        expect_text(&said.text, expected)
     });
-    stage.end(step, kept);
+    reporter.end(step, outcome);
 }
 
 /// Decides a question, then asks it: the decision is the same, and remembered.
-pub async fn ask(stage: &mut Stage, caller: Caller<'_>, question: &Question, has_model: bool) {
-    let mut step = stage.begin(question.title);
-    let kept = decided_and_answered(stage, &mut step, caller, question, has_model).await;
-    stage.end(step, kept);
+pub async fn ask(
+    reporter: &mut Reporter,
+    caller: Caller<'_>,
+    request: &RoutedRequest,
+    has_model: bool,
+) {
+    let mut step = reporter.begin(request.title);
+    let outcome = route_and_send(reporter, &mut step, caller, request, has_model).await;
+    reporter.end(step, outcome);
 }
 
-async fn decided_and_answered(
-    stage: &Stage,
+async fn route_and_send(
+    reporter: &Reporter,
     step: &mut Step,
     (prompt, mesh): Caller<'_>,
-    question: &Question,
+    request: &RoutedRequest,
     has_model: bool,
-) -> Kept {
-    stage.ask(step, format!("{prompt} route \"{}\"", question.text));
-    let route = route(stage, mesh, question.text).await.map_err(message)?;
+) -> Outcome {
+    reporter.command(step, format!("{prompt} route \"{}\"", request.text));
+    let route = route(reporter, mesh, request.text).await.map_err(message)?;
     let found = route.agent().map(str::to_owned);
     step.decision = Some(route);
     let Some(found) = found else {
-        stage.tell(
-            &stage
+        reporter.print(
+            &reporter
                 .style()
                 .dim("no card has these keywords; routing by meaning would find the agent"),
         );
-        return promised(question.needs_model && !has_model, || {
-            format!("expected a route to {}, found none", question.agent)
+        return ensure(request.needs_model && !has_model, || {
+            format!("expected a route to {}, found none", request.agent)
         });
     };
-    promised(found == question.agent, || {
-        format!("expected a route to {}, found {found}", question.agent)
+    ensure(found == request.agent, || {
+        format!("expected a route to {}, found {found}", request.agent)
     })?;
-    for _ in 0..ASKINGS_MAX {
-        stage.ask(step, format!("{prompt} ask \"{}\"", question.text));
-        let (head, said) = send(stage, step, mesh, None, question.text)
+    for _ in 0..ATTEMPTS_MAX {
+        reporter.command(step, format!("{prompt} ask \"{}\"", request.text));
+        let (head, said) = send(reporter, step, mesh, None, request.text)
             .await
             .map_err(message)?;
-        came_from(&head, question.agent)?;
-        holds(&said.text, &[question.says])?;
+        expect_agent(&head, request.agent)?;
+        expect_text(&said.text, &[request.expected])?;
         if head.method.as_deref() == Some("cache") {
             return Ok(());
         }
         let anew = "not from the cache, which is cleared when the mesh finishes training";
-        stage.tell(&stage.style().dim(anew));
+        reporter.print(&reporter.style().dim(anew));
     }
-    Err(format!("no cache hit in {ASKINGS_MAX} attempts"))
+    Err(format!("no cache hit in {ATTEMPTS_MAX} attempts"))
 }
 
 /// A question that nobody here answers is told as that, and nobody is called.
-pub async fn nobody(stage: &mut Stage, (prompt, mesh): Caller<'_>, text: &str) {
-    let mut step = stage.begin("A request that matches no agent is refused");
-    stage.ask(&mut step, format!("{prompt} route \"{text}\""));
-    let kept = match route(stage, mesh, text).await {
+pub async fn unroutable(reporter: &mut Reporter, (prompt, mesh): Caller<'_>, text: &str) {
+    let mut step = reporter.begin("A request that matches no agent is refused");
+    reporter.command(&mut step, format!("{prompt} route \"{text}\""));
+    let outcome = match route(reporter, mesh, text).await {
         Ok(route) => {
-            let kept = promised(route.agent().is_none() && route.is_fallback(), || {
+            let outcome = ensure(route.agent().is_none() && route.is_fallback(), || {
                 format!("expected no route, found {:?}", route.agent())
             });
             step.decision = Some(route);
-            kept
+            outcome
         }
         Err(error) => Err(message(error)),
     };
-    stage.ask(&mut step, format!("{prompt} ask \"{text}\""));
-    let refused = refused(stage, &mut step, (mesh, None), text, (200, "NOBODY_FOUND")).await;
-    stage.end(step, kept.and(refused));
+    reporter.command(&mut step, format!("{prompt} ask \"{text}\""));
+    let refused = refused(
+        reporter,
+        &mut step,
+        (mesh, None),
+        text,
+        (200, "NOBODY_FOUND"),
+    )
+    .await;
+    reporter.end(step, outcome.and(refused));
 }
 
 /// Sends what shall be refused with this status and reason. JSON-RPC answers
 /// with 200 what is about the request and not about who may.
 pub async fn refused(
-    stage: &Stage,
+    reporter: &Reporter,
     step: &mut Step,
     (mesh, agent): (&Mesh, Option<&str>),
     text: &str,
     (status, reason): (u16, &str),
-) -> Kept {
+) -> Outcome {
     let refusal = match mesh.send(agent, &words(text, false)).await {
         Err(Error::Refused(refusal)) => refusal,
         Err(error) => return Err(message(error)),
@@ -155,9 +166,9 @@ pub async fn refused(
             return Err(format!("expected a refusal, got `{said}`"));
         }
     };
-    let style = stage.style();
+    let style = reporter.style();
     let exit = exit_of(&refusal).code();
-    stage.tell(&format!(
+    reporter.print(&format!(
         "{} {} {}",
         style.yellow("refused:"),
         crate::output::safe(&refusal.message),
@@ -166,26 +177,26 @@ pub async fn refused(
             refusal.reason, refusal.status
         )),
     ));
-    let as_promised = refusal.reason == reason && refusal.status == status;
+    let is_expected = refusal.reason == reason && refusal.status == status;
     let came = format!("{} with HTTP {}", refusal.reason, refusal.status);
     step.refusal = Some(Failure::from(Error::Refused(refusal)));
-    promised(as_promised, || {
+    ensure(is_expected, || {
         format!("expected {reason} with HTTP {status}, got {came}")
     })
 }
 
-async fn route(stage: &Stage, mesh: &Mesh, text: &str) -> Result<Route, Error> {
+async fn route(reporter: &Reporter, mesh: &Mesh, text: &str) -> Result<Route, Error> {
     let body = json!({ "text": text }).to_string().into_bytes();
     let asked = Instant::now();
     let route: Route = mesh.post("/v1/route", body).await?;
     let took_ms = milliseconds(asked.elapsed());
-    stage.tell(&explanation(&route, stage.style()));
-    stage.tell(&stage.style().dim(&format!("routed in {took_ms:.1} ms")));
+    reporter.print(&explanation(&route, reporter.style()));
+    reporter.print(&reporter.style().dim(&format!("routed in {took_ms:.1} ms")));
     Ok(route)
 }
 
 async fn send(
-    stage: &Stage,
+    reporter: &Reporter,
     step: &mut Step,
     mesh: &Mesh,
     agent: Option<&str>,
@@ -195,14 +206,18 @@ async fn send(
     let Answer { head, result } = mesh.send(agent, &words(text, false)).await?;
     let took_ms = milliseconds(asked.elapsed());
     let said = said(&result);
-    stage.tell(said.text.trim_end());
-    tell_who(stage, &head, &said, took_ms);
+    reporter.print(said.text.trim_end());
+    print_attribution(reporter, &head, &said, took_ms);
     step.answer = Some(said.text.clone());
     step.head = Some(head.clone());
     Ok((head, said))
 }
 
-async fn listen(stage: &Stage, step: &mut Step, plain: &Plain<'_>) -> Result<(Head, Said), Error> {
+async fn listen(
+    reporter: &Reporter,
+    step: &mut Step,
+    plain: &DirectCall<'_>,
+) -> Result<(Head, Said), Error> {
     let asked = Instant::now();
     let mut stream = plain
         .caller
@@ -216,22 +231,22 @@ async fn listen(stage: &Stage, step: &mut Step, plain: &Plain<'_>) -> Result<(He
         let said = said(&event);
         let begins_line = !printed.is_mid_line();
         let piece = printed.piece(&event, &said.text);
-        stage.tell_part(&piece, begins_line && !piece.is_empty());
+        reporter.print_part(&piece, begins_line && !piece.is_empty());
         whole.text.push_str(&piece);
         whole.state = said.state.or(whole.state);
         whole.task = said.task.or(whole.task);
     }
-    stage.show(printed.gap());
-    tell_who(stage, &head, &whole, milliseconds(asked.elapsed()));
+    reporter.show(printed.gap());
+    print_attribution(reporter, &head, &whole, milliseconds(asked.elapsed()));
     step.answer = Some(whole.text.clone());
     step.head = Some(head.clone());
     Ok((head, whole))
 }
 
-fn tell_who(stage: &Stage, head: &Head, said: &Said, took_ms: f64) {
-    let style = stage.style();
+fn print_attribution(reporter: &Reporter, head: &Head, said: &Said, took_ms: f64) {
+    let style = reporter.style();
     let who = attribution(head, said, style);
-    stage.tell(&format!(
+    reporter.print(&format!(
         "{who} {}",
         style.dim(&format!("· answered in {took_ms:.1} ms"))
     ));
@@ -249,8 +264,8 @@ fn words(text: &str, stream: bool) -> Message<'_> {
     }
 }
 
-fn came_from(head: &Head, agent: &str) -> Kept {
-    promised(head.agent.as_deref() == Some(agent), || {
+fn expect_agent(head: &Head, agent: &str) -> Outcome {
+    ensure(head.agent.as_deref() == Some(agent), || {
         format!(
             "expected a response from {agent}, got one from {:?}",
             head.agent
@@ -258,8 +273,8 @@ fn came_from(head: &Head, agent: &str) -> Kept {
     })
 }
 
-fn holds(text: &str, says: &[&str]) -> Kept {
-    let missing = says.iter().find(|part| !text.contains(**part));
+fn expect_text(text: &str, expected: &[&str]) -> Outcome {
+    let missing = expected.iter().find(|part| !text.contains(**part));
     match missing {
         None => Ok(()),
         Some(part) => Err(format!("expected `{part}` in the response `{text}`")),

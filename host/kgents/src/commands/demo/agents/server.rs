@@ -1,4 +1,4 @@
-//! An agent's HTTP on loopback: its card, and JSON-RPC.
+//! The HTTP server of a demo agent: its card and its JSON-RPC endpoint.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::protocol::{Memory, Reply, answer};
-use super::{Trade, card};
+use super::protocol::{Reply, TaskStore, answer};
+use super::{Agent, card};
 use crate::clock;
 use crate::up::serve;
 
@@ -28,13 +28,13 @@ const CARD_PATH: &str = "/.well-known/agent-card.json";
 type Body = Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>>;
 
 /// An agent that can be called until it is closed or dropped.
-pub struct Desk {
+pub struct AgentServer {
     url: String,
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
 }
 
-impl Desk {
+impl AgentServer {
     /// Where its card is.
     pub fn card_url(&self) -> String {
         format!("{}{CARD_PATH}", self.url.trim_end_matches('/'))
@@ -52,35 +52,35 @@ impl Desk {
 ///
 /// # Errors
 /// When the system has no port for it.
-pub async fn open(trade: Arc<dyn Trade>) -> std::io::Result<Desk> {
+pub async fn open(agent: Arc<dyn Agent>) -> std::io::Result<AgentServer> {
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
     let url = format!("http://{}/", listener.local_addr()?);
     let (stop, stopping) = watch::channel(false);
-    let memory = Arc::new(Memory::default());
-    let card: Arc<Value> = Arc::new(card(&*trade, &url));
+    let store = Arc::new(TaskStore::default());
+    let card: Arc<Value> = Arc::new(card(&*agent, &url));
     let serving = tokio::spawn(serve(listener, stopping, move |request, _| {
-        let (trade, memory, card) = (Arc::clone(&trade), Arc::clone(&memory), Arc::clone(&card));
-        async move { respond(&*trade, &memory, &card, request).await }
+        let (agent, store, card) = (Arc::clone(&agent), Arc::clone(&store), Arc::clone(&card));
+        async move { respond(&*agent, &store, &card, request).await }
     }));
-    Ok(Desk { url, stop, serving })
+    Ok(AgentServer { url, stop, serving })
 }
 
 async fn respond(
-    trade: &dyn Trade,
-    memory: &Memory,
+    agent: &dyn Agent,
+    store: &TaskStore,
     card: &Value,
     request: Request<Incoming>,
 ) -> Response<Body> {
     match (request.method(), request.uri().path()) {
         (&Method::GET, CARD_PATH) => json(StatusCode::OK, card),
-        (&Method::POST, "/") => call(trade, memory, request).await,
+        (&Method::POST, "/") => call(agent, store, request).await,
         (_, "/") => empty(StatusCode::METHOD_NOT_ALLOWED, "POST"),
         (_, CARD_PATH) => empty(StatusCode::METHOD_NOT_ALLOWED, "GET"),
         _ => json(StatusCode::NOT_FOUND, &Value::Null),
     }
 }
 
-async fn call(trade: &dyn Trade, memory: &Memory, request: Request<Incoming>) -> Response<Body> {
+async fn call(agent: &dyn Agent, store: &TaskStore, request: Request<Incoming>) -> Response<Body> {
     let (head, body) = request.into_parts();
     let version = head
         .headers
@@ -90,7 +90,7 @@ async fn call(trade: &dyn Trade, memory: &Memory, request: Request<Incoming>) ->
         return json(StatusCode::PAYLOAD_TOO_LARGE, &Value::Null);
     };
     let now = kgents_audit::timestamp(clock::now_ms());
-    match answer(trade, memory, version, &body.to_bytes(), &now) {
+    match answer(agent, store, version, &body.to_bytes(), &now) {
         Reply::Once(response) => json(StatusCode::OK, &response),
         Reply::Events(events) => streamed(events),
     }

@@ -1,4 +1,4 @@
-//! What the demo shows, in order.
+//! The demo's steps, in order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::agents::{Calc, Desk, TextStats, Trade, open};
+use super::agents::{Agent, AgentServer, Calc, TextStats, open};
 use super::folder::Folder;
 use super::process::MeshProcess;
-use super::questions::{self, Plain, Question};
-use super::stage::{Kept, Stage, milliseconds, promised};
-use super::{rights, trail};
+use super::reporter::{Outcome, Reporter, ensure, milliseconds};
+use super::requests::{self, DirectCall, RoutedRequest};
+use super::{authorization, trail};
 use crate::client::{Error, Mesh};
 use crate::clock;
 use crate::commands::agents::Added;
@@ -21,7 +21,7 @@ use crate::exit::{Exit, Failure};
 
 /// What is known about the mesh and the whole run.
 #[derive(Debug, Default, Serialize)]
-pub struct Facts {
+pub struct RunInfo {
     /// Where the mesh listened, and what else it wrote about itself.
     pub mesh: Option<Run>,
     /// The language model behind the search; none where words alone decided.
@@ -39,38 +39,38 @@ pub struct Callers {
     /// Somebody with an identity and no rights of their own.
     pub visitor: Mesh,
     /// Somebody without an identity.
-    pub nobody: Mesh,
+    pub anonymous: Mesh,
 }
 
-/// Plays the whole demo.
+/// Runs the whole demo.
 ///
 /// # Errors
 /// When there is no mesh to show, or no agents. Everything else is in the steps.
-pub async fn play(
-    stage: &mut Stage,
-    facts: &mut Facts,
+pub async fn run(
+    reporter: &mut Reporter,
+    facts: &mut RunInfo,
     mesh: &mut MeshProcess,
     context: &Context,
     folder: &Folder,
 ) -> Result<(), Failure> {
-    let callers = start(stage, facts, mesh, context, folder).await?;
-    first_answer(stage, facts, mesh, &callers).await;
+    let callers = start(reporter, facts, mesh, context, folder).await?;
+    first_answer(reporter, facts, mesh, &callers).await;
     let (calc, text_stats) = (
-        desk(Arc::new(Calc)).await?,
-        desk(Arc::new(TextStats)).await?,
+        start_agent(Arc::new(Calc)).await?,
+        start_agent(Arc::new(TextStats)).await?,
     );
-    register(stage, &callers, &[&calc, &text_stats]).await;
-    list(stage, &callers).await;
-    ask_around(stage, &callers, facts.encoder.is_some()).await;
-    rights::show(stage, &callers, facts.encoder.is_some()).await;
+    register(reporter, &callers, &[&calc, &text_stats]).await;
+    list(reporter, &callers).await;
+    route_requests(reporter, &callers, facts.encoder.is_some()).await;
+    authorization::show(reporter, &callers, facts.encoder.is_some()).await;
     text_stats.close().await;
-    rights::unreachable(stage, &callers).await;
-    trail::tail(stage, context);
-    trail::verify(stage, context);
-    trail::tamper(stage, context, folder);
-    trail::metrics(stage, &callers).await;
+    authorization::unreachable(reporter, &callers).await;
+    trail::tail(reporter, context);
+    trail::verify(reporter, context);
+    trail::tamper(reporter, context, folder);
+    trail::metrics(reporter, &callers).await;
     calc.close().await;
-    stop(stage, mesh, context).await;
+    stop(reporter, mesh, context).await;
     Ok(())
 }
 
@@ -81,18 +81,18 @@ fn encoder(context: &Context) -> Option<&'static str> {
 }
 
 async fn start(
-    stage: &mut Stage,
-    facts: &mut Facts,
+    reporter: &mut Reporter,
+    facts: &mut RunInfo,
     mesh: &mut MeshProcess,
     context: &Context,
     folder: &Folder,
 ) -> Result<Callers, Failure> {
-    let mut step = stage.begin("Start a mesh: one process, one folder");
+    let mut step = reporter.begin("Start a mesh: one process, one folder");
     let typed = format!(
         "$ kgents init {mesh} && kgents up {mesh}",
         mesh = folder.mesh().display()
     );
-    stage.ask(&mut step, typed);
+    reporter.command(&mut step, typed);
     // Looked for while the mesh starts.
     facts.encoder = encoder(context);
     let run = mesh.listening().await?;
@@ -101,78 +101,83 @@ async fn start(
         Some(name) => format!("requests are routed by meaning and keywords ({name})"),
         None => "requests are routed by keywords only: no language model is installed".to_owned(),
     };
-    stage.tell(&format!(
+    reporter.print(&format!(
         "process {} listens on {} after {took_ms:.0} ms\n{routing}",
         run.pid, run.listen
     ));
     let now_ms = clock::now_ms();
     let operator = context.mesh()?;
     let visitor = Mesh::find(&context.data_dir, "/users/visitor", now_ms)?;
-    let nobody = operator.without_identity();
-    stage.watch_trail(audit::dir(&context.data_dir));
+    let anonymous = operator.without_identity();
+    reporter.watch_trail(audit::dir(&context.data_dir));
     step.found = Some(json!({ "pid": run.pid, "listen": run.listen }));
-    stage.end(step, Ok(()));
+    reporter.end(step, Ok(()));
     facts.listening_ms = Some(took_ms);
     facts.mesh = Some(run);
     Ok(Callers {
         operator,
         visitor,
-        nobody,
+        anonymous,
     })
 }
 
-async fn first_answer(stage: &mut Stage, facts: &mut Facts, mesh: &MeshProcess, callers: &Callers) {
-    let plain = Plain {
+async fn first_answer(
+    reporter: &mut Reporter,
+    facts: &mut RunInfo,
+    mesh: &MeshProcess,
+    callers: &Callers,
+) {
+    let plain = DirectCall {
         title: "Call a built-in agent",
         caller: ("$ kgents", &callers.operator),
         agent: "l-gent",
         text: "which agents are there?",
         stream: false,
     };
-    questions::call(stage, &plain, &["b-gent", "echo"]).await;
+    requests::call(reporter, &plain, &["b-gent", "echo"]).await;
     facts.first_answer_ms = Some(milliseconds(mesh.started().elapsed()));
 }
 
-async fn desk(trade: Arc<dyn Trade>) -> Result<Desk, Failure> {
-    let name = trade.name();
-    open(trade).await.map_err(|error| {
+async fn start_agent(agent: Arc<dyn Agent>) -> Result<AgentServer, Failure> {
+    let name = agent.name();
+    open(agent).await.map_err(|error| {
         let message = format!("cannot start the agent `{name}`: {error}");
         Failure::new(Exit::Failed, "DEMO_AGENT", message)
     })
 }
 
-async fn register(stage: &mut Stage, callers: &Callers, desks: &[&Desk]) {
-    let mut step = stage.begin("Register two agents by their card URLs");
+async fn register(reporter: &mut Reporter, callers: &Callers, servers: &[&AgentServer]) {
+    let mut step = reporter.begin("Register two agents by their card URLs");
     let typed = |url: &str| format!("$ kgents agents add {url} --allow everyone");
     let mut all = Vec::new();
-    let mut kept: Kept = Ok(());
-    for desk in desks {
-        let url = desk.card_url();
+    let mut outcome: Outcome = Ok(());
+    for server in servers {
+        let url = server.card_url();
         match register_one(callers, &url).await {
             Ok(added) => all.push((url, added)),
             Err(failure) => {
-                stage.ask(&mut step, typed(&url));
-                kept = Err(failure.message);
+                reporter.command(&mut step, typed(&url));
+                outcome = Err(failure.message);
             }
         }
     }
     // Both are written before the mesh is waited for: it reads them at once.
     for (url, added) in &mut all {
-        stage.ask(&mut step, typed(url));
+        reporter.command(&mut step, typed(url));
         let in_force = allow::is_in_force(&callers.operator, &added.name).await;
         added.in_force = in_force.ok();
-        stage.tell(&agents::added_text(added, stage.style()));
+        reporter.print(&agents::added_text(added, reporter.style()));
         if added.in_force != Some(true) {
             let name = &added.name;
-            kept = Err(format!("the policy for {name} was not loaded"));
+            outcome = Err(format!("the policy for {name} was not loaded"));
         }
     }
     let names: Vec<&str> = all.iter().map(|(_, added)| added.name.as_str()).collect();
     step.found = Some(json!({ "registered": names }));
-    let both = promised(names == ["calc", "text-stats"], || {
+    let both = ensure(names == ["calc", "text-stats"], || {
         format!("unexpected agents were registered: {}", names.join(", "))
     });
-    stage.end(step, kept.and(both));
+    reporter.end(step, outcome.and(both));
 }
 
 async fn register_one(callers: &Callers, url: &str) -> Result<Added, Failure> {
@@ -185,17 +190,17 @@ async fn register_one(callers: &Callers, url: &str) -> Result<Added, Failure> {
     Ok(added)
 }
 
-async fn list(stage: &mut Stage, callers: &Callers) {
-    let mut step = stage.begin("List the agents");
-    stage.ask(&mut step, "$ kgents agents list".to_owned());
+async fn list(reporter: &mut Reporter, callers: &Callers) {
+    let mut step = reporter.begin("List the agents");
+    reporter.command(&mut step, "$ kgents agents list".to_owned());
     let listing: Result<Value, Error> = callers.operator.get("/v1/agents").await;
-    let kept = listing
+    let outcome = listing
         .map_err(|error| Failure::from(error).message)
         .and_then(|listing| {
-            stage.tell(&agents::list_text(
+            reporter.print(&agents::list_text(
                 &listing,
-                stage.columns().map(|columns| columns.saturating_sub(4)),
-                stage.style(),
+                reporter.columns().map(|columns| columns.saturating_sub(4)),
+                reporter.style(),
             ));
             let wanted = BTreeSet::from(["b-gent", "calc", "echo", "l-gent", "text-stats"]);
             let names: BTreeSet<&str> = listing
@@ -205,76 +210,76 @@ async fn list(stage: &mut Stage, callers: &Callers) {
                 .flatten()
                 .filter_map(|agent| agent.get("name")?.as_str())
                 .collect();
-            let kept = promised(wanted == names, || format!("unexpected agents: {names:?}"));
+            let outcome = ensure(wanted == names, || format!("unexpected agents: {names:?}"));
             step.found = Some(listing);
-            kept
+            outcome
         });
-    stage.end(step, kept);
+    reporter.end(step, outcome);
 }
 
 /// Plain language to five agents. Paraphrases that share no word with a card
 /// need the language model.
-async fn ask_around(stage: &mut Stage, callers: &Callers, has_model: bool) {
-    let allocate = Plain {
+async fn route_requests(reporter: &mut Reporter, callers: &Callers, has_model: bool) {
+    let allocate = DirectCall {
         title: "Call an agent by name to allocate tokens to a team",
         caller: ("$ kgents", &callers.operator),
         agent: "b-gent",
         text: "allocate 2000 tokens to translation",
         stream: false,
     };
-    questions::call(stage, &allocate, &["2,000", "translation"]).await;
+    requests::call(reporter, &allocate, &["2,000", "translation"]).await;
     let asked = [
-        Question {
+        RoutedRequest {
             title: "Route a request: show the decision, then send the request, which hits the cache",
             text: "how many tokens does the translation team have left?",
             agent: "b-gent",
-            says: "2,000",
+            expected: "2,000",
             needs_model: false,
         },
-        Question {
+        RoutedRequest {
             title: "Route a paraphrase of the same request",
             text: "how much of translation's token budget is still available?",
             agent: "b-gent",
-            says: "2,000",
+            expected: "2,000",
             needs_model: true,
         },
-        Question {
+        RoutedRequest {
             title: "Route a request to a newly registered agent",
             text: "what is the sum of 17 and 391?",
             agent: "calc",
-            says: "408",
+            expected: "408",
             needs_model: false,
         },
-        Question {
+        RoutedRequest {
             title: "Route a request to the other new agent",
             text: "count the words and characters of the following text: the mesh routes, the policies decide",
             agent: "text-stats",
-            says: "6 words",
+            expected: "6 words",
             needs_model: false,
         },
     ];
-    for question in &asked {
+    for request in &asked {
         let caller = ("$ kgents", &callers.operator);
-        questions::ask(stage, caller, question, has_model).await;
+        requests::ask(reporter, caller, request, has_model).await;
     }
-    let steps = Plain {
+    let steps = DirectCall {
         title: "Stream a response",
         caller: ("$ kgents", &callers.operator),
         agent: "calc",
         text: "add 72, 12 and 76",
         stream: true,
     };
-    questions::call(stage, &steps, &["72 + 12 = 84", "84 + 76 = 160", "160"]).await;
+    requests::call(reporter, &steps, &["72 + 12 = 84", "84 + 76 = 160", "160"]).await;
     let nobody = "book me a flight to Lisbon on Friday";
-    questions::nobody(stage, ("$ kgents", &callers.operator), nobody).await;
+    requests::unroutable(reporter, ("$ kgents", &callers.operator), nobody).await;
 }
 
-async fn stop(stage: &mut Stage, mesh: &mut MeshProcess, context: &Context) {
-    let mut step = stage.begin("Stop the mesh and verify the audit trail again");
-    stage.ask(&mut step, format!("$ kill -TERM {}", mesh.id()));
-    let kept = match mesh.stop().await {
-        Ok(()) => trail::holds(stage, context, &mut step),
+async fn stop(reporter: &mut Reporter, mesh: &mut MeshProcess, context: &Context) {
+    let mut step = reporter.begin("Stop the mesh and verify the audit trail again");
+    reporter.command(&mut step, format!("$ kill -TERM {}", mesh.id()));
+    let outcome = match mesh.stop().await {
+        Ok(()) => trail::check(reporter, context, &mut step),
         Err(failure) => Err(failure.message),
     };
-    stage.end(step, kept);
+    reporter.end(step, outcome);
 }
