@@ -95,7 +95,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("a.pem"), "no key").unwrap();
         for (signers, message) in [
-            ("acme: gone.pem", "mesh.yaml: `cards.signers.acme`: `"),
+            (
+                "acme: gone.pem",
+                "mesh.yaml: `cards.signers.acme`: cannot read `",
+            ),
             ("acme: a.pem", "neither a JWK, a JWKS nor PEM"),
             ("mesh: a.pem", "reserved for the mesh"),
         ] {
