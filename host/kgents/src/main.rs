@@ -1,8 +1,7 @@
-//! The `kgents` binary: arguments, signals, exit codes.
+//! The `kgents` binary: parses the arguments, runs a command and sets the exit code.
 //!
-//! Reading order: `cli` (what may be asked) · `commands` (what is done) ·
-//! `client` (the running mesh) · `config` (files and environment) · `output`
-//! (how results look) · `up` (the mesh itself).
+//! Reading order: `cli` (the arguments), `commands` (their implementation), `client` (the
+//! connection to the local mesh), `output` (formatting), `up` (the mesh process).
 
 // They panic where a reader went away, as `| head` does; `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -11,10 +10,8 @@ mod cli;
 mod client;
 mod clock;
 mod commands;
-mod config;
 mod exit;
 mod output;
-mod templates;
 mod up;
 
 use std::io::IsTerminal as _;
@@ -22,6 +19,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, Parser as _};
+use kgents_config::{self as config, templates};
 
 use crate::cli::{Cli, Command, Global, UpArgs};
 use crate::commands::Context;
@@ -46,7 +44,7 @@ fn main() -> ExitCode {
         Ok(data_dir) => data_dir,
         Err(message) => {
             let failure = Failure::new(Exit::Failed, "NO_DATA_DIR", message)
-                .hint("name a folder with --data or KGENTS_DATA");
+                .hint("choose a folder with --data or KGENTS_DATA");
             return output.fail(&failure).into();
         }
     };
@@ -57,7 +55,7 @@ fn main() -> ExitCode {
     };
     if let Command::Up(args) = cli.command {
         let ended = match &args.spin.from {
-            Some(app) => up::app::run(&args, app, &context, cli.global.verbose),
+            Some(app) => commands::spin_up::run(&args, app, &context, cli.global.verbose),
             None => return up(&args, &cli.global, &context),
         };
         return ended.unwrap_or_else(|error| failed_to_start(error, &context));

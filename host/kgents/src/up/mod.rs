@@ -1,26 +1,21 @@
-//! The mesh itself, as a process: state opened, listeners bound, the folder
-//! watched, and everything brought home at the end.
-//!
-//! Reading order: this file, `serve` (sockets), `front` (requests), `gateways`
-//! (`/v1/exchange`), `grpc`, `mcp`, `heartbeat`, `beside` (a mesh beside Spin), `admin`, `watch`
-//! (the mesh folder), `reflexes` and those `elsewhere`, `deciders`, `encoder`, `cards`, `oauth`, `logs`.
+//! The mesh process: opens the state, binds the listeners, watches the mesh folder, and shuts
+//! down gracefully.
 
 mod admin;
-pub mod app;
-mod beside;
 mod cards;
 mod deciders;
-mod elsewhere;
 mod encoder;
-mod logs;
+mod gateway_only;
+pub mod logs;
 mod oauth;
 mod poll;
 mod problems;
 mod reflexes;
+mod remote_reflexes;
 mod watch;
 
 pub use cards::trusted;
-pub use deciders::{OverHttp, pheromones, policy, router, router_of, sources, validate_policies};
+pub use deciders::{HttpRemote, pheromones, policy, router, router_of, sources, validate_policies};
 pub use encoder::open_endpoint;
 pub use kgents_server::serve::serve;
 pub use oauth::settings as issuer;
@@ -29,12 +24,13 @@ pub use reflexes::in_force;
 
 use crate::cli::UpArgs;
 use crate::config::run::{LOCK_FILE, RUN_FILE, Run};
-use crate::config::{Config, MeshFile, mesh_file::Anonymous, place, values::Range};
+use crate::config::{Config, MeshFile, mesh_file::Anonymous, paths, values::Range};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use admin::Admin;
 use anyhow::Context as _;
-use beside::Beside;
+use front::Front;
+use gateway_only::GatewayEnv;
 use kgents_exchange::exchange::Exchange;
 use kgents_nucleus::nucleus;
 use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings};
@@ -42,7 +38,7 @@ use kgents_server::http_handler::HttpHandler;
 use kgents_server::serve;
 use kgents_upstream::dial::{Allow, Timeouts};
 use prometheus_client::registry::Registry as Metrics;
-use reflexes::Rules;
+use reflexes::ReflexLoader;
 use std::fs::{File, TryLockError};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -64,16 +60,16 @@ const LOCK_WAIT: Duration = Duration::from_millis(10);
 /// state that cannot be opened.
 pub fn run(args: &UpArgs, config: Config, output: Output) -> anyhow::Result<ExitCode> {
     logs::start(args.log, config.verbosity, output.error_style.is_coloured());
-    place::make_data_dir(&config.data_dir)
-        .with_context(|| format!("cannot make `{}`", config.data_dir.display()))?;
+    paths::make_data_dir(&config.data_dir)
+        .with_context(|| format!("cannot create `{}`", config.data_dir.display()))?;
     let lock = lock(&config.data_dir)?;
-    if let Err(error) = place::close_to_others(&config.data_dir) {
-        tracing::warn!(%error, "others may look into the data folder: kgents check");
+    if let Err(error) = paths::close_to_others(&config.data_dir) {
+        tracing::warn!(%error, "cannot restrict the data folder to its owner; run `kgents check`");
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    let ended = runtime.block_on(live(config, args.gateway_only, output));
+    let ended = runtime.block_on(serve_until_stopped(config, args.gateway_only, output));
     runtime.shutdown_timeout(Duration::from_secs(1));
     drop(lock);
     ended.map(|()| ExitCode::SUCCESS)
@@ -95,13 +91,17 @@ fn lock(data_dir: &Path) -> anyhow::Result<File> {
             Err(TryLockError::Error(error)) => return Err(error.into()),
         }
     }
-    let message = format!("a mesh runs on `{}` already", data_dir.display());
+    let message = format!("a mesh is already running on `{}`", data_dir.display());
     Err(Failure::new(Exit::Failed, "ALREADY_RUNNING", message)
-        .hint("stop it, or give this one a folder of its own: --data DIR")
+        .hint("stop it, or use another data folder with --data DIR")
         .into())
 }
 
-async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Result<()> {
+async fn serve_until_stopped(
+    config: Config,
+    gateway_only: bool,
+    output: Output,
+) -> anyhow::Result<()> {
     let data_dir = config.data_dir.clone();
     let invocation = config.invocation.clone();
     let listener = bind(config.mesh.listen.get(), "listen").await?;
@@ -112,19 +112,19 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     let opened = tokio::task::block_in_place(|| -> anyhow::Result<Nucleus> {
         let elsewhere = config.mesh.deciders.as_ref();
         let deciders = deciders::load(elsewhere.map(|url| url.get()))?;
-        Nucleus::open(settings, &deciders, &mut metrics).map_err(not_opened)
+        Nucleus::open(settings, &deciders, &mut metrics).map_err(open_error)
     })?;
     let nucleus = Arc::new(opened);
     let (rules, elsewhere) = tokio::task::block_in_place(|| -> anyhow::Result<_> {
         let shipped = config.mesh.reflexes.shipped.clone();
-        let mut rules = Rules::open(&data_dir, Arc::clone(&nucleus.reflexes), shipped)?;
+        let mut rules = ReflexLoader::open(&data_dir, Arc::clone(&nucleus.reflexes), shipped)?;
         rules.ship()?;
         if let Some(dir) = &config.mesh_dir {
             rules.reload(dir);
         }
         // After those from here: of two with one name the nearer one is in force.
         let urls = &config.mesh.reflexes.elsewhere;
-        let (elsewhere, threads) = elsewhere::heed(&nucleus.reflexes, urls)?;
+        let (elsewhere, threads) = remote_reflexes::watch(&nucleus.reflexes, urls)?;
         rules.elsewhere = threads;
         Ok((rules, elsewhere))
     })?;
@@ -132,7 +132,7 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     for problem in nucleus.policies.status().problems {
         tracing::error!(
             problem,
-            "no policy is in force, so everybody is denied: kgents check"
+            "no policies are loaded, so every request is denied; run `kgents check`"
         );
     }
     tokio::task::block_in_place(|| watch::register(&nucleus, &config.cards));
@@ -140,9 +140,14 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     nucleus.trainer.begin();
     let listen = listener.local_addr()?;
     let run = describe(&config, listen, admin.local_addr()?, gateway_only);
-    let beside = if gateway_only {
+    let gateway = if gateway_only {
         let now_ms = nucleus.exchange.clock.now_ms();
-        Some(Beside::new(&config, listen, &nucleus.authority, now_ms)?)
+        Some(GatewayEnv::new(
+            &config,
+            listen,
+            &nucleus.authority,
+            now_ms,
+        )?)
     } else {
         None
     };
@@ -171,8 +176,8 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
     run.write(&data_dir)
         .with_context(|| format!("cannot write `{RUN_FILE}`"))?;
     let routing = encoder::described(nucleus.registry.embedder());
-    match &beside {
-        Some(beside) => beside.announce(&run, output, &invocation),
+    match &gateway {
+        Some(gateway) => gateway.announce(&run, output, &invocation),
         None => announce(&run, output, &invocation, routing),
     }
     let listened_to = Arc::clone(&front);
@@ -205,16 +210,16 @@ async fn live(config: Config, gateway_only: bool, output: Output) -> anyhow::Res
 async fn cut_off(exchange: &Exchange) {
     tokio::select! {
         () = tokio::time::sleep(serve::GRACE) => {
-            tracing::warn!("some calls did not finish in time and are cut off");
+            tracing::warn!("shutdown grace period expired: aborting calls in flight");
         }
-        () = told_to_stop() => tracing::warn!("told twice: calls under way are cut off"),
+        () = told_to_stop() => tracing::warn!("second stop signal: aborting calls in flight"),
     }
     exchange.cut_off();
     tokio::time::sleep(serve::FAREWELL).await;
 }
 
 /// A damaged state comes with what to do about it.
-fn not_opened(error: nucleus::Error) -> anyhow::Error {
+fn open_error(error: nucleus::Error) -> anyhow::Error {
     if let nucleus::Error::Store(damaged) = &error
         && let Some(mend) = damaged.mend()
     {
@@ -262,11 +267,17 @@ fn front(config: &Config, run: &Run, nucleus: &Nucleus) -> HttpHandler {
     }
 }
 
-async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListener> {
+/// Binds the listener that the flag `--{which}` configures.
+///
+/// # Errors
+/// When the address cannot be used.
+pub async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.map_err(|error| {
         let message = format!("`{which}`: cannot listen on {address}: {error}");
         Failure::new(Exit::Failed, "ADDRESS", message)
-            .hint(format!("free it, or take another: --{which} 127.0.0.1:0"))
+            .hint(format!(
+                "free the port, or use another: --{which} 127.0.0.1:0"
+            ))
             .into()
     })
 }

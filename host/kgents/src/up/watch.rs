@@ -1,8 +1,8 @@
-//! Watches the mesh folder: policies, budgets, cards, examples and reflexes come into
-//! force as they are saved; what is wrong is said, and what was in force stays.
+//! Reloads policies, budgets, cards, examples and reflexes when the mesh folder changes. An
+//! invalid file is logged, and the active version stays.
 
 use super::deciders::sources;
-use super::reflexes::Rules;
+use super::reflexes::ReflexLoader;
 use crate::config::folder;
 use crate::config::values::CardSource;
 use crate::config::walk::has_extension;
@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// Editors save in several steps; they are taken for one.
-const SETTLE: Duration = Duration::from_millis(150);
+const DEBOUNCE: Duration = Duration::from_millis(150);
 /// How long to wait before a card's URL is tried again.
 const RETRY: Duration = Duration::from_secs(15);
 
@@ -31,12 +31,16 @@ const RETRY: Duration = Duration::from_secs(15);
 ///
 /// # Errors
 /// When the system cannot watch the folder.
-pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Result<impl Sized> {
+pub fn start(
+    dir: &Path,
+    nucleus: Arc<Nucleus>,
+    rules: Arc<ReflexLoader>,
+) -> notify::Result<impl Sized> {
     let (changed, mut changes) = mpsc::unbounded_channel();
     let mesh = folder::read_mesh(dir).unwrap_or_default();
     // As events name it.
     let root = std::path::absolute(dir)?;
-    let read = Read::of(&root, &mesh);
+    let read = WatchedFiles::of(&root, &mesh);
     tokio::spawn(super::poll::run(root.clone(), changed.clone()));
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
         if event.is_ok_and(|event| read.is_changed(&event)) {
@@ -56,12 +60,12 @@ pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Re
     tokio::spawn(reload_rules(dir.clone(), rules, reflexes, reloads));
     tokio::spawn(async move {
         while changes.recv().await.is_some() {
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(DEBOUNCE).await;
             while changes.try_recv().is_ok() {}
             let (dir, nucleus, mesh) = (dir.clone(), Arc::clone(&nucleus), mesh.clone());
             let reloading = tokio::task::spawn_blocking(move || reload(&dir, &nucleus, &mesh));
             if let Err(error) = reloading.await {
-                tracing::error!(%error, "the mesh folder could not be read again");
+                tracing::error!(%error, "cannot reload the mesh folder");
             }
             // After the policies, which have to permit what reflexes do.
             reloaded.send_replace(());
@@ -72,13 +76,13 @@ pub fn start(dir: &Path, nucleus: Arc<Nucleus>, rules: Arc<Rules>) -> notify::Re
 
 /// What the mesh reads of its folder. Anything else may lie there too, such as the log that
 /// it writes of each reading.
-struct Read {
+struct WatchedFiles {
     root: PathBuf,
     /// Cards that mesh.yaml lists, wherever they lie.
     cards: Vec<PathBuf>,
 }
 
-impl Read {
+impl WatchedFiles {
     fn of(root: &Path, mesh: &MeshFile) -> Self {
         let card = |source: &CardSource| match source {
             CardSource::File(file) => Some(root.join(file)),
@@ -129,7 +133,7 @@ impl Read {
 /// changes meanwhile is seen to after that.
 async fn reload_rules(
     dir: PathBuf,
-    rules: Arc<Rules>,
+    rules: Arc<ReflexLoader>,
     reflexes: Arc<Reflexes>,
     mut reloads: watch::Receiver<()>,
 ) {
@@ -144,7 +148,7 @@ async fn reload_rules(
         let (dir, rules) = (dir.clone(), Arc::clone(&rules));
         let reloading = tokio::task::spawn_blocking(move || rules.reload(&dir));
         if let Err(error) = reloading.await {
-            tracing::error!(%error, "the reflexes could not be read again");
+            tracing::error!(%error, "cannot reload the reflexes");
         }
     }
 }
@@ -155,20 +159,26 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
             Ok(()) => tracing::info!(policies = nucleus.policies.status().in_force, "policies"),
             Err(error) => {
                 for problem in nucleus.policies.status().problems {
-                    tracing::error!(problem, "the policies that were in force stay");
+                    tracing::error!(problem, "invalid policies; keeping the active ones");
                 }
                 tracing::debug!(code = error.code(), "policies");
             }
         },
         Err(mistakes) => {
             nucleus.policies.unreadable(listed(&mistakes));
-            tracing::error!(mistakes = listed(&mistakes), "the policies in force stay");
+            tracing::error!(
+                mistakes = listed(&mistakes),
+                "cannot read the policies; keeping the active ones"
+            );
         }
     }
     match folder::read_budgets(dir) {
         Ok(files) => nucleus.journal.configure(&budgets(&files)),
         Err(mistakes) => {
-            tracing::error!(mistakes = listed(&mistakes), "the budgets in force stay");
+            tracing::error!(
+                mistakes = listed(&mistakes),
+                "invalid budgets; keeping the active ones"
+            );
         }
     }
     match folder::read_cards(dir, mesh) {
@@ -176,12 +186,18 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
             warn_of(dir, mesh, &cards);
             register(nucleus, &cards);
         }
-        Err(mistakes) => tracing::error!(mistakes = listed(&mistakes), "the cards in force stay"),
+        Err(mistakes) => tracing::error!(
+            mistakes = listed(&mistakes),
+            "invalid cards; keeping the active ones"
+        ),
     }
     match folder::read_taught(dir) {
         Ok(files) => nucleus.trainer.teach(files),
         Err(mistakes) => {
-            tracing::error!(mistakes = listed(&mistakes), "the examples in force stay");
+            tracing::error!(
+                mistakes = listed(&mistakes),
+                "invalid routing examples; keeping the active ones"
+            );
         }
     }
     match folder::read_mesh(dir) {
@@ -239,7 +255,7 @@ pub fn register(nucleus: &Nucleus, cards: &[Card]) {
         let is_filed = agent.origin.file().is_some();
         if is_filed && !entries.iter().any(|entry| entry.name == agent.name) {
             match nucleus.registry.withdraw(&agent.name) {
-                Ok(_) => tracing::info!(agent = agent.name, "its file is gone, so it is out"),
+                Ok(_) => tracing::info!(agent = agent.name, "agent removed: its file was deleted"),
                 Err(failure) => tracing::error!(agent = agent.name, failure.message, "remove"),
             }
         }
@@ -248,14 +264,14 @@ pub fn register(nucleus: &Nucleus, cards: &[Card]) {
         tracing::error!(
             failure.message,
             failure.hint,
-            "the cards in agents/ are not in force"
+            "cannot register the cards in agents/"
         );
     }
 }
 
 fn log_left_out(source: &str, failure: &Failure) {
     let (message, hint) = (&failure.message, &failure.hint);
-    tracing::error!(source, message, hint, "a card is left out");
+    tracing::error!(source, message, hint, "skipped a card");
 }
 
 /// Fetches the cards that mesh.yaml lists as URLs, until all have come.
@@ -271,7 +287,7 @@ pub async fn fetch(nucleus: Arc<Nucleus>, cards: Vec<Card>) {
         let mut again = Vec::new();
         for url in open {
             if let Err(failure) = fetch_one(&nucleus, &url).await {
-                tracing::warn!(url, failure.message, "a card is not fetched yet");
+                tracing::warn!(url, failure.message, "cannot fetch a card; will retry");
                 again.push(url);
             }
         }
@@ -313,11 +329,11 @@ fn admitted(nucleus: &Nucleus, card: kgents_a2a::Card, source: String) -> Result
     let refused = |message: String| {
         Failure::new(FailureKind::Refused, message).hint("give the card another name")
     };
-    let name = card
-        .label()
-        .ok_or_else(|| refused("the card's name gives no RFC 1123 label".to_owned()))?;
+    let name = card.label().ok_or_else(|| {
+        refused("the card's name cannot be converted to an RFC 1123 label".to_owned())
+    })?;
     if BUILTIN_AGENTS.contains(&name.as_str()) {
-        return Err(refused(format!("`{name}` is one of the mesh's own agents")));
+        return Err(refused(format!("`{name}` is the name of a built-in agent")));
     }
     for interface in &card.interfaces {
         nucleus.exchange.dial.admits(&interface.url)?;
@@ -353,7 +369,7 @@ mod tests {
             agents: vec![CardSource::File("cards/a.yaml".into())],
             ..MeshFile::default()
         };
-        let read = Read::of(Path::new("/mesh"), &mesh);
+        let read = WatchedFiles::of(Path::new("/mesh"), &mesh);
         let event = || notify::Event::new(EventKind::Modify(ModifyKind::Any));
         for (path, expected) in [
             ("/mesh/up.log", false),

@@ -30,11 +30,11 @@ pub struct Card {
 }
 
 /// Addresses that the user typed: they are called wherever they are.
-pub struct Fetcher(Poster);
+pub struct Fetcher(InternalHttpClient);
 
 impl Fetcher {
     pub fn new() -> Result<Self, Failure> {
-        let poster = Poster::new(TIMEOUT);
+        let poster = InternalHttpClient::new(TIMEOUT);
         poster
             .map(Self)
             .map_err(|error| failed("TLS", format!("cannot initialize TLS: {error}")))

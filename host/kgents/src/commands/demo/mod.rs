@@ -1,18 +1,14 @@
-//! `kgents demo`: a mesh of its own on this machine, real A2A requests through
-//! it, every decision shown, the trail verified, and everything put away again.
-//! What is shown is promised, so it is a smoke test as well.
-//!
-//! Reading order: this file, `script` (what is shown) with `questions`,
-//! `rights` and `trail`, `stage` (how), `process` and `folder` (the mesh),
-//! `agents` (two small agents).
+//! `kgents demo`: starts a temporary mesh, sends it A2A requests, shows each decision,
+//! verifies the audit trail and cleans up. Every step checks its result, so the demo is also
+//! a smoke test. `scenario` lists the steps.
 
 mod agents;
+mod authorization;
 mod folder;
 mod process;
-mod questions;
-mod rights;
-mod script;
-mod stage;
+mod reporter;
+mod requests;
+mod scenario;
 mod trail;
 
 use std::time::Instant;
@@ -29,23 +25,20 @@ use crate::templates;
 use crate::up::told_to_stop;
 use folder::Folder;
 use process::MeshProcess;
-use script::Facts;
-use stage::{Stage, Step, milliseconds};
+use reporter::{Reporter, Step, milliseconds};
+use scenario::RunInfo;
 
 /// Where the demo's mesh listens unless it is told: any free port of loopback.
 const LISTEN: &str = "127.0.0.1:0";
 /// What everyone may do in the demo's mesh besides what `agents add` permits.
-const VISITORS: (&str, &str) = (
-    "visitors.cedar",
-    include_str!("../../templates/visitors.cedar"),
-);
+const VISITORS: (&str, &str) = ("visitors.cedar", include_str!("visitors.cedar"));
 
 /// The whole demo for a program.
 #[derive(Serialize)]
 struct Report<'a> {
     ok: bool,
     #[serde(flatten)]
-    facts: &'a Facts,
+    facts: &'a RunInfo,
     steps: &'a [Step],
     took_ms: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,12 +48,12 @@ struct Report<'a> {
 /// Runs the demo.
 ///
 /// # Errors
-/// When no mesh comes up, or it was interrupted; what is not as promised is no
+/// When no mesh comes up, or it was interrupted; a failed step is not an
 /// error but exit code 1.
 pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
     let began = Instant::now();
     let folder = Folder::make(args.keep).map_err(|error| {
-        let message = format!("no folder can be made for the demo: {error}");
+        let message = format!("cannot create the demo folder: {error}");
         Failure::new(Exit::Failed, "DEMO_FOLDER", message)
     })?;
     write_mesh(&folder, &context.environment.operator())?;
@@ -75,25 +68,25 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
         data_dir: folder.data(),
         environment: context.environment.clone(),
     };
-    let mut stage = Stage::new(context.output);
-    let mut facts = Facts::default();
-    // Dropping it kills the mesh, so it outlives the play, however that ends.
+    let mut reporter = Reporter::new(context.output);
+    let mut facts = RunInfo::default();
+    // Dropping it kills the mesh, so it outlives the scenario, however that ends.
     let mut mesh = MeshProcess::start(&folder, &listen)?;
-    let played = tokio::select! {
+    let result = tokio::select! {
         biased;
         () = told_to_stop() => Err(interrupted()),
-        played = script::play(&mut stage, &mut facts, &mut mesh, &own, &folder) => played,
+        result = scenario::run(&mut reporter, &mut facts, &mut mesh, &own, &folder) => result,
     };
-    if played.is_err() {
+    if result.is_err() {
         let _ = mesh.stop().await;
     }
     drop(mesh);
-    tell_folder(&folder, context);
-    played?;
+    print_folder(&folder, context);
+    result?;
     let report = Report {
-        ok: stage.steps().iter().all(|step| step.ok),
+        ok: reporter.steps().iter().all(|step| step.ok),
         facts: &facts,
-        steps: stage.steps(),
+        steps: reporter.steps(),
         took_ms: milliseconds(began.elapsed()),
         folder: folder
             .is_kept()
@@ -117,18 +110,18 @@ fn interrupted() -> Failure {
     Failure::new(
         Exit::Failed,
         "INTERRUPTED",
-        "the demo was interrupted; its mesh is stopped",
+        "the demo was interrupted and its mesh was stopped",
     )
 }
 
-fn tell_folder(folder: &Folder, context: &Context) {
+fn print_folder(folder: &Folder, context: &Context) {
     if !folder.is_kept() || context.output.format != Format::Text {
         return;
     }
     let (mesh, data) = (folder.mesh(), folder.data());
     context.output.write(&format!(
-        "\nkept in {}; look at it, or start it again:\n  kgents audit tail --data {data}\n  \
-         kgents up {mesh} --data {data}",
+        "\nfiles kept in {}; read the audit trail, or start the mesh again:\n  kgents audit \
+         tail --data {data}\n  kgents up {mesh} --data {data}",
         folder.path().display(),
         mesh = mesh.display(),
         data = data.display(),
@@ -138,19 +131,13 @@ fn tell_folder(folder: &Folder, context: &Context) {
 fn summary(report: &Report<'_>, style: &Style) -> String {
     let bad = report.steps.iter().filter(|step| !step.ok).count();
     let verdict = match bad {
-        0 => style.green(&format!(
-            "all {} steps went as promised",
-            report.steps.len()
-        )),
-        _ => style.red(&format!(
-            "{bad} of {} steps did not go as promised",
-            report.steps.len()
-        )),
+        0 => style.green(&format!("all {} steps passed", report.steps.len())),
+        _ => style.red(&format!("{bad} of {} steps failed", report.steps.len())),
     };
-    let mut facts = vec![format!("{:.1} s in all", report.took_ms / 1000.0)];
+    let mut facts = vec![format!("{:.1} s total", report.took_ms / 1000.0)];
     if let Some(first_ms) = report.facts.first_answer_ms {
         facts.push(format!(
-            "first answer {:.2} s after the start",
+            "first response {:.2} s after the start",
             first_ms / 1000.0
         ));
     }
@@ -160,7 +147,8 @@ fn summary(report: &Report<'_>, style: &Style) -> String {
     );
     if report.facts.encoder.is_none() {
         text.push_str(&format!(
-            "\n{} questions were routed by words alone; `kgents model install` adds meaning",
+            "\n{} requests were routed by keywords only; `kgents model install` adds routing by \
+             meaning",
             style.cyan("hint:")
         ));
     }

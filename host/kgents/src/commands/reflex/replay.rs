@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kgents_engine::reflexes::{Schedule, Trigger};
-use kgents_evaluation::rehearsal::{Came, Case, Difference, Rehearsal, rehearse};
+use kgents_evaluation::reflex_replay::{Came, Case, Difference, Rehearsal, rehearse};
 use kgents_evaluation::replay::Span;
 use kgents_nucleus::nucleus::HISTORY;
 use kgents_reflex::examples::Seen;
@@ -188,7 +188,7 @@ fn came(came: &Came) -> String {
 mod tests {
     use super::*;
     use kgents_engine::reflexes::Action;
-    use kgents_evaluation::rehearsal::Beside;
+    use kgents_evaluation::reflex_replay::Beside;
 
     #[test]
     fn what_it_would_have_done_is_told_and_where_the_one_in_force_differs() {

@@ -1,0 +1,193 @@
+//! Client errors, and the error responses of the mesh.
+
+use http::StatusCode;
+use kgents_types::FailureKind;
+use serde_json::Value;
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// A request to the mesh failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The request could not be sent, or the connection broke.
+    #[error("cannot reach the mesh at {url}")]
+    Unreachable {
+        /// The mesh's URL.
+        url: String,
+        /// The cause.
+        #[source]
+        source: Cause,
+    },
+    /// The mesh did not respond in time.
+    #[error("timed out after {seconds} s waiting for the mesh at {url}")]
+    Timeout {
+        /// The mesh's URL.
+        url: String,
+        /// The timeout.
+        seconds: u64,
+    },
+    /// The response has a form that this version does not know.
+    #[error("unexpected response from the mesh: {0}")]
+    Malformed(String),
+    /// The mesh or the agent returned an error.
+    #[error("{}", .0.message)]
+    Refused(Refusal),
+}
+
+impl Error {
+    pub(crate) fn unreachable(url: &str, source: impl Into<Cause>) -> Self {
+        Self::Unreachable {
+            url: url.to_owned(),
+            source: source.into(),
+        }
+    }
+}
+
+/// A refusal of the mesh or an agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The ErrorInfo's reason, for example `DENIED`; else the HTTP status or the
+    /// JSON-RPC code.
+    pub reason: String,
+    /// In the mesh's words.
+    pub message: String,
+    /// What to do about it, if the mesh says.
+    pub hint: Option<String>,
+    /// Where routing found nobody: the nearest agents, as `NAME CONFIDENCE, …`.
+    pub nearest: Option<String>,
+    /// The HTTP status it came with.
+    pub status: u16,
+}
+
+impl Refusal {
+    /// Reads a JSON-RPC error or a google.rpc.Status, whichever `body` is.
+    pub fn read(status: StatusCode, body: &[u8]) -> Option<Self> {
+        let answer: Value = serde_json::from_slice(body).ok()?;
+        let error = answer.get("error")?;
+        let details = error.get("data").or_else(|| error.get("details"));
+        let info = details
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .find(|detail| {
+                let kind = detail.get("@type").and_then(Value::as_str);
+                kind == Some("type.googleapis.com/google.rpc.ErrorInfo")
+            });
+        let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
+        let reason = text(info.and_then(|info| info.get("reason")));
+        let code = || {
+            error
+                .get("code")
+                .map_or_else(|| status.as_u16().to_string(), Value::to_string)
+        };
+        Some(Self {
+            message: text(error.get("message"))
+                .unwrap_or_else(|| format!("request failed with {status}")),
+            hint: text(info.and_then(|info| info.pointer("/metadata/hint"))),
+            nearest: text(info.and_then(|info| info.pointer("/metadata/nearest"))),
+            reason: reason.unwrap_or_else(code),
+            status: status.as_u16(),
+        })
+    }
+
+    /// For an answer whose body says nothing that is understood.
+    pub fn bare(status: StatusCode) -> Self {
+        Self {
+            reason: status.as_u16().to_string(),
+            message: format!("the mesh returned {status}"),
+            hint: None,
+            nearest: None,
+            status: status.as_u16(),
+        }
+    }
+
+    /// The kind of failure, if this version knows the reason.
+    pub fn kind(&self) -> Option<FailureKind> {
+        let mut kinds = FailureKind::ALL.into_iter();
+        kinds.find(|kind| kind.code() == self.reason)
+    }
+}
+
+/// An error and its causes on one line, each only once.
+pub fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        let next = error.to_string();
+        if !text.contains(&next) {
+            text.push_str(": ");
+            text.push_str(&next);
+        }
+        cause = error.source();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    fn info(reason: &str) -> Value {
+        json!([{"@type": "type.googleapis.com/google.rpc.ErrorInfo", "reason": reason,
+                "domain": "kgents.io", "metadata": {"hint": "do this"}}])
+    }
+
+    #[test]
+    fn both_bindings_give_the_same_refusal() {
+        for (reason, status) in [("DENIED", 403), ("SOMETHING_NEW", 200)] {
+            let rpc = json!({"jsonrpc": "2.0", "id": 1,
+                "error": {"code": -32051, "message": "no", "data": info(reason)}});
+            let rest = json!({"error": {"code": 403, "status": "X", "message": "no", "details": info(reason)}});
+            for body in [rpc, rest] {
+                let status = StatusCode::from_u16(status).unwrap();
+                assert_eq!(
+                    Refusal::read(status, body.to_string().as_bytes()),
+                    Some(Refusal {
+                        reason: reason.into(),
+                        message: "no".into(),
+                        hint: Some("do this".into()),
+                        nearest: None,
+                        status: status.as_u16(),
+                    })
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn an_error_without_details_keeps_its_number() {
+        let refusal = Refusal::read(
+            StatusCode::OK,
+            br#"{"error":{"code":-32601,"message":"?"}}"#,
+        );
+        assert_eq!(refusal.unwrap().reason, "-32601");
+        assert_eq!(Refusal::read(StatusCode::OK, b"<html>"), None);
+    }
+
+    fn any_json() -> impl Strategy<Value = Value> {
+        let leaf = prop_oneof![
+            Just(Value::Null),
+            Just(info("DENIED")),
+            any::<i32>().prop_map(Value::from),
+            "[A-Z]{0,4}".prop_map(Value::from),
+        ];
+        leaf.prop_recursive(3, 24, 4, |inner| {
+            let key = "code|message|data|details|@type|reason|metadata|hint";
+            prop_oneof![
+                prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from),
+                prop::collection::vec((key, inner), 0..4).prop_map(Value::from_iter),
+            ]
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn an_error_of_any_shape_is_a_refusal_with_a_reason(error in any_json()) {
+            let body = json!({ "error": error }).to_string();
+            let refusal = Refusal::read(StatusCode::OK, body.as_bytes());
+            prop_assert!(refusal.is_some_and(|refusal| !refusal.reason.is_empty()));
+        }
+    }
+}

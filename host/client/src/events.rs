@@ -1,0 +1,43 @@
+//! Decodes server-sent events, with a limit on their size.
+
+use bytes::Bytes;
+use kgents_a2a::sse::Decoder;
+
+/// Four times the largest request that the mesh accepts by default.
+const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Decodes a stream chunk by chunk.
+#[derive(Debug)]
+pub struct Events(Decoder);
+
+impl Default for Events {
+    fn default() -> Self {
+        Self(Decoder::new(EVENT_BYTES_MAX))
+    }
+}
+
+impl Events {
+    /// Returns the data of each event that `chunk` completes. Empty events are skipped.
+    ///
+    /// # Errors
+    /// A message, when an event is larger than 16 MiB.
+    pub fn push(&mut self, chunk: &[u8]) -> Result<Vec<Bytes>, String> {
+        let mut events = Vec::new();
+        let fed = self.0.feed(chunk, |event| events.push(event.data));
+        fed.map_err(|_| format!("stream event is larger than {EVENT_BYTES_MAX} bytes"))?;
+        Ok(events)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_span_chunks_up_to_the_limit() {
+        let mut events = Events::default();
+        assert_eq!(events.push(b": x\n\ndata: a\n\ndata: b").unwrap(), ["a"]);
+        assert_eq!(events.push(b"c\n\n").unwrap(), ["bc"]);
+        assert!(events.push(&vec![b'x'; EVENT_BYTES_MAX + 1]).is_err());
+    }
+}

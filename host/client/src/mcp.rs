@@ -1,0 +1,30 @@
+//! Forwards MCP messages to the mesh unchanged.
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response, header};
+use reqwest::Body;
+
+use crate::client::{Client, JSON};
+use crate::error::Error;
+
+pub use kgents_a2a::passthrough::MCP_PATH;
+
+const ACCEPTED: HeaderValue = HeaderValue::from_static("application/json, text/event-stream");
+
+impl Client {
+    /// Posts a message, or with GET opens the notification stream.
+    ///
+    /// # Errors
+    /// When the mesh is unreachable.
+    pub async fn mcp(
+        &self,
+        method: Method,
+        mut headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<Response<Body>, Error> {
+        headers.insert(header::ACCEPT, ACCEPTED);
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+        let request = self.request(method, MCP_PATH)?.headers(headers).body(body);
+        Ok(self.start(request).await?.into())
+    }
+}

@@ -1,0 +1,179 @@
+//! Parses card files: AgentCard resources and plain A2A cards.
+
+use kgents_a2a::card::Card;
+use kgents_document::{Mistake, Value};
+use kgents_types::Payload;
+use serde_json::value::RawValue;
+
+use crate::read::{parse_node, resources};
+use crate::resources::AgentCard;
+
+/// As [`cards_json`], for a text that must hold one card.
+///
+/// # Errors
+/// Its mistakes, or that it holds none or several.
+pub fn card_json(text: &str) -> Result<String, Vec<Mistake>> {
+    match <[String; 1]>::try_from(cards_json(text, None)?) {
+        Ok([only]) => Ok(only),
+        Err(cards) => Err(vec![Mistake::whole(
+            "",
+            format!("expected one card, found {}", cards.len()),
+        )]),
+    }
+}
+
+/// Reads the cards of a file, AgentCard resources or A2A cards, each as JSON text with its
+/// unknown members kept. `endpoint` replaces their endpoints. The cards are validated as the
+/// mesh validates them, except against its egress rules.
+///
+/// # Errors
+/// Every mistake against the schema, in the order of the file; else the first
+/// that the codecs find in each card.
+pub fn cards_json(text: &str, endpoint: Option<&str>) -> Result<Vec<String>, Vec<Mistake>> {
+    resources(text, "AgentCard", |node| {
+        let at = Mistake::at(&node, "", "");
+        let invalid = |message: String| {
+            vec![Mistake {
+                message,
+                ..at.clone()
+            }]
+        };
+        if !matches!(node.value, Value::Map(_)) {
+            let forms = "a card is a mapping: an A2A card, or an a2a.kgents.io/v1 AgentCard";
+            return Err(invalid(forms.to_owned()));
+        }
+        if node.get("name").is_none() && node.get("mcpServers").or(node.get("servers")).is_some() {
+            let fix = "this is a list of MCP servers; import it with `kgents agents add FILE`";
+            return Err(invalid(fix.to_owned()));
+        }
+        let is_resource = node.get("apiVersion").or(node.get("kind")).is_some();
+        // An A2A card in JSON stays as it was written, for whoever asks for the original.
+        let json = match serde_json::from_str::<&RawValue>(text) {
+            Ok(written) if !is_resource => written.get().to_owned(),
+            _ => node.to_json(),
+        };
+        if is_resource {
+            parse_node::<AgentCard>(node)?;
+        }
+        let raw = Payload::parse(json.into()).map_err(|error| invalid(error.to_string()))?;
+        let raw = kgents_upstream::endpoint::resolve(raw, None, endpoint);
+        let card = Card::parse(raw).map_err(|failure| {
+            invalid(match failure.hint {
+                Some(hint) => format!("{}; {hint}", failure.message),
+                None => failure.message,
+            })
+        })?;
+        Ok(String::from_utf8_lossy(card.raw().as_bytes()).into_owned())
+    })
+}
+
+/// A raw A2A card with a member that nobody here knows.
+#[cfg(test)]
+pub fn raw_card(name: &str) -> String {
+    format!(
+        r#"{{"name":"{name}","vendorField":{{"a":[1]}},"description":"d","version":"1","supportedInterfaces":[{{"url":"http://a.example/","protocolBinding":"JSONRPC","protocolVersion":"1.0"}}],"capabilities":{{}},"defaultInputModes":["text/plain"],"defaultOutputModes":["text/plain"],"skills":[]}}"#
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read::parse;
+    use proptest::prelude::*;
+
+    const CARD: &str = "apiVersion: a2a.kgents.io/v1\nkind: AgentCard\nmetadata: {name: planner}\n\
+        spec:\n  description: Plans things.\n  interfaces:\n    - url: http://127.0.0.1:9999/\n\
+        \x20 skills:\n    - {id: plan, name: Plan, tags: [plans]}\n  labels: {tier: gold}\n";
+
+    fn check(yaml: &str, expected: &[&str]) {
+        let found: Vec<String> = match card_json(yaml) {
+            Ok(_) => Vec::new(),
+            Err(mistakes) => mistakes.iter().map(ToString::to_string).collect(),
+        };
+        assert_eq!(found, expected, "{yaml}");
+    }
+
+    #[test]
+    fn a_card_resource_is_read_with_its_defaults() {
+        let card = parse::<AgentCard>(CARD).unwrap();
+        assert_eq!(card.spec.interfaces[0].version, "1.0");
+        assert_eq!(card.spec.credentials, None);
+        check(CARD, &[]);
+    }
+
+    #[test]
+    fn credentials_name_where_the_secret_is() {
+        for text in [
+            "svid",
+            "{bearerEnv: TOKEN}",
+            "{bearerFile: secrets/token}",
+            "{header: {name: x-api-key, file: secrets/key}}",
+        ] {
+            let yaml = format!("{CARD}  credentials: {text}\n");
+            assert!(
+                parse::<AgentCard>(&yaml)
+                    .unwrap()
+                    .spec
+                    .credentials
+                    .is_some(),
+                "{text}"
+            );
+            check(&yaml, &[]);
+        }
+    }
+
+    #[test]
+    fn mistakes_in_a_card_name_the_field() {
+        check(
+            &CARD.replace("description", "descripton"),
+            &[
+                "line 5: spec: `descripton` is not known; did you mean `description`?",
+                "line 5: spec: `description` is missing",
+            ],
+        );
+        check(
+            &format!("{CARD}  credentials: password\n"),
+            &["line 11: spec.credentials: `password` is none of `svid`"],
+        );
+        check(
+            &format!("{CARD}  credentials: {{bearerEnv: 3}}\n"),
+            &[
+                "line 11: spec.credentials.bearerEnv: must be text, not a whole number; put it in quotes",
+            ],
+        );
+        check(
+            "[]",
+            &["line 1: a card is a mapping: an A2A card, or an a2a.kgents.io/v1 AgentCard"],
+        );
+    }
+
+    #[test]
+    fn what_only_the_codecs_can_tell_is_told_in_their_words() {
+        let refused = |yaml: &str, word: &str| {
+            let mistakes = card_json(yaml).unwrap_err();
+            assert!(mistakes[0].message.contains(word), "{mistakes:?}");
+        };
+        refused(
+            &CARD.replace("http://127", "gopher://127"),
+            "spec.interfaces",
+        );
+        refused("name: x\n", "`");
+    }
+
+    #[test]
+    fn a_raw_card_passes_with_everything_it_has() {
+        let raw = raw_card("x");
+        assert!(raw.contains("vendorField"));
+        assert_eq!(card_json(&raw).unwrap(), raw);
+        let spaced = raw.replace(',', " ,\n  ");
+        assert_eq!(card_json(&format!("\n{spaced}\n")).unwrap(), spaced);
+    }
+
+    proptest! {
+        #[test]
+        fn no_mangled_card_makes_the_reader_panic(cut in 0usize..200, with in "[\\PC\n]{0,8}") {
+            let at = CARD.char_indices().nth(cut).map_or(CARD.len(), |(at, _)| at);
+            let _ = card_json(&format!("{}{with}{}", &CARD[..at], &CARD[at..]));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! `encoder` in mesh.yaml: an embeddings endpoint.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::values::{HttpUrl, Span};
+
+/// What a person waits for a search before it feels slow, less what the rest takes.
+const ENCODER_TIMEOUT: Duration = Duration::from_millis(800);
+/// Texts of cards in one request: what common servers take, and a second's work for a
+/// small one.
+const ENCODER_BATCH: u32 = 64;
+
+/// An embeddings endpoint: `POST {url}/embeddings`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EncoderFile {
+    /// The base URL that `/embeddings` is appended to, for example `http://127.0.0.1:11434/v1`.
+    /// `upstreams.allow` does not apply to it.
+    pub url: HttpUrl,
+    /// The model's name at the endpoint.
+    #[schemars(length(min = 1, max = 256))]
+    pub model: String,
+    /// A file with the API key, relative to this folder and readable only by its owner; none by
+    /// default. It is read for each request.
+    #[serde(default)]
+    #[schemars(length(min = 1))]
+    pub key_file: Option<String>,
+    /// How long a request waits for its embedding before it is routed by keywords only.
+    #[serde(default = "encoder_timeout")]
+    pub timeout: Span,
+    /// The maximum number of texts in one request, 1 to 2,048.
+    #[serde(default = "encoder_batch")]
+    #[schemars(range(min = 1, max = 2048))]
+    pub batch: u32,
+    /// The number of dimensions to request, 1 to 16,384, if the model can shorten its vectors;
+    /// 384 loses the least accuracy. By default the model's own.
+    #[serde(default)]
+    #[schemars(range(min = 1, max = 16384))]
+    pub dimensions: Option<u32>,
+}
+
+const fn encoder_timeout() -> Span {
+    Span::of(ENCODER_TIMEOUT)
+}
+
+const fn encoder_batch() -> u32 {
+    ENCODER_BATCH
+}

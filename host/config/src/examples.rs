@@ -1,0 +1,170 @@
+//! Parses and validates the RoutingExamples resources in `routing/*.yaml`.
+
+use kgents_document::{Mistake, Node, Value};
+use kgents_learning::learning::Taught;
+use std::collections::HashMap;
+
+use crate::read::parse_node;
+use crate::resources::{Example, RoutingExamples};
+
+/// Reads a file with one resource.
+///
+/// # Errors
+/// Every mistake, in the order of the file.
+pub fn taught(file: &str, text: &str) -> Result<Taught, Vec<Mistake>> {
+    let mut node = Node::parse(text).map_err(|mistake| vec![mistake])?;
+    kgents_document::kubernetes::strip_server_fields(&mut node);
+    taught_by(file, node)
+}
+
+/// Reads one resource; `file` is the name of its file in the mesh folder.
+///
+/// # Errors
+/// Every mistake, in the order of the file.
+pub fn taught_by(file: &str, node: Node) -> Result<Taught, Vec<Mistake>> {
+    let lines = node.clone();
+    let read = parse_node::<RoutingExamples>(node)?;
+    let mistakes = mistakes(&lines);
+    if !mistakes.is_empty() {
+        return Err(mistakes);
+    }
+    let spec = read.spec;
+    let texts = |examples: Vec<Example>| examples.into_iter().map(String::from).collect();
+    Ok(Taught {
+        file: file.to_owned(),
+        agent: spec.agent.into(),
+        skill: spec.skill,
+        examples: texts(spec.examples),
+        counter_examples: texts(spec.counter_examples),
+    })
+}
+
+/// What a schema cannot say: that there is an example at all, and that none is a
+/// counter-example as well.
+fn mistakes(node: &Node) -> Vec<Mistake> {
+    let Some(spec) = node.get("spec") else {
+        return Vec::new();
+    };
+    let (examples, counter) = (items(spec, "examples"), items(spec, "counterExamples"));
+    if examples.is_empty() && counter.is_empty() {
+        let message = "has neither `examples` nor `counterExamples`; give at least one";
+        return vec![Mistake::at(spec, "spec", message)];
+    }
+    let first: HashMap<String, u64> = examples
+        .iter()
+        .rev()
+        .map(|(text, node)| {
+            (
+                kgents_learning::learning::operator_examples::as_learnt(text),
+                node.line,
+            )
+        })
+        .collect();
+    let both = |(place, (text, node)): (usize, &(&str, &Node))| {
+        let first = first.get(&kgents_learning::learning::operator_examples::as_learnt(
+            text,
+        ))?;
+        let message =
+            format!("is also listed as an example on line {first}; remove one of the two");
+        let path = format!("spec.counterExamples[{place}]");
+        Some(Mistake::at(node, path, message))
+    };
+    counter.iter().enumerate().filter_map(both).collect()
+}
+
+fn items<'a>(spec: &'a Node, name: &str) -> Vec<(&'a str, &'a Node)> {
+    match spec.get(name).map(|node| &node.value) {
+        Some(Value::List(items)) => items
+            .iter()
+            .filter_map(|item| Some((item.text()?, item)))
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    const GOOD: &str = "apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\n\
+        metadata: {name: planner}\nspec:\n  agent: planner\n  skill: plan-trip\n\
+        \x20 examples:\n    - take me to Lisbon\n    - how do I get to Rome?\n\
+        \x20 counterExamples:\n    - what did my last trip cost?\n";
+
+    fn told(yaml: &str) -> Vec<String> {
+        let mistakes = taught("routing/a.yaml", yaml).unwrap_err();
+        mistakes.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn examples_are_read_as_they_are_written() {
+        let read = taught("routing/a.yaml", GOOD).unwrap();
+        assert_eq!(read.file, "routing/a.yaml");
+        assert_eq!(
+            (&*read.agent, read.skill.as_deref()),
+            ("planner", Some("plan-trip"))
+        );
+        assert_eq!(
+            read.examples,
+            ["take me to Lisbon", "how do I get to Rome?"]
+        );
+        assert_eq!(read.counter_examples, ["what did my last trip cost?"]);
+        let short = GOOD.replace("  skill: plan-trip\n", "");
+        assert_eq!(taught("a", &short).unwrap().skill, None);
+    }
+
+    #[test]
+    fn mistakes_name_line_and_field() {
+        for (from, to, expected) in [
+            (
+                "agent: planner",
+                "agent: Planner",
+                "line 5: spec.agent: `Planner` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
+            ),
+            (
+                "counterExamples",
+                "counterexamples",
+                "line 10: spec: `counterexamples` is not known; did you mean `counterExamples`?",
+            ),
+            (
+                "- take me to Lisbon",
+                "- 3",
+                "line 8: spec.examples[0]: must be text, not a whole number; put it in quotes",
+            ),
+            (
+                "- take me to Lisbon",
+                "- \"?!\"",
+                "line 8: spec.examples[0]: contains no words; write a request as a caller would",
+            ),
+            (
+                "- what did my last trip cost?",
+                "- TAKE me  to Lisbon!",
+                "line 11: spec.counterExamples[0]: is also listed as an example on line 8; remove one of the two",
+            ),
+            (
+                "kind: RoutingExamples",
+                "kind: Examples",
+                "line 2: kind: `Examples` is none of `RoutingExamples`",
+            ),
+        ] {
+            assert_eq!(told(&GOOD.replace(from, to))[0], expected);
+        }
+        let long = GOOD.replace("take me to Lisbon", &"word ".repeat(500));
+        assert_eq!(
+            told(&long)[0],
+            "line 8: spec.examples[0]: is too long (2499 bytes, limit 2048)"
+        );
+        let empty = "apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\n\
+                     metadata: {name: a}\nspec:\n  agent: a\n";
+        assert!(told(empty)[0].contains("has neither `examples` nor `counterExamples`"));
+    }
+
+    proptest! {
+        #[test]
+        fn no_mangled_file_makes_the_reader_panic(cut in 0usize..240, with in "[\\PC\n]{0,8}") {
+            let at = GOOD.char_indices().nth(cut).map_or(GOOD.len(), |(at, _)| at);
+            let _ = taught("a", &format!("{}{with}{}", &GOOD[..at], &GOOD[at..]));
+        }
+    }
+}

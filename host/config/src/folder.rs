@@ -1,0 +1,480 @@
+//! Reads a mesh folder. Each part can be read separately, so a running mesh can reload it.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::cards::cards_json;
+use crate::examples::taught_by;
+use crate::files::{FileMistake, bytes_of, each, files, keep, placed, text_of};
+pub use crate::layout::*;
+use crate::mesh_file::MeshFile;
+use crate::read::{parse, parse_node, resources};
+use crate::resources::Budget;
+use crate::secrets;
+use crate::templates;
+use crate::values::CardSource;
+use crate::walk::has_extension;
+use kgents_document::Mistake;
+use kgents_learning::learning::Taught;
+
+/// One policy file; its text is judged by the policy decider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PolicyFile {
+    /// Path below policies/, for example `team/deny.cedar`.
+    pub name: String,
+    /// Cedar text.
+    pub text: String,
+}
+
+/// A file of a reflex; judged where it is compiled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleFile {
+    /// Relative to the mesh folder; `FILE#2` for the second reflex of a file.
+    pub path: PathBuf,
+    /// Whether it is compiled already (`.wasm`), and no specification.
+    pub is_component: bool,
+    /// Its bytes, or why they cannot be read.
+    pub read: Result<Vec<u8>, String>,
+}
+
+/// A card to register at start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Card {
+    /// To be fetched.
+    Url(String),
+    /// Read from a file of the mesh folder.
+    File {
+        /// Relative to the mesh folder.
+        path: PathBuf,
+        /// An A2A card or an AgentCard resource, as JSON text.
+        json: String,
+    },
+}
+
+/// What a mesh folder holds.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Content {
+    /// mesh.yaml
+    pub mesh: MeshFile,
+    /// By file name.
+    pub policies: Vec<PolicyFile>,
+    /// By file name.
+    pub budgets: Vec<Budget>,
+    /// Files by name, then what mesh.yaml lists.
+    pub cards: Vec<Card>,
+    /// By file name.
+    pub taught: Vec<Taught>,
+}
+
+/// Why a mesh folder cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Problems {
+    /// The folder has no mesh.yaml.
+    #[error("`{}` is not a mesh folder: it has no mesh.yaml", .0.display())]
+    NotAMeshFolder(PathBuf),
+    /// Files that cannot be read, or say what they must not; at least one.
+    #[error("{}", listed(.0))]
+    Mistakes(Vec<FileMistake>),
+}
+
+impl Problems {
+    /// Stable name of the failure.
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NotAMeshFolder(_) => "NOT_A_MESH_FOLDER",
+            Self::Mistakes(_) => "CONFIG_INVALID",
+        }
+    }
+
+    /// What to do about it.
+    pub fn hint(&self) -> String {
+        match self {
+            Self::NotAMeshFolder(dir) => format!("create one with `kgents init {}`", dir.display()),
+            Self::Mistakes(_) => {
+                "fix the listed lines; `kgents schema mesh` prints the schema".to_owned()
+            }
+        }
+    }
+}
+
+fn listed(mistakes: &[FileMistake]) -> String {
+    let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+    match lines.as_slice() {
+        [one] => one.clone(),
+        many => format!(
+            "{} errors in the mesh folder\n  {}",
+            many.len(),
+            many.join("\n  ")
+        ),
+    }
+}
+
+/// Reads a whole folder.
+///
+/// # Errors
+/// Every mistake in every file.
+pub fn read(dir: &Path) -> Result<Content, Problems> {
+    let mut mistakes = Vec::new();
+    let mesh = keep(read_mesh(dir), &mut mistakes);
+    let policies = keep(read_policies(dir), &mut mistakes);
+    let budgets = keep(read_budgets(dir), &mut mistakes);
+    let cards = keep(read_cards(dir, &mesh), &mut mistakes);
+    let taught = keep(read_taught(dir), &mut mistakes);
+    if mistakes.is_empty() {
+        return Ok(Content {
+            mesh,
+            policies,
+            budgets,
+            cards,
+            taught,
+        });
+    }
+    Err(Problems::Mistakes(mistakes))
+}
+
+/// What `kgents init` would write for `operator`, without a folder.
+///
+/// # Errors
+/// None in a released build: a test reads the templates with this parser.
+pub fn built_in(operator: &str) -> Result<Content, Problems> {
+    let file = |name: &str| PathBuf::from(name);
+    let in_file = |name: &str, found: Vec<Mistake>| Problems::Mistakes(placed(&file(name), found));
+    let (policy, text) = templates::operator_policy(operator);
+    let (reflexes, reflexes_text) = templates::reflexes_policy();
+    let (budget, budget_text) = templates::mesh_budget();
+    Ok(Content {
+        mesh: parse(templates::MESH_YAML).map_err(|found| in_file(MESH_FILE, found))?,
+        policies: vec![
+            PolicyFile {
+                name: policy.to_owned(),
+                text,
+            },
+            PolicyFile {
+                name: reflexes.to_owned(),
+                text: reflexes_text.to_owned(),
+            },
+        ],
+        budgets: vec![parse(budget_text).map_err(|found| in_file(budget, found))?],
+        cards: Vec::new(),
+        taught: Vec::new(),
+    })
+}
+
+/// Reads mesh.yaml.
+///
+/// # Errors
+/// Every mistake in it.
+pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileMistake>> {
+    let file = mesh_file(dir).unwrap_or_else(|| MESH_FILE.into());
+    parse(&text_of(dir, &file)?).map_err(|found| placed(&file, found))
+}
+
+/// Reads policies/*.cedar; none is no mistake, and denies everything.
+///
+/// # Errors
+/// Every file that cannot be read.
+pub fn read_policies(dir: &Path) -> Result<Vec<PolicyFile>, Vec<FileMistake>> {
+    each(dir, POLICIES, endings(POLICIES), |file, text| {
+        Ok(policy_file(file, text))
+    })
+}
+
+/// Those of policies/*.cedar that can be read, whatever is wrong with the others.
+pub fn readable_policies(dir: &Path) -> Vec<PolicyFile> {
+    let files = files(dir, POLICIES, endings(POLICIES)).unwrap_or_default();
+    let read = |file: &PathBuf| Some(policy_file(file, text_of(dir, file).ok()?));
+    files.iter().filter_map(read).collect()
+}
+
+fn policy_file(file: &Path, text: String) -> PolicyFile {
+    let name = file.strip_prefix(POLICIES).unwrap_or(file);
+    PolicyFile {
+        name: name.to_string_lossy().into_owned(),
+        text,
+    }
+}
+
+/// Reads budgets/*.yaml.
+///
+/// # Errors
+/// Every mistake in every file; two budgets for one account are one.
+pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileMistake>> {
+    let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
+    let mut read = |file: &Path, node| {
+        let budget = parse_node::<Budget>(node)?;
+        let account = budget.spec.account.get().to_owned();
+        match accounts.insert(account.clone(), file.to_owned()) {
+            Some(first) => {
+                let message = format!("`{account}` already has a budget in {}", first.display());
+                Err(vec![Mistake::whole("spec.account", message)])
+            }
+            None => Ok(budget),
+        }
+    };
+    let files = each(dir, BUDGETS, endings(BUDGETS), |file, text| {
+        resources(&text, "Budget", |node| read(file, node))
+    });
+    files.map(|budgets| budgets.concat())
+}
+
+/// Reads reflexes/*.yaml and *.wasm. One that cannot be read is no hindrance to the
+/// others.
+///
+/// # Errors
+/// Why nobody can tell which there are.
+pub fn read_rules(dir: &Path) -> Result<Vec<RuleFile>, String> {
+    let files = files(dir, REFLEXES, endings(REFLEXES)).map_err(|mistakes| listed(&mistakes))?;
+    let read = |path: PathBuf| RuleFile {
+        is_component: has_extension(&path, &["wasm"]),
+        read: bytes_of(dir, &path).map_err(|mistakes| {
+            let messages = mistakes.iter().map(|one| one.mistake.to_string());
+            messages.collect::<Vec<_>>().join("; ")
+        }),
+        path,
+    };
+    Ok(files
+        .into_iter()
+        .map(read)
+        .flat_map(RuleFile::split)
+        .collect())
+}
+
+impl RuleFile {
+    /// One entry for each reflex of a YAML file, in UTF-8 and with the file's line numbers.
+    /// A file that cannot be split stays whole, and checking it reports why.
+    pub fn split(self) -> Vec<Self> {
+        let bytes = self.read.as_ref().ok().filter(|_| !self.is_component);
+        let Some(texts) = bytes.and_then(|bytes| kgents_reflex::split(bytes)) else {
+            return vec![self];
+        };
+        let entry = |(number, text): (usize, String)| Self {
+            path: match number {
+                1 => self.path.clone(),
+                _ => format!("{}#{number}", self.path.display()).into(),
+            },
+            is_component: false,
+            read: Ok(text.into_bytes()),
+        };
+        (1..).zip(texts).map(entry).collect()
+    }
+}
+
+/// Reads routing/*.yaml.
+///
+/// # Errors
+/// Every mistake in every file.
+pub fn read_taught(dir: &Path) -> Result<Vec<Taught>, Vec<FileMistake>> {
+    let files = each(dir, ROUTING, endings(ROUTING), |file, text| {
+        let file = file.display().to_string();
+        resources(&text, "RoutingExamples", |node| taught_by(&file, node))
+    });
+    files.map(|examples| examples.concat())
+}
+
+/// Reads agents/* and the files and servers that mesh.yaml lists.
+///
+/// # Errors
+/// Every mistake in every file.
+pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileMistake>> {
+    let card = |path: &Path, text: String| {
+        let card = |json| Card::File {
+            path: path.to_owned(),
+            json: secrets::placed(json, dir),
+        };
+        Ok(cards_json(&text, None)?
+            .into_iter()
+            .map(card)
+            .collect::<Vec<_>>())
+    };
+    let mut mistakes = Vec::new();
+    let mut cards = keep(each(dir, AGENTS, endings(AGENTS), card), &mut mistakes).concat();
+    for (name, server) in &mesh.mcp {
+        let path = PathBuf::from(MESH_FILE);
+        match super::servers::card(name, server) {
+            Ok(json) => {
+                let json = secrets::placed(json, dir);
+                cards.push(Card::File { path, json });
+            }
+            Err(mistake) => mistakes.extend(placed(&path, vec![mistake])),
+        }
+    }
+    for source in &mesh.agents {
+        match source {
+            CardSource::Url(url) => {
+                cards.push(Card::Url(url.get().to_owned()));
+            }
+            CardSource::File(file) => {
+                let file = Path::new(file);
+                let is_read = |card: &Card| matches!(card, Card::File { path, .. } if dir.join(path) == dir.join(file));
+                if cards.iter().any(is_read) {
+                    continue;
+                }
+                let read = text_of(dir, file)
+                    .and_then(|text| card(file, text).map_err(|found| placed(file, found)));
+                match read {
+                    Ok(more) => cards.extend(more),
+                    Err(found) => mistakes.extend(found),
+                }
+            }
+        }
+    }
+    if mistakes.is_empty() {
+        Ok(cards)
+    } else {
+        Err(mistakes)
+    }
+}
+
+/// Warnings for a folder that loads: ignored files and contradictory settings.
+pub fn warnings(dir: &Path, mesh: &MeshFile, cards: &[Card]) -> Vec<String> {
+    [
+        super::ignored::files(dir, mesh),
+        super::ambiguous::cards(cards),
+    ]
+    .concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cards::raw_card;
+    use crate::files::FILE_BYTES_MAX;
+
+    fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            let path = dir.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        dir
+    }
+
+    const BUDGET: &str = "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata: {name: a}\n\
+                          spec: {account: a, tokens: 5}\n";
+
+    #[test]
+    fn mistakes_of_all_files_come_together() {
+        let dir = folder(&[
+            ("mesh.yaml", "listen: x\n"),
+            ("budgets/a.yaml", BUDGET),
+            ("budgets/b.yaml", BUDGET),
+            ("agents/one.yaml", "kind: AgentCard\n"),
+            ("agents/.one.yaml.swp.yaml", "{{{"),
+            ("agents/notes.txt", "{{{"),
+        ]);
+        let problems = read(dir.path()).unwrap_err();
+        let Problems::Mistakes(mistakes) = &problems else {
+            panic!("{problems}")
+        };
+        let files: Vec<String> = mistakes
+            .iter()
+            .map(|found| found.file.display().to_string())
+            .collect();
+        assert_eq!(files[..2], ["mesh.yaml", "budgets/b.yaml"]);
+        assert!(
+            files[2..].iter().all(|file| file == "agents/one.yaml"),
+            "{files:?}"
+        );
+        assert!(
+            problems.to_string().contains(
+                "budgets/b.yaml: spec.account: `a` already has a budget in budgets/a.yaml"
+            )
+        );
+    }
+
+    #[test]
+    fn cards_come_from_the_folder_and_from_what_mesh_yaml_lists() {
+        let dir = folder(&[
+            (
+                "mesh.yaml",
+                "agents: [http://a.example/card, more/b.json]\n",
+            ),
+            ("agents/a.json", &raw_card("a")),
+            ("more/b.json", &raw_card("b")),
+        ]);
+        let cards = read(dir.path()).unwrap().cards;
+        let file = |path: &str, json: &str| Card::File {
+            path: path.into(),
+            json: json.into(),
+        };
+        assert_eq!(
+            cards,
+            [
+                file("agents/a.json", &raw_card("a")),
+                Card::Url("http://a.example/card".into()),
+                file("more/b.json", &raw_card("b")),
+            ]
+        );
+    }
+
+    #[test]
+    fn a_listed_file_that_is_missing_is_named() {
+        let dir = folder(&[("mesh.yaml", "agents: [gone.json]\n")]);
+        let problems = read(dir.path()).unwrap_err();
+        assert!(
+            problems
+                .to_string()
+                .starts_with("gone.json: cannot be read"),
+            "{problems}"
+        );
+    }
+
+    #[test]
+    fn a_file_that_is_too_large_is_named_with_the_limit() {
+        let limit = usize::try_from(FILE_BYTES_MAX).unwrap();
+        let dir = folder(&[("policies/a.cedar", &"/".repeat(limit))]);
+        assert_eq!(read_policies(dir.path()).unwrap()[0].text.len(), limit);
+        std::fs::write(dir.path().join("policies/a.cedar"), "é".repeat(limit)).unwrap();
+        assert_eq!(
+            read_policies(dir.path()).unwrap_err()[0].to_string(),
+            "policies/a.cedar: is larger than the limit of 1048576 bytes"
+        );
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn pipes_and_devices_are_named_and_not_read() {
+        let dir = folder(&[
+            ("mesh.yaml", ""),
+            ("policies/folder.cedar/a.cedar", ""),
+            ("budgets/real", BUDGET),
+            ("agents/b.json", &raw_card("b")),
+        ]);
+        let pipe = dir.path().join("policies/pipe.cedar");
+        let made = std::process::Command::new("mkfifo").arg(pipe).status();
+        assert!(made.unwrap().success());
+        let link = |from: &str, to: &str| {
+            std::os::unix::fs::symlink(from, dir.path().join(to)).unwrap();
+        };
+        link("/dev/zero", "budgets/z.yaml");
+        link("real", "budgets/linked.yaml");
+        link("/dev/zero", "agents/z.yaml");
+        let problems = read(dir.path()).unwrap_err();
+        let Problems::Mistakes(mistakes) = &problems else {
+            panic!("{problems}")
+        };
+        let told: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            told,
+            [
+                "policies/pipe.cedar: is not a regular file",
+                "budgets/z.yaml: is not a regular file",
+                "agents/z.yaml: is not a regular file",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_folder_of_reflexes_that_cannot_be_read_is_not_one_without_any() {
+        let dir = folder(&[("reflexes", "")]);
+        assert!(read_rules(dir.path()).is_err());
+        assert_eq!(read_rules(&dir.path().join("absent")), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_folder_with_only_mesh_yaml_has_no_policies() {
+        let dir = folder(&[("mesh.yaml", "")]);
+        assert_eq!(read(dir.path()).unwrap(), Content::default());
+    }
+}

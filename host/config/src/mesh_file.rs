@@ -1,0 +1,521 @@
+//! The types and defaults of `mesh.yaml`. Their doc comments are published in the JSON schema.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::encoder::EncoderFile;
+use crate::oauth::OAuth;
+use crate::servers::Server;
+use crate::values::{
+    Address, CardSource, HttpUrl, KeySource, Label, Range, RedisAddress, Span, TrustDomain,
+};
+
+/// Name until somebody chooses one; `.local` is never a public name (RFC 6762).
+const TRUST_DOMAIN: &str = "mesh.local";
+/// The cluster's name until there are two.
+const CLUSTER: &str = "local";
+/// Beside, and not on, the ports that agents usually take (8000, 8080, 9999).
+const LISTEN_PORT: u16 = 8420;
+/// Next to the port of callers.
+const ADMIN_PORT: u16 = 8421;
+/// Agents think: a minute is what HTTP clients of language models wait.
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(60);
+/// A connection that takes longer than a lost packet and its retries is dead.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A searched agent is accepted when four in five such decisions are right.
+const ACCEPT: f64 = 0.8;
+/// Above this a local agent wins over a slightly better one elsewhere.
+const PREFER_LOCAL: f64 = 0.85;
+/// Whatever was answered is on disk either way; this is about calls that a crash
+/// cut off, and doubles what each call waits for the disk.
+const STRICT: bool = false;
+/// Often enough to notice within half a minute (three failures make failed).
+const HEALTH_EVERY: Duration = Duration::from_secs(10);
+/// Slower than this is degraded, so waiting longer would tell nothing more.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Some tens of megabytes at most, and more questions than people repeat in a day.
+const DECISIONS: u32 = 16_384;
+/// Traffic has a week's rhythm.
+const HISTORY_DAYS: u32 = 7;
+/// Some hundred thousand different questions, and any number of their repetitions.
+const HISTORY_BYTES: u64 = 256 * 1024 * 1024;
+/// 4 MiB: a long document as text; pictures travel by URL.
+const BODY_BYTES: u64 = 4 * 1024 * 1024;
+
+/// The settings of a mesh: its identity, listeners and allowed upstreams.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(title = "mesh.yaml")]
+pub struct MeshFile {
+    /// The SPIFFE trust domain of all identities: `spiffe://<trust_domain>/agents/<name>`.
+    pub trust_domain: TrustDomain,
+    /// This cluster's name, for routing and audit.
+    pub cluster: Label,
+    /// The cluster's region, for example `eu-west-1`; it has no effect yet.
+    pub region: Option<Label>,
+    /// The IP address and port that callers connect to; port 0 picks a free port.
+    pub listen: Address,
+    /// Where `/metrics` is served; keep it on loopback.
+    pub admin: Address,
+    /// Whether unauthenticated callers are accepted, as the user `anonymous`.
+    pub anonymous: Anonymous,
+    /// An OAuth authorization server whose tokens are accepted; none by default.
+    pub oauth: Option<OAuth>,
+    /// The allowed addresses of agents, and timeouts.
+    pub upstreams: Upstreams,
+    /// The allowed addresses of push notifications.
+    pub notifications: Notifications,
+    /// The agent that receives requests that match no other agent; none by default.
+    pub fallback: Option<Label>,
+    /// The confidence thresholds of routing, as calibrated probabilities.
+    pub thresholds: Thresholds,
+    /// Cards of agents to register at start: URLs, or files in this folder.
+    pub agents: Vec<CardSource>,
+    /// The trusted signers of agent cards.
+    pub cards: Cards,
+    /// MCP servers, by agent name.
+    #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
+    pub mcp: BTreeMap<Label, Server>,
+    /// Durability of the audit trail.
+    pub audit: Audit,
+    /// Health probes of agents.
+    pub health: Health,
+    /// Size limits.
+    pub limits: Limits,
+    /// The URL that callers use, if the mesh is behind a proxy.
+    pub public_url: Option<HttpUrl>,
+    /// Origins of web pages that may use the MCP endpoint, such as `https://console.example`.
+    /// Pages from `public_url` and from this machine may always send requests, but cannot read
+    /// responses unless listed.
+    pub origins: Vec<HttpUrl>,
+    /// The URL of a deployed `decide` component, to use instead of the built-in deciders. It
+    /// gives the same results, and each costs an HTTP request.
+    pub deciders: Option<HttpUrl>,
+    /// An OpenAI-compatible embeddings endpoint to use instead of the installed model.
+    pub encoder: Option<EncoderFile>,
+    /// The cache of routing decisions.
+    pub decisions: Decisions,
+    /// Built-in and remote reflexes; this folder's own are in `reflexes/`.
+    pub reflexes: Reflexes,
+    /// The history that `kgents router replay` and `kgents reflex replay` test changes against.
+    pub history: History,
+}
+
+/// How unauthenticated callers are treated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Anonymous {
+    /// Refuse them with 401.
+    #[default]
+    Deny,
+    /// Accept them as the user `anonymous`; policies decide what that user may do.
+    Allow,
+}
+
+/// The allowed addresses of agents, and timeouts.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Upstreams {
+    /// Allowed ranges in addition to public addresses: `loopback`, `private`, or a CIDR.
+    pub allow: Vec<Range>,
+    /// How long an agent may send nothing before the call times out.
+    pub timeout: Span,
+    /// The timeout for connecting to an agent.
+    pub connect_timeout: Span,
+}
+
+/// Push notifications: the mesh posts to URLs that its callers name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Notifications {
+    /// Allowed ranges in addition to public addresses: `loopback`, `private`, or a CIDR; none
+    /// by default. Any caller that may call an agent can make the mesh post to them.
+    pub allow: Vec<Range>,
+}
+
+/// Calibrated probabilities, 0 to 1.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Thresholds {
+    /// The minimum confidence for routing to an agent found by search.
+    #[schemars(range(min = 0.0, max = 1.0))]
+    pub accept: f64,
+    /// The confidence at which a local agent is preferred to a better match in another cluster.
+    #[schemars(range(min = 0.0, max = 1.0))]
+    pub prefer_local: f64,
+}
+
+/// Trusted signers of agent cards, and how cards are served.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Cards {
+    /// Trusted signers, by the name that policies see in `resource.signer`: a file with the
+    /// public keys (JWK, JWKS or PEM), or the URL of a JWKS.
+    #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
+    pub signers: BTreeMap<Label, KeySource>,
+    /// URL prefixes under which a card's `jku` may point to its keys. The matching prefix is
+    /// then the signer.
+    pub issuers: Vec<HttpUrl>,
+    /// If true, a submitted or fetched card is refused unless a trusted signer or issuer signed
+    /// it.
+    pub required: bool,
+    /// If true, served cards have only A2A 1.0 fields, for clients that reject unknown fields.
+    pub omit_legacy: bool,
+}
+
+/// The audit trail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Audit {
+    /// If true, a call's intent is synced to disk before the agent is called, which adds a
+    /// second disk sync to each call. If false, a crash may lose the record of a call that was
+    /// still in flight.
+    pub strict: bool,
+}
+
+/// Health probes of agents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Health {
+    /// The interval between probes of one agent.
+    pub every: Span,
+    /// A slower response marks the agent as degraded.
+    pub timeout: Span,
+}
+
+/// The cache of routing decisions. An entry is reused for the same caller and text until one of
+/// its inputs changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Decisions {
+    /// The number of entries in memory, 0 to 1,048,576; each takes at most 2 kB.
+    #[schemars(range(min = 0, max = 1_048_576))]
+    pub entries: u32,
+    /// A Redis or Valkey server that keeps decisions across restarts and shares them between
+    /// meshes with the same agents, policies and settings; none by default. Write access to it
+    /// controls where requests are routed, within what policies permit.
+    pub shared: Option<RedisAddress>,
+}
+
+/// Built-in and remote reflexes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Reflexes {
+    /// The built-in reflexes to enable; `[]` disables all.
+    pub shipped: Vec<Shipped>,
+    /// URLs of Spin applications with reflexes (`kgents reflex build --spin`). Their reflexes
+    /// apply to this mesh and run remotely.
+    pub elsewhere: Vec<HttpUrl>,
+}
+
+/// A built-in reflex.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Shipped {
+    /// Emits a scarcity pheromone after three strong warnings about an agent.
+    SenseAndWarn,
+    /// Routes a request that begins with @NAME to that agent.
+    RouteByRule,
+    /// Limits unauthenticated callers to 20 requests a second in total.
+    LimitCallers,
+    /// Emits a warning pheromone when an agent fails.
+    CheckHealth,
+}
+
+impl Shipped {
+    /// All of them.
+    pub const ALL: [Self; 4] = [
+        Self::SenseAndWarn,
+        Self::RouteByRule,
+        Self::LimitCallers,
+        Self::CheckHealth,
+    ];
+
+    /// Its name as a reflex.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::SenseAndWarn => "sense-and-warn",
+            Self::RouteByRule => "route-by-rule",
+            Self::LimitCallers => "limit-callers",
+            Self::CheckHealth => "check-health",
+        }
+    }
+}
+
+/// The history for replays: routing decisions without the request text (candidate scores and
+/// the caller's identity), and the events that trigger reflexes (pheromones, calls, health
+/// changes).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct History {
+    /// Retention, 0 to 366 days; 0 disables the history.
+    #[schemars(range(min = 0, max = 366))]
+    pub days: u32,
+    /// The maximum size in bytes, at least 1 MiB; the oldest records are deleted first.
+    #[schemars(range(min = 1_048_576))]
+    pub bytes: u64,
+    /// If true, request text is stored too, encrypted with one key per caller, so that new
+    /// cards and rules that read the text can be replayed. Destroying a key erases that
+    /// caller's text.
+    pub text: bool,
+}
+
+/// Size limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Limits {
+    /// The maximum size of a request body in bytes: 1 KiB to 64 MiB.
+    #[schemars(range(min = 1024, max = 67_108_864))]
+    pub body: u64,
+}
+
+impl Default for MeshFile {
+    fn default() -> Self {
+        let loopback = |port| Address::of(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        Self {
+            trust_domain: TrustDomain::of(TRUST_DOMAIN),
+            cluster: Label::of(CLUSTER),
+            region: None,
+            listen: loopback(LISTEN_PORT),
+            admin: loopback(ADMIN_PORT),
+            anonymous: Anonymous::default(),
+            oauth: None,
+            upstreams: Upstreams::default(),
+            notifications: Notifications::default(),
+            fallback: None,
+            thresholds: Thresholds::default(),
+            agents: Vec::new(),
+            cards: Cards::default(),
+            mcp: BTreeMap::new(),
+            audit: Audit::default(),
+            health: Health::default(),
+            limits: Limits::default(),
+            public_url: None,
+            origins: Vec::new(),
+            deciders: None,
+            encoder: None,
+            decisions: Decisions::default(),
+            reflexes: Reflexes::default(),
+            history: History::default(),
+        }
+    }
+}
+
+impl Default for Upstreams {
+    fn default() -> Self {
+        Self {
+            // What `init` writes: agents on this machine work at once, a
+            // company's network only when its operator says so.
+            allow: vec![Range::loopback()],
+            timeout: Span::of(UPSTREAM_TIMEOUT),
+            connect_timeout: Span::of(CONNECT_TIMEOUT),
+        }
+    }
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Self {
+            accept: ACCEPT,
+            prefer_local: PREFER_LOCAL,
+        }
+    }
+}
+
+impl Default for Audit {
+    fn default() -> Self {
+        Self { strict: STRICT }
+    }
+}
+
+impl Default for Health {
+    fn default() -> Self {
+        Self {
+            every: Span::of(HEALTH_EVERY),
+            timeout: Span::of(HEALTH_TIMEOUT),
+        }
+    }
+}
+
+impl Default for Decisions {
+    fn default() -> Self {
+        Self {
+            entries: DECISIONS,
+            shared: None,
+        }
+    }
+}
+
+impl Default for Reflexes {
+    fn default() -> Self {
+        Self {
+            shipped: Shipped::ALL.to_vec(),
+            elsewhere: Vec::new(),
+        }
+    }
+}
+
+impl Default for History {
+    fn default() -> Self {
+        Self {
+            days: HISTORY_DAYS,
+            bytes: HISTORY_BYTES,
+            text: false,
+        }
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { body: BODY_BYTES }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read::parse;
+
+    fn mistakes(yaml: &str) -> Vec<String> {
+        match parse::<MeshFile>(yaml) {
+            Ok(file) => panic!("accepted {file:?}"),
+            Err(mistakes) => mistakes.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    #[test]
+    fn an_empty_file_is_the_defaults() {
+        assert_eq!(parse::<MeshFile>("").unwrap(), MeshFile::default());
+        assert_eq!(
+            parse::<MeshFile>("# nothing yet\n").unwrap(),
+            MeshFile::default()
+        );
+    }
+
+    #[test]
+    fn every_key_is_read() {
+        let file = parse::<MeshFile>(
+            "trust_domain: acme.example\ncluster: eu\nregion: eu-west-1\nlisten: '[::1]:0'\n\
+             admin: 127.0.0.1:1\nanonymous: allow\n\
+             oauth: {issuer: 'https://login.example/', keys: keys/login.json, scopes: [mesh]}\n\
+             mcp: {files: {command: [files-server]}}\n\
+             upstreams: {allow: [loopback, private, 10.0.0.0/8], timeout: 2m 30s, connect_timeout: 1s}\n\
+             fallback: echo\nthresholds: {accept: 0.5, prefer_local: 1}\n\
+             agents: [http://a.example/card, cards/b.yaml]\naudit: {strict: true}\n\
+             cards: {signers: {acme: keys/acme.pem, b: 'https://b.example/jwks.json'}, issuers: [https://c.example],\n  \
+             required: true}\n\
+             health: {every: 1m, timeout: 2s}\nlimits: {body: 1024}\npublic_url: https://m.example\norigins: [https://console.example]\n\
+             deciders: http://decide.example\n\
+             encoder: {url: http://127.0.0.1:11434/v1, model: m, key_file: keys/e,\n  \
+             timeout: 2s, batch: 8, dimensions: 384}\n\
+             decisions: {entries: 0, shared: 'redis://:secret@127.0.0.1:6379/1'}\n\
+             reflexes: {shipped: [route-by-rule], elsewhere: ['http://rules.example']}\n\
+             history: {days: 0, bytes: 1048576, text: true}\n",
+        )
+        .unwrap();
+        assert_eq!(file.trust_domain.get(), "acme.example");
+        assert_eq!(file.upstreams.timeout.get(), Duration::from_secs(150));
+        assert_eq!(file.upstreams.allow.len(), 3);
+        assert_eq!(file.anonymous, Anonymous::Allow);
+        let oauth = file.oauth.as_ref().unwrap();
+        assert_eq!(
+            (oauth.subject.as_str(), oauth.prefix.as_str()),
+            ("sub", "oauth.")
+        );
+        assert_eq!(file.mcp.len(), 1);
+        assert_eq!(file.agents.len(), 2);
+        assert_eq!(file.limits.body, 1024);
+        assert!(file.audit.strict);
+        assert_eq!(file.cards.signers.len(), 2);
+        assert!(file.cards.required);
+        assert_eq!(
+            file.deciders.as_ref().unwrap().get(),
+            "http://decide.example"
+        );
+        let encoder = file.encoder.as_ref().unwrap();
+        assert_eq!((encoder.batch, encoder.dimensions), (8, Some(384)));
+        assert_eq!(encoder.key_file.as_deref(), Some("keys/e"));
+        assert_eq!(file.reflexes.shipped, [Shipped::RouteByRule]);
+        assert_eq!(file.reflexes.elsewhere[0].get(), "http://rules.example");
+        assert!(file.history.text);
+        assert_eq!(file.decisions.entries, 0);
+        assert!(file.decisions.shared.is_some());
+        assert!(!format!("{file:?}").contains("secret"));
+        let again = serde_saphyr::to_string(&file).unwrap();
+        assert_eq!(parse::<MeshFile>(&again).unwrap(), file);
+    }
+
+    #[test]
+    fn mistakes_in_decisions_name_the_field_and_repeat_no_password() {
+        assert_eq!(
+            mistakes("decisions:\n  entires: 5\n  entries: -1\n  shared: http://:secret@host\n"),
+            [
+                "line 2: decisions: `entires` is not known; did you mean `entries`?",
+                "line 3: decisions.entries: is -1, must be at least 0",
+                "line 4: decisions.shared: is not the address of a Redis server; write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`",
+            ]
+        );
+    }
+
+    #[test]
+    fn an_encoder_needs_no_more_than_where_it_is_and_its_model() {
+        let yaml = "encoder: {url: https://e.example/v1, model: m}\n";
+        let encoder = parse::<MeshFile>(yaml).unwrap().encoder.unwrap();
+        assert_eq!(encoder.timeout.get(), Duration::from_millis(800));
+        assert_eq!((encoder.batch, encoder.dimensions), (64, None));
+        assert_eq!(parse::<MeshFile>("encoder: null\n").unwrap().encoder, None);
+    }
+
+    #[test]
+    fn mistakes_in_an_encoder_name_the_field() {
+        assert_eq!(
+            mistakes(
+                "encoder:\n  url: ftp://e\n  model: ''\n  kye_file: x\n  timeout: 0s\n  \
+                 batch: 0\n  dimensions: 20000\n"
+            ),
+            [
+                "line 2: encoder.url: `ftp://e` is not a URL; write one like `https://mesh.example.com`",
+                "line 3: encoder.model: must not be empty",
+                "line 4: encoder: `kye_file` is not known; did you mean `key_file`?",
+                "line 5: encoder.timeout: `0s` must be greater than 0 and at most `1day`",
+                "line 6: encoder.batch: is 0, must be at least 1",
+                "line 7: encoder.dimensions: is 20000, must be at most 16384",
+            ]
+        );
+        let told = mistakes("encoder: {url: http://e.example}\n");
+        assert_eq!(told, ["line 1: encoder: `model` is missing"]);
+        let told = mistakes("encoder: http://e.example\n");
+        assert_eq!(told, ["line 1: encoder: must be a mapping, not text"]);
+    }
+
+    #[test]
+    fn every_mistake_is_reported_with_its_line() {
+        assert_eq!(
+            mistakes(
+                "trust_domian: x\ncluster: Not A Label\nlisten: here\nanonymous: maybe\n\
+                 upstreams:\n  allow: [10.0.0.0/99]\n  timeout: soon\n  conect_timeout: 1s\n\
+                 thresholds: {accept: 1.5}\nlimits: {body: 1}\nhealth: 10s\nagents: [ftp://x]\n\
+                 mcp:\n  Bad_Name: {command: [x]}\ncards: {signers: {ACME: a.pem}}\n"
+            ),
+            [
+                "line 1: `trust_domian` is not known; did you mean `trust_domain`?",
+                "line 2: cluster: `Not A Label` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
+                "line 3: listen: `here` is not an address; write an IP address and a port like `127.0.0.1:8420`",
+                "line 4: anonymous: `maybe` is none of `deny`, `allow`",
+                "line 6: upstreams.allow[0]: `10.0.0.0/99` is not loopback, private, or a range like 10.1.0.0/16",
+                "line 7: upstreams.timeout: `soon` is not a duration; write a duration like `10s` or `2m 30s`",
+                "line 8: upstreams: `conect_timeout` is not known; did you mean `connect_timeout`?",
+                "line 9: thresholds.accept: is 1.5, must be at most 1",
+                "line 10: limits.body: is 1, must be at least 1024",
+                "line 11: health: must be a mapping, not text",
+                "line 12: agents[0]: `ftp://x` is neither an http(s) URL nor a .json or .yaml file inside the mesh folder",
+                "line 14: mcp: `Bad_Name` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
+                "line 15: cards.signers: `ACME` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
+            ]
+        );
+    }
+}

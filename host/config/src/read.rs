@@ -1,0 +1,103 @@
+//! Parses YAML documents into types, checking the string formats of `values`.
+
+use kgents_document::{Mistake, Node};
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+
+use crate::layout::KINDS;
+use crate::values::check_format;
+
+/// Reads a document as a `T`. An empty document is an empty mapping.
+///
+/// # Errors
+/// Every mistake, in the order of the file.
+pub fn parse<T: JsonSchema + DeserializeOwned>(text: &str) -> Result<T, Vec<Mistake>> {
+    kgents_document::parse(text, check_format)
+}
+
+/// As [`parse`], from a document already read.
+///
+/// # Errors
+/// Every mistake, in the order of the file.
+pub fn parse_node<T: JsonSchema + DeserializeOwned>(node: Node) -> Result<T, Vec<Mistake>> {
+    kgents_document::parse_node(node, check_format)
+}
+
+/// Reads every resource of a file with `read`; each must be of this `kind`.
+///
+/// # Errors
+/// Every mistake of every resource, in the order of the file.
+pub fn resources<T>(
+    text: &str,
+    kind: &str,
+    mut read: impl FnMut(Node) -> Result<T, Vec<Mistake>>,
+) -> Result<Vec<T>, Vec<Mistake>> {
+    let (mut values, mut mistakes) = (Vec::new(), Vec::new());
+    for node in kgents_document::kubernetes::resources(text) {
+        let node = node.and_then(|node| check_kind(&node, kind).map(|()| node));
+        match node.map_err(|mistake| vec![mistake]).and_then(&mut read) {
+            Ok(value) => values.push(value),
+            Err(found) => mistakes.extend(found),
+        }
+    }
+    if mistakes.is_empty() {
+        Ok(values)
+    } else {
+        Err(mistakes)
+    }
+}
+
+/// Reports a resource of another kind once, instead of once for each of its fields.
+fn check_kind(node: &Node, wanted: &str) -> Result<(), Mistake> {
+    let Some(kind) = node.get("kind") else {
+        return Ok(());
+    };
+    let given = kind.text().unwrap_or(wanted);
+    if kgents_document::distance(given, wanted) <= 2 {
+        return Ok(());
+    }
+    let fix = match KINDS.iter().find(|(known, _)| *known == given) {
+        Some((_, folder)) => format!("move it to {folder}/"),
+        None => "move it to a file outside the mesh folder".to_owned(),
+    };
+    let message = format!("expected `{wanted}`, found `{given}`; {fix}");
+    Err(Mistake::at(kind, "kind", message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resources::{Budget, Window};
+
+    #[test]
+    fn a_budget_is_read_and_refused_by_field() {
+        let good = "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata: {name: mesh}\n\
+                    spec: {account: mesh, tokens: 1000}\n";
+        assert_eq!(parse::<Budget>(good).unwrap().spec.window, Window::Day);
+        for (from, to, expected) in [
+            (
+                "tokens: 1000",
+                "tokens: 0",
+                "line 4: spec.tokens: is 0, must be at least 1",
+            ),
+            (
+                "tokens: 1000",
+                "tokens: 5, window: week",
+                "line 4: spec.window: `week` is none of `day`, `hour`, `total`",
+            ),
+            (
+                "kind: Budget",
+                "kind: Purse",
+                "line 2: kind: `Purse` is none of `Budget`",
+            ),
+            (
+                "tokens: 1000",
+                "tokens: many",
+                "line 4: spec.tokens: must be a whole number, not text",
+            ),
+        ] {
+            let mistakes = parse::<Budget>(&good.replace(from, to)).unwrap_err();
+            assert_eq!(mistakes[0].to_string(), expected);
+        }
+    }
+}
