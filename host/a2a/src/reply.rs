@@ -88,7 +88,8 @@ pub struct Encoded {
 
 impl ReplyShape {
     /// One answer in that binding.
-    pub(crate) fn new(binding: ReplyBinding) -> Self {
+    #[must_use]
+    pub fn new(binding: ReplyBinding) -> Self {
         Self {
             binding,
             stream: false,
