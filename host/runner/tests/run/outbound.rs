@@ -63,7 +63,7 @@ async fn an_allowed_host_is_reached_and_no_other() {
     for url in [
         format!("http://{other}/"),
         format!("https://{address}/"),
-        format!("http://localhost:{}/", address.port()),
+        format!("http://{}/", address.replace("127.0.0.1", "localhost")),
         "http://hostile.spin.internal/count".to_owned(),
         "http://self.alt/hostile/count".to_owned(),
         "/hostile/count".to_owned(),
