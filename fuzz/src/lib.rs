@@ -18,8 +18,8 @@ use kgents_a2a::{
 use kgents_app::{LockedApp, RuntimeConfig, manifest};
 use kgents_document::{Node, shape};
 use kgents_mcp::message::{self, Message};
-use kgents_mcp::offer::Offer;
-use kgents_mcp::{item, mirror};
+use kgents_mcp::catalog::{Offer};
+use kgents_mcp::{item, header_params};
 use kgents_registry::registry::endpoint::answer;
 use kgents_routing::route_cache::shared;
 use kgents_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
@@ -321,7 +321,7 @@ pub fn keys(bytes: &[u8]) {
 /// and for all, and what a header stands for.
 pub fn mcp(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
-        let _ = mirror::decoded(text);
+        let _ = header_params::decoded(text);
     }
     if let Ok(offer) = serde_json::from_slice::<Offer>(bytes) {
         let _ = Card::parse(offer.card("http://tools.example/mcp"));

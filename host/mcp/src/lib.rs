@@ -41,9 +41,3 @@ pub use fault::Fault;
 pub use object::{Object, Raw};
 pub use origin_check::Guard;
 pub use reply::{Body, Reply};
-
-// Short names for the modules that other crates import.
-pub use {
-    catalog as offer, exchange_adapter as carried, header_params as mirror,
-    message_to_tool_call as talk, origin_check as guard,
-};

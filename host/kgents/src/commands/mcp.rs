@@ -14,7 +14,7 @@ use kgents_mcp::ask::META;
 use kgents_mcp::legacy::SESSION;
 use kgents_mcp::message::{self, Id, Message};
 use kgents_mcp::reply::one_line;
-use kgents_mcp::{Fault, Object, fault, mirror, modern, version};
+use kgents_mcp::{Fault, Object, fault, header_params, modern, version};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Stdout};
 use tokio::sync::{Mutex, oneshot};
@@ -259,12 +259,12 @@ impl<'a> StdioProxy<'a> {
 
     /// The headers that a request has over HTTP.
     fn headers(&self, method: &str, params: &Object) -> HeaderMap {
-        let own = mirror::of(method, params).into_iter();
+        let own = header_params::of(method, params).into_iter();
         let own = own.map(|(name, value)| (name.to_owned(), value));
         let tool = params.text("name").filter(|_| method == "tools/call");
         let schemas = self.tool_schemas.borrow();
         let schema = tool.and_then(|name| schemas.get(&name));
-        let arguments = schema.map(|schema| mirror::arguments(schema, &params.object("arguments")));
+        let arguments = schema.map(|schema| header_params::arguments(schema, &params.object("arguments")));
         let pair = |(name, value): (String, String)| {
             let name = HeaderName::try_from(name).ok()?;
             Some((name, HeaderValue::try_from(value).ok()?))
@@ -276,7 +276,7 @@ impl<'a> StdioProxy<'a> {
     /// Remembers which arguments tools want beside the message: clients over standard streams
     /// need not know of that.
     fn cache_tool_schemas(&self, message: &Bytes) {
-        let is_marked = std::str::from_utf8(message).is_ok_and(|text| text.contains(mirror::MARK));
+        let is_marked = std::str::from_utf8(message).is_ok_and(|text| text.contains(header_params::MARK));
         if !is_marked {
             return;
         }

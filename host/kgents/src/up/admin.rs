@@ -1,6 +1,6 @@
 //! The admin listener: metrics, and the status pages that `kgents check` reads.
 
-use super::front::{self, Body};
+use kgents_server::http_handler::{self as front, Body};
 use super::problems::Inspector;
 use super::reflexes::ReflexLoader;
 use super::remote_reflexes::Problems;

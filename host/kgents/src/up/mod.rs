@@ -29,7 +29,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use admin::Admin;
 use anyhow::Context as _;
-use front::Front;
+use kgents_server::http_handler::HttpHandler;
 use gateway_only::GatewayEnv;
 use kgents_exchange::exchange::Exchange;
 use kgents_nucleus::nucleus;

@@ -9,7 +9,7 @@ use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kgents_a2a::card::Card;
 use kgents_directory::Agent;
-use kgents_mcp::offer::{Offer, with_skills};
+use kgents_mcp::catalog::{Offer, with_skills};
 use kgents_registry::registry::Entry;
 use kgents_types::{Failure, Payload};
 use std::collections::HashMap;

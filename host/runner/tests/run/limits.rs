@@ -175,7 +175,9 @@ async fn no_socket_and_no_name_is_to_be_had() {
     let mut component = limited(PATIENT);
     component.allowed_outbound_hosts = vec![crate::template("*://*:*")];
     let runner = run(vec![component], settings()).await;
-    let (status, told) = answer(&runner, "/hostile/socket").await;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+let path = format!("/hostile/socket?port={}", listener.local_addr().unwrap().port());
+let (status, told) = answer(&runner, &path).await;
     assert_eq!(status, StatusCode::OK);
     for kind in ["tcp: Err", "udp: Err", "name: Err"] {
         assert!(told.lines().any(|line| line.starts_with(kind)), "{told}");

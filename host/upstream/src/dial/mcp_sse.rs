@@ -66,7 +66,7 @@ impl Wire for RemoteWire {
         Box::pin(async move {
             if out
                 .headers
-                .get(kgents_mcp::mirror::METHOD)
+                .get(kgents_mcp::header_params::METHOD)
                 .is_some_and(|name| name == "server/discover")
             {
                 return state.negotiate(out).await;

@@ -16,9 +16,9 @@ use kgents_exchange::clock::Clock;
 use kgents_exchange::ownership::session;
 use kgents_exchange::ports::{Answer, CallContext, ServerStatus};
 use kgents_mcp::modern::LISTEN;
-use kgents_mcp::offer::Offer;
+use kgents_mcp::catalog::{Offer};
 use kgents_mcp::remote::Remote;
-use kgents_mcp::{Ask, Event, Fault, Object, Service as _, carried, talk};
+use kgents_mcp::{Ask, Event, Fault, Object, Service as _, exchange_adapter, message_to_tool_call};
 use kgents_resources::{Credentials, Program};
 use kgents_types::{Failure, FailureKind, Operation, Payload};
 use parking_lot::Mutex;
@@ -308,7 +308,7 @@ impl UpstreamClient {
     ) -> Result<Answer, Failure> {
         let remote = self.servers.of(agent);
         let mut ask = match operation {
-            Operation::Mcp(call) => carried::ask(call),
+            Operation::Mcp(call) => exchange_adapter::ask(call),
             Operation::SendMessage(message) | Operation::StreamMessage(message) => {
                 let answering = async {
                     let offer = match self.servers.offer(agent) {
@@ -316,12 +316,12 @@ impl UpstreamClient {
                         None => self.servers.read(agent).await?,
                     };
                     let session = about.who.map(|who| session(who, "")).unwrap_or_default();
-                    let context = talk::Context {
+                    let context = message_to_tool_call::Context {
                         server: &agent.name,
                         session,
                         is_routed: about.is_routed,
                     };
-                    talk::answer(&remote, &offer, message, context).await
+                    message_to_tool_call::answer(&remote, &offer, message, context).await
                 };
                 let answered = tokio::time::timeout_at(about.deadline, answering).await;
                 return answered
@@ -343,7 +343,7 @@ impl UpstreamClient {
                 ask.mirrored = Offer::mirrored(&offer, &ask);
             } else {
                 // A program that the mesh has started does not see them.
-                Offer::check(&offer, &ask).map_err(carried::failure)?;
+                Offer::check(&offer, &ask).map_err(exchange_adapter::failure)?;
             }
         }
         let mut meta = ask.meta();
@@ -357,7 +357,7 @@ impl UpstreamClient {
             meta.set(name, value);
         }
         ask.params.set("_meta", &meta);
-        let events = remote.answer(ask).map(carried::piece).boxed();
+        let events = remote.answer(ask).map(exchange_adapter::piece).boxed();
         Ok(Answer::Events(events))
     }
 }
@@ -376,7 +376,7 @@ fn place(agent: &Agent) -> Place {
 }
 
 fn failed(name: &str, fault: Fault) -> Failure {
-    let mut failure = carried::failure(fault);
+    let mut failure = exchange_adapter::failure(fault);
     failure.message = format!("`{name}`: {}", failure.message);
     failure
 }
