@@ -17,9 +17,9 @@ use kgents_a2a::{
 };
 use kgents_app::{LockedApp, RuntimeConfig, manifest};
 use kgents_document::{Node, shape};
+use kgents_mcp::catalog::Offer;
 use kgents_mcp::message::{self, Message};
-use kgents_mcp::catalog::{Offer};
-use kgents_mcp::{item, header_params};
+use kgents_mcp::{header_params, item};
 use kgents_registry::registry::endpoint::answer;
 use kgents_routing::route_cache::shared;
 use kgents_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};

@@ -264,7 +264,8 @@ impl<'a> StdioProxy<'a> {
         let tool = params.text("name").filter(|_| method == "tools/call");
         let schemas = self.tool_schemas.borrow();
         let schema = tool.and_then(|name| schemas.get(&name));
-        let arguments = schema.map(|schema| header_params::arguments(schema, &params.object("arguments")));
+        let arguments =
+            schema.map(|schema| header_params::arguments(schema, &params.object("arguments")));
         let pair = |(name, value): (String, String)| {
             let name = HeaderName::try_from(name).ok()?;
             Some((name, HeaderValue::try_from(value).ok()?))
@@ -276,7 +277,8 @@ impl<'a> StdioProxy<'a> {
     /// Remembers which arguments tools want beside the message: clients over standard streams
     /// need not know of that.
     fn cache_tool_schemas(&self, message: &Bytes) {
-        let is_marked = std::str::from_utf8(message).is_ok_and(|text| text.contains(header_params::MARK));
+        let is_marked =
+            std::str::from_utf8(message).is_ok_and(|text| text.contains(header_params::MARK));
         if !is_marked {
             return;
         }

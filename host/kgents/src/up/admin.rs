@@ -1,6 +1,5 @@
 //! The admin listener: metrics, and the status pages that `kgents check` reads.
 
-use kgents_server::http_handler::{self as front, Body};
 use super::problems::Inspector;
 use super::reflexes::ReflexLoader;
 use super::remote_reflexes::Problems;
@@ -11,6 +10,7 @@ use kgents_authorization::PolicyStore;
 use kgents_directory::heirless;
 use kgents_exchange::exchange::Exchange;
 use kgents_nucleus::admin::Services;
+use kgents_server::http_handler::{self as front, Body};
 use kgents_server::http_handler::{self as front, Body};
 use prometheus_client::registry::Registry as Metrics;
 use serde_json::{Value, json};

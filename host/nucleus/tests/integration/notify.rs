@@ -105,10 +105,10 @@ async fn nobody_inside_is_called_by_address_or_by_name() {
     }
     assert_eq!(server.connections.load(Ordering::SeqCst), 0);
     let courier = WebhookClient::new(Allow::default(), PATIENCE).unwrap();
-// Checked without connecting, so that a broken guard cannot reach them.
-for url in ["http://169.254.169.254/", "http://10.0.0.1/"] { assert!(courier.admits(url).is_err(), "{url}"); }
+
     for (url, named) in [
         ("http://169.254.169.254/latest", "169.254.169.254"),
+        ("http://10.0.0.1/", "10.0.0.1"),
         ("http://[::1]/", "::1"),
         ("https://u:p@hooks.example/", "user"),
         ("file:///etc/passwd", "http"),

@@ -176,8 +176,11 @@ async fn no_socket_and_no_name_is_to_be_had() {
     component.allowed_outbound_hosts = vec![crate::template("*://*:*")];
     let runner = run(vec![component], settings()).await;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-let path = format!("/hostile/socket?port={}", listener.local_addr().unwrap().port());
-let (status, told) = answer(&runner, &path).await;
+    let path = format!(
+        "/hostile/socket?port={}",
+        listener.local_addr().unwrap().port()
+    );
+    let (status, told) = answer(&runner, &path).await;
     assert_eq!(status, StatusCode::OK);
     for kind in ["tcp: Err", "udp: Err", "name: Err"] {
         assert!(told.lines().any(|line| line.starts_with(kind)), "{told}");

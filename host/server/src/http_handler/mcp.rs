@@ -16,11 +16,11 @@ use kgents_a2a::ingress::bearer;
 use kgents_a2a::{Address, RequestHead, passthrough};
 use kgents_directory::Agent;
 use kgents_exchange::exchange::{Exchange, InboundCall, ReplyBody};
-use kgents_mcp::origin_check::{share};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
     Answered, Exchange as _, Known, Mesh, Passed, Replied, Revision, agent_part,
 };
+use kgents_mcp::origin_check::share;
 use kgents_mcp::{Fault, Reply, fault};
 use kgents_types::{Call, Failure, FailureKind};
 use std::sync::Arc;

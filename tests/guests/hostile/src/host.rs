@@ -120,7 +120,7 @@ pub fn file(path: &str) -> String {
 
 /// What becomes of sockets that a component may not have.
 pub fn sockets(port: u16) -> String {
-let tcp = TcpStream::connect(("127.0.0.1", port)).map(|_| ());
+    let tcp = TcpStream::connect(("127.0.0.1", port)).map(|_| ());
     let udp = UdpSocket::bind("127.0.0.1:0").map(|_| ());
     let name = ("localhost", 80)
         .to_socket_addrs()

@@ -70,7 +70,7 @@ impl Guest for Hostile {
                 streamed.finish();
             }
             "write-for-ever" => write_for_ever(out),
-            "socket" => text(out, &host::sockets()),
+            "socket" => text(out, &host::sockets(number() as u16)),
             "leak" => leak(out, number()),
             _ => text(out, "nothing is done here\n"),
         }

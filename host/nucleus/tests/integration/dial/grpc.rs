@@ -32,11 +32,11 @@ enum Part {
 
 use Part::{Data, Silence, Status};
 
-type Asked = (String, HeaderMap, Bytes);
+type ReceivedCall = (String, HeaderMap, Bytes);
 
 struct Server {
     address: String,
-    seen: Arc<Mutex<Vec<Asked>>>,
+    seen: Arc<Mutex<Vec<ReceivedCall>>>,
     opened: Arc<AtomicUsize>,
     /// Calls whose answers were let go of.
     dropped: Arc<AtomicUsize>,
