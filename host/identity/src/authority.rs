@@ -24,14 +24,13 @@ pub(crate) const VERIFIED_CAPACITY: usize = 16_384;
 /// Tokens longer than this are refused unread.
 pub(crate) const TOKEN_BYTES_MAX: usize = 32 * 1024;
 /// RFC 7515 §4.1.11: who does not understand what is critical refuses.
-pub(crate) const CRITICAL: &str =
-    "the token asks for an extension (`crit`) that is not understood here";
+pub(crate) const CRITICAL: &str = "the token requires an unsupported extension (`crit`)";
 
 /// The authority cannot be opened or cannot issue.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Its key cannot be read or written.
-    #[error("the authority's key `{path}` cannot be used")]
+    #[error("cannot use the authority's key `{path}`")]
     Key {
         /// The key file.
         path: PathBuf,
@@ -40,7 +39,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The key file holds something else.
-    #[error("`{path}` is not a P-256 key in PKCS#8; move it away to have a new one made")]
+    #[error("`{path}` is not a P-256 key in PKCS#8; move it away to generate a new one")]
     NotAKey {
         /// The key file.
         path: PathBuf,
@@ -49,10 +48,10 @@ pub enum Error {
     #[error(transparent)]
     Subject(#[from] principal::Error),
     /// Longer than [`TTL_MAX`] or zero.
-    #[error("a token lives between one second and 24 hours")]
+    #[error("a token's lifetime must be between one second and 24 hours")]
     Ttl,
     /// Signing failed.
-    #[error("the token cannot be signed")]
+    #[error("cannot sign the token")]
     Sign(#[source] jsonwebtoken::errors::Error),
 }
 
@@ -235,7 +234,9 @@ impl Authority {
         let principal = Principal::parse(&claims.sub, &self.trust_domain)
             .map_err(|_| refuse("the token's subject is not a user, agent or gateway"))?;
         if principal.trust_domain() != self.trust_domain {
-            return Err(refuse("the token's subject is of another trust domain"));
+            return Err(refuse(
+                "the token's subject belongs to another trust domain",
+            ));
         }
         self.verified.insert(
             token.to_owned(),
@@ -268,7 +269,7 @@ fn refuse(message: &str) -> Failure {
 fn create_key(dir: &Path, path: &Path) -> io::Result<(Vec<u8>, bool)> {
     let rng = ring::rand::SystemRandom::new();
     let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &rng)
-        .map_err(|_| io::Error::other("no random numbers"))?;
+        .map_err(|_| io::Error::other("the system's random number generator failed"))?;
     std::fs::create_dir_all(dir)?;
     let mut options = std::fs::OpenOptions::new();
     options.write(true).create_new(true);

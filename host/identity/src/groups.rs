@@ -29,7 +29,7 @@ pub(super) fn of(
         .filter(|_| configured.is_some())
     {
         return Err(format!(
-            "the token's issuer has left out `{name}`, since there are too many"
+            "the token's issuer omitted `{name}` because it has too many values"
         ));
     }
     let claim = |name: &str| {

@@ -32,11 +32,11 @@ const RETRY: Duration = Duration::from_secs(10);
 const AGAIN: Duration = Duration::from_secs(60);
 /// Longest name of a stranger that is repeated.
 const SHOWN_BYTES_MAX: usize = 128;
-const NOT_ITS: &str = "the token is of another issuer";
+const NOT_ITS: &str = "the token is from another issuer";
 const LACKING: &str = "the token lacks iss, aud or exp";
-const UNKNOWN_KEY: &str = "the token's key is none that its issuer has published";
+const UNKNOWN_KEY: &str = "the token's key is not among its issuer's published keys";
 const NOT_SIGNED: &str = "the token was not signed by its issuer";
-const OTHER_KIND: &str = "the token is no access token";
+const OTHER_KIND: &str = "the token is not an access token";
 /// What an access token may say that it is; one that says nothing may be one too.
 /// Source: RFC 9068 §2.1, and issuers that are older.
 const KINDS: [&str; 3] = ["at+jwt", "application/at+jwt", "JWT"];
@@ -78,7 +78,7 @@ pub enum IssuerKeys {
 /// Why it is none, as a phrase.
 pub fn key_set(bytes: &[u8]) -> Result<JwkSet, String> {
     let keys: JwkSet =
-        serde_json::from_slice(bytes).map_err(|error| format!("no JWKS: {error}"))?;
+        serde_json::from_slice(bytes).map_err(|error| format!("invalid JWKS: {error}"))?;
     if keys.keys.is_empty() {
         return Err("a JWKS without a key".to_owned());
     }
@@ -181,7 +181,7 @@ impl Issuer {
             return self.es512_claims(token, &header);
         }
         let header =
-            jsonwebtoken::decode_header(token).map_err(|_| refuse("the token is no JWT"))?;
+            jsonwebtoken::decode_header(token).map_err(|_| refuse("the token is not a JWT"))?;
         check_header(header.crit.is_some(), header.typ.as_deref())?;
         let mut rules = Validation::new(header.alg);
         // Time and audience are checked against what we are given.
@@ -233,9 +233,9 @@ impl Issuer {
     fn known_keys(&self) -> Result<Arc<JwkSet>, Failure> {
         let keys = self.keys.load_full();
         if keys.keys.is_empty() {
-            let message = "the keys of the token's issuer are not known yet";
+            let message = "the keys of the token's issuer have not been fetched yet";
             return Err(Failure::new(FailureKind::Unavailable, message)
-                .hint("keep the token and try again soon; the mesh's log says what is wrong"));
+                .hint("retry shortly with the same token; the mesh's log has the cause"));
         }
         Ok(keys)
     }
@@ -280,13 +280,15 @@ impl Issuer {
         } = &self.settings;
         let subject = subject.and_then(Value::as_str).unwrap_or_default();
         if subject.is_empty() {
-            return Err(refuse(&format!("the token has no text in `{claim}`")));
+            return Err(refuse(&format!(
+                "the token's `{claim}` claim is missing or not a string"
+            )));
         }
         let name = format!("{prefix}{}", segment(subject));
         let svid = format!("spiffe://{}/users/{name}", self.trust_domain);
         Principal::parse(&svid, &self.trust_domain).map_err(|_| {
             refuse(&format!(
-                "what the token has in `{claim}` is no name for a user"
+                "the token's `{claim}` claim is not a valid user name"
             ))
         })
     }
@@ -310,7 +312,11 @@ impl Issuer {
             match fetched.and_then(|body| key_set(&body)) {
                 Ok(keys) => self.learn(keys),
                 Err(why) => {
-                    tracing::warn!(url, why, "no keys to verify the tokens of `oauth` with");
+                    tracing::warn!(
+                        url,
+                        why,
+                        "failed to load the keys for verifying `oauth` tokens"
+                    );
                     tokio::time::sleep(RETRY).await;
                     continue;
                 }
@@ -378,7 +384,7 @@ fn reason(kind: &ErrorKind) -> &'static str {
 
 fn refuse(message: &str) -> Failure {
     Failure::new(FailureKind::Unauthenticated, message)
-        .hint("ask the authorization server for a token that is meant for this mesh")
+        .hint("request a token for this mesh from the authorization server")
 }
 
 #[cfg(test)]
@@ -503,7 +509,7 @@ mod tests {
             ),
             (
                 server.token(json!({ "iss": "https://evil.example" })),
-                "the token is of another issuer",
+                "the token is from another issuer",
             ),
             (
                 server.token(json!({ "exp": null })),
@@ -515,15 +521,15 @@ mod tests {
             ),
             (
                 server.token(json!({ "sub": "" })),
-                "the token has no text in `sub`",
+                "the token's `sub` claim is missing or not a string",
             ),
             (
                 server.signed("k2", json!({})),
-                "the token's key is none that its issuer has published",
+                "the token's key is not among its issuer's published keys",
             ),
             (server.headed(&critical, json!({})), CRITICAL),
             (server.headed(&of_kind("logout+jwt"), json!({})), OTHER_KIND),
-            ("a.b.c".to_owned(), "the token is no JWT"),
+            ("a.b.c".to_owned(), "the token is not a JWT"),
         ] {
             let failure = server.issuer.verify(&token, NOW_MS).unwrap_err();
             assert_eq!(failure.message, message);

@@ -51,10 +51,10 @@ impl KeyEndpoint {
         let (poster, headers) = self.client()?;
         let getting = poster.get_with(self.url.clone(), headers, BYTES_MAX);
         match tokio::time::timeout(TIMEOUT, getting).await {
-            Err(_) => Err(format!("no answer within {} s", TIMEOUT.as_secs())),
+            Err(_) => Err(format!("timed out after {} s", TIMEOUT.as_secs())),
             Ok(Err(error)) => Err(error.to_string()),
             Ok(Ok((status, body))) if status.is_success() => Ok(body),
-            Ok(Ok((status, _))) => Err(format!("it answered {status}")),
+            Ok(Ok((status, _))) => Err(format!("the server returned {status}")),
         }
     }
 }

@@ -20,7 +20,7 @@ const ENDING: &str = ".p8";
 
 /// The mesh's own keys cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("the key that signs {purpose}, `{path}`, cannot be used: {why}")]
+#[error("cannot use `{path}`, the key that signs {purpose}: {why}")]
 pub struct Error {
     /// What it signs: `cards` or `notifications`.
     pub purpose: &'static str,
@@ -140,7 +140,7 @@ fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<Current, Error
         let key = key.map_err(|error| {
             fail(
                 &path,
-                format!("{error}; move it away to have a new one made"),
+                format!("{error}; move it away to generate a new one"),
             )
         })?;
         keys.push((made, Arc::new(key)));
@@ -149,7 +149,7 @@ fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<Current, Error
     let signing = keys.iter().find(|(made, _)| Some(*made) == plan.signing);
     let signing = signing.map(|(_, key)| Arc::clone(key));
     Ok(Current {
-        signing: signing.ok_or_else(|| fail(dir, "there is none".to_owned()))?,
+        signing: signing.ok_or_else(|| fail(dir, "no signing key found".to_owned()))?,
         published: Payload::parse(published.into())
             .map_err(|error| fail(dir, error.to_string()))?,
     })

@@ -81,7 +81,7 @@ impl Catalog for LocalCatalog {
 }
 
 fn unreadable(error: kgents_store::store::Error) -> Failure {
-    tracing::error!(code = error.code(), %error, "task owners cannot be read");
-    Failure::new(FailureKind::Unavailable, "task owners cannot be read now")
+    tracing::error!(code = error.code(), %error, "failed to read task owners");
+    Failure::new(FailureKind::Unavailable, "cannot read task owners")
         .hint("check the disk of the data folder: kgents check")
 }

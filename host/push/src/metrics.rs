@@ -29,7 +29,7 @@ impl PushMetrics {
         );
         registry.register(
             "kgents_tasks_watched",
-            "Tasks that somebody is notified of",
+            "Tasks with a push notification config",
             self.watched.clone(),
         );
     }

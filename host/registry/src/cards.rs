@@ -142,11 +142,11 @@ impl Cards {
             SignatureStatus::Unverified { why, .. } => why,
         };
         let hint = if card.is_server() {
-            "nobody signs what a server of tools offers: name it under `mcp` in mesh.yaml"
+            "MCP servers have no signed card: configure the server under `mcp` in mesh.yaml"
         } else {
-            "whose signatures count stands under `cards` in mesh.yaml"
+            "trusted signers are configured under `cards` in mesh.yaml"
         };
-        let message = format!("`signatures`: {why}; this mesh takes signed cards only");
+        let message = format!("`signatures`: {why}; this mesh accepts only signed cards");
         Err(Failure::new(FailureKind::Refused, message)
             .fact("field", "signatures")
             .hint(hint))
@@ -178,7 +178,7 @@ impl Cards {
                 Err(error) => tracing::error!(%error, "signed cards"),
             }
             if let Err(error) = self.keys.renew(clock.now_ms()) {
-                tracing::error!(%error, "the key that signs cards stays");
+                tracing::error!(%error, "failed to rotate the card signing key; keeping the current one");
             }
             tokio::time::sleep(if is_complete { EVERY } else { RETRY }).await;
         }
@@ -195,7 +195,7 @@ impl Cards {
                 keys.map_err(|error| error.to_string())
             });
             if let Err(why) = &read {
-                tracing::warn!(signer, url, why, "no keys to verify cards with");
+                tracing::warn!(signer, url, why, "failed to fetch keys for verifying cards");
                 is_complete = false;
             }
             self.trust.learn(wanted, read.ok());
@@ -206,6 +206,6 @@ impl Cards {
 
 /// None of our own cards comes to this; an agent's can, by names that have two meanings.
 fn unsigned(card: Payload, error: &dyn std::error::Error) -> Payload {
-    tracing::warn!(%error, "a card is served without the mesh's signature");
+    tracing::warn!(%error, "serving a card without the mesh's signature");
     card
 }

@@ -25,12 +25,12 @@ impl EncoderMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "kgents_encoder_failures",
-            "Requests to the encoder that gave no vectors, by code",
+            "Failed encoder requests, by error code",
             self.failures.clone(),
         );
         registry.register(
             "kgents_agents_without_vectors",
-            "Agents that wait for the encoder and are found by words alone",
+            "Agents waiting for embeddings, found by lexical search only",
             self.waiting.clone(),
         );
     }

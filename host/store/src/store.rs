@@ -54,7 +54,7 @@ pub enum Error {
         why: String,
     },
     /// What is stored is not what was written.
-    #[error("the state store holds something unreadable under `{key}`")]
+    #[error("the state store has an unreadable value under `{key}`")]
     Unreadable {
         /// Where.
         key: String,
@@ -89,9 +89,10 @@ impl Error {
         };
         let shown = path.display();
         Some(format!(
-            "put back a copy of it, or begin a new one: mv {shown} {shown}.damaged (the ledger and \
-             the owners of tasks come back from the audit trail; lost are agents added at run time, \
-             feedback on routing, what reflexes remember, who is notified of tasks, and pheromones)"
+            "restore it from a backup, or start a new one: mv {shown} {shown}.damaged (the \
+             ledger and task owners are rebuilt from the audit trail; you lose agents added at \
+             run time, routing feedback, reflex state, push notification configs and \
+             pheromones)"
         ))
     }
 }

@@ -60,7 +60,7 @@ impl Admin {
                 it.recorded();
                 self.services.own.keep(changed).await?;
                 let said = self.services.own.phrase(&told, to).map_err(|failure| {
-                    failure.hint("it is done and recorded; do not ask for it again")
+                    failure.hint("the operation succeeded and was recorded; do not repeat it")
                 })?;
                 Ok(Done::Recorded(said))
             }

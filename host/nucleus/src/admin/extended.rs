@@ -26,7 +26,7 @@ impl Admin {
             let message = format!("`{}` has no extended card", agent.name);
             // Not `NoExtendedCard`: that is for who says to have one. Source: A2A 1.0.1 §3.3.4.
             return Err(Failure::new(FailureKind::Unsupported, message)
-                .hint("its card is at /.well-known/agent-card.json below its address"));
+                .hint("its card is at /.well-known/agent-card.json under its URL"));
         }
         self.intend(it).await?;
         let about = CallContext {

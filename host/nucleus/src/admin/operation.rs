@@ -187,7 +187,7 @@ impl Admin {
             .map(|card| masked(card).unwrap_or_else(|| card.clone()))
             .ok_or_else(|| {
                 let message = format!(
-                    "`{}` has no card but the one that the mesh serves",
+                    "`{}` has no original card, only the one that the mesh serves",
                     agent.name
                 );
                 Failure::new(FailureKind::UnknownMethod, message)

@@ -65,9 +65,10 @@ impl Admin {
                 let is_it = |config: &Payload| config.member("id").map(|id| text(&id)) == push.id;
                 let found = self.services.push.configs(&key).into_iter().find(is_it);
                 found.ok_or_else(|| {
-                    let message = format!("nobody is notified of `{task}` under that `id`");
+                    let message =
+                        format!("task `{task}` has no push notification config with that `id`");
                     Failure::new(FailureKind::TaskNotFound, message)
-                        .hint("ListTaskPushNotificationConfigs tells who is")
+                        .hint("list the configs with ListTaskPushNotificationConfigs")
                 })?
             }
             PushVerb::List => push.page(&self.services.push.configs(&key))?,
@@ -164,7 +165,10 @@ impl Admin {
         let kept = self.notify_of(wanted, key.clone(), (None, false));
         kept.await.map_err(|failure| {
             failure
-                .hint("the agent has the message, but nobody is notified of the task")
+                .hint(
+                    "the agent received the message, but the push notification config was not \
+                     stored",
+                )
                 .fact("taskId", &key.task)
         })?;
         if facts.terminal {
@@ -203,7 +207,7 @@ impl Admin {
                 tracing::info!(
                     agent,
                     code,
-                    "it takes no webhook: it is asked how its task is doing"
+                    "the agent did not accept a webhook; polling its task instead"
                 );
             }
         }
@@ -230,7 +234,7 @@ impl Admin {
         self.authorize_agent(it, who, agent, Action::ReadTask)?;
         it.agent = Some(agent.name.clone());
         if ResultMetadata::of(&notice.event).task_id.as_ref() != Some(&key.task) {
-            let message = "the notification is not of the task that this address is for";
+            let message = "the notification is for a different task than this URL";
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
         self.services.push.hand(&key, notice.event.clone())?;

@@ -65,12 +65,17 @@ impl Admin {
             .iter()
             .any(|i| i.url.starts_with(STDIO_SCHEME))
         {
-            return Err(refused("`program` would be started on the mesh's machine")
-                .hint("put such a card into agents/ of the mesh folder"));
+            return Err(refused(
+                "`program` is not allowed through the API: it would run on the mesh's machine",
+            )
+            .hint("put the card in agents/ in the mesh folder"));
         }
         if !card.credentials.is_empty() {
-            return Err(refused("`credentials` name secrets of the mesh's machine")
-                .hint("put such a card into agents/ of the mesh folder"));
+            return Err(refused(
+                "`credentials` is not allowed through the API: it refers to secrets on the \
+                 mesh's machine",
+            )
+            .hint("put the card in agents/ in the mesh folder"));
         }
         Ok(card)
     }
@@ -106,7 +111,7 @@ impl Admin {
         };
         let problem = match agent.origin.url().filter(is_elsewhere) {
             _ if !self.services.health.is_reachable(agent).await => "cannot be reached".to_owned(),
-            Some(source) => format!("is not where its card came from, `{source}`"),
+            Some(source) => format!("is on a different origin than its card, `{source}`"),
             None => return Vec::new(),
         };
         vec![format!(
@@ -121,21 +126,23 @@ impl Admin {
             (Some(url), None, None) => (self.fetch_card(url, endpoint).await?, url.clone()),
             (None, Some(card), None) => (card.clone(), "api".to_owned()),
             (None, None, Some(url)) => (self.dial.fetch_server(url).await?, url.clone()),
-            _ => return Err(refused("give one of `url`, `card` and `mcp`")),
+            _ => return Err(refused("set exactly one of `url`, `card` and `mcp`")),
         };
         let mut card = self.foreign_card(raw)?;
         card.endpoint.clone_from(&registration.endpoint);
         let name = match &registration.name {
             Some(name) => name.clone(),
             None => card.label().ok_or_else(|| {
-                refused("`name`: the card's name gives no RFC 1123 label")
-                    .hint("give one: --name NAME")
+                refused("`name`: cannot derive an RFC 1123 label from the card's name")
+                    .hint("set a name: --name NAME")
             })?,
         };
         if !kgents_types::is_label(&name) {
             return Err(
-                refused(&format!("`name`: `{name}` is not an RFC 1123 label"))
-                    .hint("lower-case letters, digits and `-`, at most 63, for example `my-agent`"),
+                refused(&format!("`name`: `{name}` is not an RFC 1123 label")).hint(
+                    "use at most 63 lower-case letters, digits and `-`, for example \
+                         `my-agent`",
+                ),
             );
         }
         Ok(Entry { name, card, source })

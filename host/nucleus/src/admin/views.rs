@@ -9,12 +9,12 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The agents that the caller may see.
+/// The agents visible to the caller.
 #[derive(Serialize, JsonSchema)]
 pub struct AgentList<'a> {
-    /// Revision of the registry: each change makes the next.
+    /// Revision of the registry, incremented by each change.
     pub revision: u64,
-    /// By name.
+    /// Sorted by name.
     pub agents: Vec<ShownAgent<'a>>,
 }
 
@@ -24,51 +24,51 @@ pub struct AgentList<'a> {
 pub struct ShownAgent<'a> {
     /// Its name in this mesh: an RFC 1123 label.
     name: &'a str,
-    /// What it is for, as its card says.
+    /// The description from its card.
     description: &'a str,
-    /// Its own version, as its card says.
+    /// The version from its card.
     version: &'a str,
     /// The cluster it runs in.
     cluster: &'a str,
-    /// How it is doing.
+    /// Its health status.
     health: Status,
-    /// Why, in a sentence.
+    /// The reason for its health status.
     health_reason: String,
-    /// Whether its card says that it is deprecated.
+    /// Whether its card marks it as deprecated.
     deprecated: bool,
-    /// What the signatures of its card say.
+    /// The result of verifying its card's signatures.
     signature: Signature<'a>,
-    /// What it can do.
+    /// Its skills.
     skills: Vec<ShownSkill<'a>>,
-    /// Where it listens, preferred first; none for the mesh's own.
+    /// Its endpoints, preferred first; empty for built-in agents.
     interfaces: Vec<ShownInterface>,
-    /// Where its card comes from: a URL, a file, `api`, or `own` for the mesh's own.
+    /// The source of its card: a URL, a file, `api`, or `own` for built-in agents.
     source: String,
-    /// The registry's revision when its card, or what its signatures say, last changed.
+    /// The registry revision at which its card or signature status last changed.
     revision: u64,
-    /// What policies can ask about.
+    /// Labels that policies can match on.
     labels: &'a BTreeMap<String, String>,
 }
 
-/// Something that an agent can do.
+/// A skill of an agent.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Skill")]
 struct ShownSkill<'a> {
     /// Unique within the agent.
     id: &'a str,
-    /// For people.
+    /// Display name.
     name: &'a str,
-    /// What it does.
+    /// What the skill does.
     description: &'a str,
 }
 
-/// One way to reach an agent.
+/// An endpoint of an agent.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Interface")]
 struct ShownInterface {
-    /// What is spoken there.
+    /// The protocol binding.
     binding: Binding,
-    /// Where; a query is masked.
+    /// The URL, with any query string masked.
     url: String,
 }
 
@@ -77,22 +77,22 @@ struct ShownInterface {
 pub struct RegisteredAgent<'a> {
     /// Its name in this mesh.
     pub name: &'a str,
-    /// The registry's revision with it.
+    /// The registry revision after the registration.
     pub revision: u64,
-    /// Whether there was none of this name before.
+    /// Whether the agent is new; false if it replaced one of the same name.
     pub created: bool,
-    /// Why calls to it may fail, a sentence each; only with `probe`.
+    /// Reasons why calls to it may fail; only with `probe`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(default)]
     pub warnings: Vec<String>,
 }
 
-/// An agent that was taken out.
+/// An agent that was removed.
 #[derive(Serialize, JsonSchema)]
 pub struct RemovedAgent<'a> {
-    /// The name that it had.
+    /// Its name in this mesh.
     pub name: &'a str,
-    /// The registry's revision without it.
+    /// The registry revision after the removal.
     pub revision: u64,
 }
 

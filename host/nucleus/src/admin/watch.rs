@@ -166,7 +166,12 @@ impl Admin {
 
     /// Asks how a task is doing, in its owner's name.
     async fn ask_after(&self, key: &Key) -> Result<Payload, Failure> {
-        let gone = || Failure::new(FailureKind::TaskNotFound, "its owner is gone");
+        let gone = || {
+            Failure::new(
+                FailureKind::TaskNotFound,
+                "the task's owner is no longer known",
+            )
+        };
         let watched = self.services.push.watched(key).ok_or_else(gone)?;
         let who = self.services.push.who(&watched).ok_or_else(gone)?;
         let call = Call {

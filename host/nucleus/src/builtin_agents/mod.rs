@@ -190,7 +190,10 @@ impl BuiltinAgents {
                 Outcome::TopConsumers(top.into_iter().map(named).collect())
             }
             Operation::Find(_) => {
-                return Err(Failure::new(FailureKind::Internal, "a question got lost"));
+                return Err(Failure::new(
+                    FailureKind::Internal,
+                    "internal error: a search was dispatched without its question",
+                ));
             }
             Operation::ListAgents => Outcome::Agents(self.visible(who)?),
             Operation::Describe(name) => self.describe(who, name)?,
@@ -273,7 +276,7 @@ impl BuiltinAgents {
             } => Outcome::Insufficient((account, asked, available)),
             ledger::Error::OtherWindow { .. } => {
                 return Err(Failure::new(FailureKind::Refused, refused.to_string())
-                    .hint("give both the same `window` in budgets/"));
+                    .hint("set the same `window` for both in budgets/"));
             }
         }))
     }
@@ -352,5 +355,9 @@ fn say(to: Address<'_>, text: &str, data: serde_json::Value) -> Payload {
 
 fn failed(error: &kgents_engine::Error) -> Failure {
     tracing::error!(code = error.code(), %error, "the agents decider failed");
-    Failure::new(FailureKind::Unavailable, "this agent cannot answer now").hint("try again")
+    Failure::new(
+        FailureKind::Unavailable,
+        "this agent is temporarily unavailable",
+    )
+    .hint("try again")
 }

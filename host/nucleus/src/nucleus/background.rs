@@ -60,7 +60,7 @@ impl Nucleus {
 
     pub(super) async fn bring_up(&self) {
         if let Err(error) = self.journal.bring_up().await {
-            tracing::warn!(code = error.code(), %error, "state is not brought into the store yet");
+            tracing::warn!(code = error.code(), %error, "failed to checkpoint state to the store");
         }
     }
 }

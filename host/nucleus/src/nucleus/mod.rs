@@ -110,7 +110,7 @@ pub enum Error {
     #[error(transparent)]
     Store(#[from] store::Error),
     /// The audit log.
-    #[error("the audit log cannot be opened")]
+    #[error("cannot open the audit log")]
     Audit(#[from] kgents_audit::Error),
     /// What rides on the log.
     #[error(transparent)]
@@ -128,16 +128,16 @@ pub enum Error {
     #[error(transparent)]
     Keyring(#[from] kgents_identity::keyring::Error),
     /// TLS for calls to agents.
-    #[error("TLS cannot be set up")]
+    #[error("cannot set up TLS")]
     Tls(#[source] std::io::Error),
     /// Where decisions are shared.
-    #[error("`decisions.shared` in mesh.yaml cannot be used")]
+    #[error("cannot use `decisions.shared` in mesh.yaml")]
     RouteCache(#[source] decisions::Error),
     /// The thread that wakes reflexes.
-    #[error("the system gives no thread for the reflexes")]
+    #[error("cannot start a thread for reflexes")]
     Reflexes(#[source] std::io::Error),
     /// The thread that learns.
-    #[error("the system gives no thread to learn from the cards")]
+    #[error("cannot start a thread for router training")]
     Trainer(#[source] std::io::Error),
 }
 
@@ -365,10 +365,10 @@ impl Nucleus {
         }
         self.bring_up().await;
         if let Err(error) = self.reflexes.save() {
-            tracing::error!(code = error.code(), %error, "what reflexes remember is not stored");
+            tracing::error!(code = error.code(), %error, "failed to store reflex state");
         }
         if let Err(error) = self.log.close().await {
-            tracing::error!(code = error.code(), %error, "the audit log did not close well");
+            tracing::error!(code = error.code(), %error, "failed to close the audit log cleanly");
         }
         // Last: it takes as long as they do, and all else is safe by then.
         self.exchange.dial.close_servers().await;
@@ -391,7 +391,7 @@ fn history(
         }
         Err(error) => {
             let dir = dir.display();
-            tracing::warn!(%dir, %error, "history cannot be written, so nothing is kept of questions");
+            tracing::warn!(%dir, %error, "cannot write history; questions will not be recorded");
             None
         }
     }

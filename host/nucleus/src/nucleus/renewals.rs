@@ -64,7 +64,7 @@ impl Nucleus {
                 agent,
                 url,
                 why,
-                "its newest card is refused, the one before stays"
+                "rejected the agent's updated card; keeping the previous one"
             );
         }
     }
@@ -81,7 +81,7 @@ impl Nucleus {
         cards.admit(&card).await?;
         is_of(agent, &card, &cards.standing(card.raw()))?;
         if self.renew(agent, card).await? {
-            tracing::info!(agent = agent.name, url, "its card has changed");
+            tracing::info!(agent = agent.name, url, "the agent's card changed");
         }
         Ok(())
     }
@@ -107,11 +107,11 @@ fn unsigned(card: &Payload) -> Payload {
 fn is_of(agent: &Agent, card: &Card, standing: &SignatureStatus) -> Result<(), Failure> {
     let refused = |message: String| Err(Failure::new(FailureKind::Refused, message));
     if card.name != agent.card.name {
-        return refused(format!("`name`: it is the card of `{}` now", card.name));
+        return refused(format!("`name`: the card now belongs to `{}`", card.name));
     }
     match agent.standing.signer() {
         Some(signer) if standing.signer() != Some(signer) => refused(format!(
-            "`signatures`: `{signer}` signed the card before, and not this one"
+            "`signatures`: `{signer}` signed the previous card but not this one"
         )),
         _ => Ok(()),
     }

@@ -77,7 +77,7 @@ impl Nucleus {
                     agent = server.name,
                     failure.message,
                     output = dial.server_status(&server).output.join("\n"),
-                    "its tools cannot be read"
+                    "failed to list the MCP server's tools"
                 );
                 // Nobody goes on with it meanwhile, and others may wait for what it holds.
                 drop(changed);
@@ -92,7 +92,7 @@ impl Nucleus {
         let card = completed(&server.card, offer)?;
         let tools = card.skills.len();
         if card.skills != server.card.skills && self.renew(server, card).await? {
-            tracing::info!(agent = server.name, tools, "its tools are read");
+            tracing::info!(agent = server.name, tools, "listed the MCP server's tools");
         }
         Ok(())
     }

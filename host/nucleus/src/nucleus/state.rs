@@ -117,7 +117,7 @@ impl State {
                 Some(Arc::new(encode) as Arc<decisions::Encode>)
             }
             Err(error) => {
-                tracing::error!(code = error.code(), %error, "no static encoder");
+                tracing::error!(code = error.code(), %error, "failed to load the static encoder");
                 None
             }
         };
@@ -164,14 +164,15 @@ fn open_log(
     if recovery.repaired_bytes > 0 {
         tracing::warn!(
             bytes = recovery.repaired_bytes,
-            "a half-written end of the audit log was cut; no acknowledged record was in it"
+            "truncated a partial write at the end of the audit log; no acknowledged record was \
+             lost"
         );
     }
     if !recovery.open_intents.is_empty() {
         let count = recovery.open_intents.len();
         tracing::warn!(
             count,
-            "interactions were interrupted; the trail shows them as unknown"
+            "found interrupted interactions; the audit trail shows their outcome as unknown"
         );
     }
     Ok(log)

@@ -36,7 +36,7 @@ impl Collector for HistoryMetrics {
             ),
             (
                 "kgents_history_lost",
-                "Notes left out of history: too many waited, or the disk failed",
+                "Records dropped from history because the queue was full or a write failed",
                 counts.lost,
             ),
         ];
@@ -44,7 +44,7 @@ impl Collector for HistoryMetrics {
             let metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             ConstCounter::new(count).encode(metric)?;
         }
-        let (name, help) = ("kgents_history_bytes", "Bytes that history takes");
+        let (name, help) = ("kgents_history_bytes", "Size of history in bytes");
         let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         ConstGauge::new(counts.bytes).encode(metric)
     }

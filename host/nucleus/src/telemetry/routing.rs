@@ -58,12 +58,12 @@ impl Page<'_> {
     fn remembered(&mut self, counts: &Counts) -> Result<(), Error> {
         self.gauge(
             "kgents_decisions_remembered",
-            "Routing decisions in memory",
+            "Entries in the route cache",
             counts.entries,
         )?;
         self.counters(
             "kgents_decisions_lookups",
-            "Questions looked up among the decisions, by what came of it",
+            "Route cache lookups, by result",
             "outcome",
             &[
                 ("hit", counts.hits),
@@ -73,27 +73,27 @@ impl Page<'_> {
         )?;
         self.counter(
             "kgents_decisions_waited",
-            "Hits that waited for who was deciding the same",
+            "Cache hits that waited for an identical request in flight",
             counts.waited,
         )?;
         self.counter(
             "kgents_decisions_similar",
-            "Questions for which a text like theirs had been decided",
+            "Questions that matched the cached decision for a similar text",
             counts.similar,
         )?;
         self.counter(
             "kgents_decisions_invalidated",
-            "Decisions dropped because a change might have altered them",
+            "Cached decisions invalidated by a change",
             counts.invalidated,
         )?;
         self.counter(
             "kgents_decisions_shared_failures",
-            "Answers of the shared store that failed or came too late",
+            "Shared cache requests that failed or timed out",
             counts.shared.failures,
         )?;
         self.counter(
             "kgents_decisions_shared_dropped",
-            "Decisions that were not written to the shared store",
+            "Decisions that were not written to the shared cache",
             counts.shared.dropped,
         )
     }
@@ -102,17 +102,17 @@ impl Page<'_> {
         let report = learnt.map(|learnt| &learnt.model.report);
         self.gauge(
             "kgents_router_model_number",
-            "Number of the model in force since the start, 0 without one",
+            "Sequence number of the active model since startup, 0 if there is none",
             learnt.map_or(0, |learnt| learnt.number),
         )?;
         self.gauge(
             "kgents_router_model_routes",
-            "Routes that the model in force knows",
+            "Routes known to the active model",
             report.map_or(0, |report| report.routes),
         )?;
         self.gauge(
             "kgents_router_model_lines",
-            "Lines that the model in force was learnt from",
+            "Examples that the active model was trained on",
             report.map_or(0, |report| report.lines),
         )?;
         let words = report.and_then(|report| report.words.accuracy);
@@ -123,7 +123,7 @@ impl Page<'_> {
             .filter_map(|(tier, share)| Some((*tier, (*share)?)));
         self.gauges(
             "kgents_router_model_accuracy",
-            "Share of held-out lines led right at the last training in full, by tier",
+            "Share of held-out examples routed correctly at the last full training, by tier",
             "tier",
             measured,
         )
@@ -133,7 +133,7 @@ impl Page<'_> {
         let states = State::ALL.map(|state| (state.name(), u64::from(state == now)));
         self.gauges(
             "kgents_router_model_state",
-            "What goes on in the teacher: 1 for what does",
+            "State of the trainer: 1 for the current state",
             "state",
             states.into_iter(),
         )

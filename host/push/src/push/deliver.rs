@@ -187,7 +187,14 @@ impl Push {
                     let hint = "see `notifications.allow` in mesh.yaml";
                     let hint = (why == DeliveryError::Forbidden).then_some(hint);
                     let (agent, task, why) = (&key.agent, &key.task, why.name());
-                    tracing::warn!(agent, task, why, tries, hint, "nobody took a notification");
+                    tracing::warn!(
+                        agent,
+                        task,
+                        why,
+                        tries,
+                        hint,
+                        "failed to deliver a push notification"
+                    );
                     return;
                 }
             }
@@ -221,7 +228,7 @@ impl Push {
                 body: event.as_bytes(),
             });
             asked.credentials = Some(token.map_err(|error| {
-                tracing::error!(%error, "a notification cannot be signed");
+                tracing::error!(%error, "failed to sign a push notification");
                 DeliveryError::Unreachable
             })?);
         }

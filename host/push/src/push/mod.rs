@@ -295,9 +295,9 @@ impl Push {
         };
         let held = self.hold(key, event);
         match held.map(|event| events.try_send(event)) {
-            None | Some(Err(mpsc::error::TrySendError::Full(_))) => {
-                Err(too_many("earlier notifications are not delivered yet"))
-            }
+            None | Some(Err(mpsc::error::TrySendError::Full(_))) => Err(too_many(
+                "earlier notifications have not been delivered yet",
+            )),
             Some(_) => Ok(()),
         }
     }
@@ -336,7 +336,8 @@ impl Push {
             ended.min().map(|(_, key)| key.clone())
         };
         let first = first.ok_or_else(|| {
-            let message = format!("{KEPT_MAX} of your tasks are watched already");
+            let message =
+                format!("{KEPT_MAX} of your tasks already have push notification configs");
             too_many(&message)
         })?;
         self.write(&first, None)?;
@@ -382,8 +383,8 @@ impl Push {
             .store
             .change_push(&name, row.as_ref().map(|row| row.as_bytes().as_ref()));
         written.map_err(|error| {
-            tracing::error!(code = error.code(), %error, "who is notified cannot be stored");
-            Failure::new(FailureKind::Unavailable, "that cannot be stored now")
+            tracing::error!(code = error.code(), %error, "failed to store push notification configs");
+            Failure::new(FailureKind::Unavailable, "cannot store the push notification config")
                 .hint("check the disk of the data folder: kgents check")
         })
     }
@@ -391,5 +392,5 @@ impl Push {
 
 fn too_many(message: &str) -> Failure {
     Failure::new(FailureKind::RateLimited, message)
-        .hint("delete configurations that nobody needs, or try again later")
+        .hint("delete unused push notification configs, or try again later")
 }

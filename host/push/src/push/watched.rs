@@ -103,12 +103,14 @@ impl Watched {
         let id = id_of(config).unwrap_or_else(|| self.key.task.clone());
         self.forget(&id);
         if self.configs.len() >= CONFIGS_MAX {
-            let message = format!("{CONFIGS_MAX} are notified of this task already");
+            let message = format!("this task already has {CONFIGS_MAX} push notification configs");
             return Err(too_many(&message));
         }
         let kept = self.configs().map(|config| config.as_bytes().len());
         if kept.sum::<usize>() + config.as_bytes().len() > CONFIGS_BYTES_MAX {
-            let message = format!("a task's configurations have {CONFIGS_BYTES_MAX} bytes at most");
+            let message = format!(
+                "a task's push notification configs are limited to {CONFIGS_BYTES_MAX} bytes"
+            );
             return Err(too_many(&message));
         }
         let config = config.amended(&[
@@ -200,8 +202,11 @@ fn id_of(config: &Payload) -> Option<String> {
 fn random<const BYTES: usize>() -> Result<String, Failure> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes).map_err(|error| {
-        tracing::error!(%error, "the system gives no random bytes");
-        Failure::new(FailureKind::Unavailable, "the system gives no random bytes")
+        tracing::error!(%error, "the system's random number generator failed");
+        Failure::new(
+            FailureKind::Unavailable,
+            "the system's random number generator failed",
+        )
     })?;
     Ok(hex::encode(bytes))
 }

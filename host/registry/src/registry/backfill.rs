@@ -123,7 +123,8 @@ impl Registry {
             }
             tracing::info!(
                 agents,
-                "their cards are embedded in the background; until then words alone find them"
+                "embedding agent cards in the background; these agents are found by lexical \
+                 search only until then"
             );
             let mut wait = WAIT_FIRST;
             loop {
@@ -214,7 +215,8 @@ impl Registry {
         if is_refused {
             tracing::warn!(
                 agent = whose.name,
-                "the encoder refuses a text of its card, which is then found by its words alone"
+                "the encoder rejected a text of the agent's card; using lexical search only for \
+                 it"
             );
             self.embedder.give_up(first);
         }
@@ -248,14 +250,14 @@ impl Registry {
         let changed = match old.changed(revision, &[], agents, &self.embedder) {
             Ok(changed) => changed,
             Err(error) => {
-                tracing::error!(%error, "the index takes the agents no more");
+                tracing::error!(%error, "failed to add the agents to the index");
                 return false;
             }
         };
         if let Err(error) = self.store.change_cards(revision, &[]) {
             tracing::error!(
                 code = error.code(),
-                "what is new of the agents is not in force yet: the store failed"
+                "agent updates are not applied yet: the store failed"
             );
             return false;
         }

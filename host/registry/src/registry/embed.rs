@@ -20,9 +20,9 @@ pub(super) const AT_ONCE: usize = 64;
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What a question is told before an endpoint's first answer.
-const NOT_YET: &str = "the encoder has not answered yet";
+const NOT_YET: &str = "the encoder has not responded yet";
 /// What it is told where the last answer was a failure.
-const DOWN: &str = "the encoder fails";
+const DOWN: &str = "the encoder is failing";
 
 /// The encoder, if there is one, and where its work is kept.
 #[derive(Clone)]
@@ -203,7 +203,7 @@ impl Embedder {
             encoder.is_some_and(|encoder| encoder.encode_within(&["name"], PATIENCE).is_ok());
         if !takes && !self.state.is_down.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "the encoder refuses every text; check `key_file`, `model` and `dimensions`"
+                "the encoder rejects every text; check `key_file`, `model` and `dimensions`"
             );
         }
         takes
@@ -251,7 +251,7 @@ impl Embedder {
         if let Err(error) = &vector
             && !self.state.is_damaged.swap(true, Ordering::Relaxed)
         {
-            tracing::warn!(%error, "kept embeddings are damaged and are made anew from the cards");
+            tracing::warn!(%error, "cached embeddings are corrupt; recomputing them from the cards");
         }
         vector.ok()
     }
@@ -272,7 +272,7 @@ impl Embedder {
         match &outcome {
             Ok(_) => {
                 if self.state.is_down.swap(false, Ordering::Relaxed) {
-                    tracing::info!("the encoder works again");
+                    tracing::info!("the encoder has recovered");
                 }
             }
             Err(error) => {
@@ -283,7 +283,7 @@ impl Embedder {
                     tracing::warn!(
                         code = error.code(),
                         %error,
-                        "questions are routed by words alone until the encoder works again"
+                        "routing by lexical search only until the encoder recovers"
                     );
                 }
             }

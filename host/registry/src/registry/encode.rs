@@ -64,35 +64,36 @@ pub struct Remote {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// It failed several times in a row and is left alone for a while.
-    #[error("the encoder failed several times in a row and is not asked for some seconds")]
+    #[error("the encoder failed several times in a row; requests are paused for a few seconds")]
     Resting,
     /// Nobody took the connection, or it broke.
     #[error("the encoder cannot be reached: {0}")]
     Unreachable(String),
     /// It took too long.
-    #[error("the encoder did not answer within {}", humantime::format_duration(*.0))]
+    #[error("the encoder timed out after {}", humantime::format_duration(*.0))]
     TimedOut(Duration),
     /// It answered, but with a status that is no success and says nothing of the
     /// texts.
-    #[error("the encoder answered with status {0}")]
+    #[error("the encoder returned status {0}")]
     Status(u16),
     /// It asked to be left alone for so long, by `Retry-After`.
-    #[error("the encoder asks to wait {}", humantime::format_duration(*.0))]
+    #[error("the encoder asked to retry after {}", humantime::format_duration(*.0))]
     Throttled(Duration),
     /// It refused the request: for its texts or, with some providers, for the key or `dimensions`.
     #[error(
-        "the encoder refused a text, with status {0}; if it refuses all, check `key_file`, `model` and `dimensions`"
+        "the encoder rejected a text with status {0}; if it rejects every text, check \
+         `key_file`, `model` and `dimensions`"
     )]
     Input(u16),
     /// What it answered is not what was asked for.
-    #[error("the encoder answered {0}")]
+    #[error("the encoder returned {0}")]
     Answer(&'static str),
     /// Its answer is larger than what is read.
-    #[error("the encoder answered more than {0} bytes")]
+    #[error("the encoder returned more than {0} bytes")]
     TooLarge(usize),
     /// Its vectors have another length than before, or than was asked for.
     #[error(
-        "the encoder's vectors have {got} numbers instead of {expected}; if its model was \
+        "the encoder's vectors have {got} dimensions instead of {expected}; if its model \
          changed, restart the mesh"
     )]
     Dimensions {
@@ -126,13 +127,13 @@ impl EncodeError {
     /// why. Names no address.
     pub const fn note(&self) -> &'static str {
         match self {
-            Self::Resting => "the encoder fails and is not asked for some seconds",
+            Self::Resting => "the encoder is failing; requests are paused for a few seconds",
             Self::Unreachable(_) => "the encoder cannot be reached",
-            Self::TimedOut(_) => "the encoder did not answer in time",
-            Self::Status(_) | Self::Throttled(_) => "the encoder answered an error",
-            Self::Input(_) => "the encoder refused the text",
+            Self::TimedOut(_) => "the encoder timed out",
+            Self::Status(_) | Self::Throttled(_) => "the encoder returned an error",
+            Self::Input(_) => "the encoder rejected the text",
             Self::Answer(_) | Self::TooLarge(_) | Self::Dimensions { .. } => {
-                "the encoder's answer could not be used"
+                "the encoder's response is invalid"
             }
             Self::Key(_) => "the encoder's key could not be read",
         }

@@ -114,7 +114,7 @@ impl Registry {
                         verify_signatures::judged(&trust, Origin::Registered { source }, &card);
                     agents.push(Arc::new(Agent::new(name, card, origin, at, &cluster)));
                 }
-                Err(problem) => tracing::warn!(agent = name, problem, "a stored card is left out"),
+                Err(problem) => tracing::warn!(agent = name, problem, "skipping a stored card"),
             }
         }
         // What an endpoint has made before is found by its name. Without an answer, and
@@ -184,7 +184,7 @@ impl Registry {
             if BUILTIN_AGENTS.contains(&entry.name.as_str()) {
                 return Err(Failure::new(
                     FailureKind::Refused,
-                    format!("`name`: `{}` is one of the mesh's own agents", entry.name),
+                    format!("`name`: `{}` is the name of a built-in agent", entry.name),
                 )
                 .hint("register it under another name: --name NAME"));
             }
@@ -268,9 +268,9 @@ impl Registry {
         let agent = directory.agent(name);
         self.check_unfiled(name)?;
         if let Some(url) = agent.and_then(|agent| self.listed_as(agent)) {
-            let message = format!("mesh.yaml lists `{url}`, so `{name}` would be back");
+            let message = format!("mesh.yaml lists `{url}`, so `{name}` would be registered again");
             return Err(Failure::new(FailureKind::Refused, message)
-                .hint("take that line out of `agents` in mesh.yaml, then remove it"));
+                .hint("delete that line from `agents` in mesh.yaml, then remove the agent"));
         }
         self.withdraw(name)
     }
@@ -284,9 +284,12 @@ impl Registry {
         let Some(file) = directory.agent(name).and_then(|agent| agent.origin.file()) else {
             return Ok(());
         };
-        let message = format!("`{name}` comes from `{file}` in the mesh folder and stays");
+        let message = format!(
+            "`{name}` is defined by `{file}` in the mesh folder and cannot be changed through \
+             the API"
+        );
         Err(Failure::new(FailureKind::Refused, message)
-            .hint("change or delete it there; after a change of mesh.yaml restart the mesh"))
+            .hint("edit or delete it there; restart the mesh after changing mesh.yaml"))
     }
 
     /// Takes an agent out whose file is gone.
@@ -295,7 +298,7 @@ impl Registry {
     /// As [`Registry::remove`], wherever the agent comes from.
     pub fn withdraw(&self, name: &str) -> Result<u64, Failure> {
         if self.own.iter().any(|agent| agent.name == name) {
-            let message = format!("`{name}` is one of the mesh's own agents and stays");
+            let message = format!("`{name}` is a built-in agent and cannot be removed");
             return Err(Failure::new(FailureKind::Refused, message));
         }
         let _one_at_a_time = self.changing.lock();
@@ -346,11 +349,8 @@ fn unavailable(error: store::Error) -> Failure {
         error = &error as &dyn std::error::Error,
         "store"
     );
-    Failure::new(
-        FailureKind::Unavailable,
-        "the registry cannot be written now",
-    )
-    .hint("check the disk of the data folder: kgents check")
+    Failure::new(FailureKind::Unavailable, "cannot write to the registry")
+        .hint("check the disk of the data folder: kgents check")
 }
 
 /// The answer for a card that is too large for the index.

@@ -40,7 +40,7 @@ impl Registry {
         if self.derive_again(&changed, again) {
             return Ok(());
         }
-        let message = "what signatures of cards say now cannot be stored";
+        let message = "failed to store the updated signature status of cards";
         Err(Failure::new(FailureKind::Unavailable, message))
     }
 }

@@ -41,13 +41,13 @@ const RESERVE_LABEL: &str = "kgents.io/reserve-tokens";
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The log failed.
-    #[error("the audit log cannot be replayed")]
+    #[error("cannot replay the audit log")]
     Log(#[from] kgents_audit::Error),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] store::Error),
     /// What rides on a record is unreadable.
-    #[error("record {position} of the audit log carries something unreadable")]
+    #[error("record {position} of the audit log has an unreadable payload")]
     Carried {
         /// Number of the record.
         position: u64,
@@ -124,7 +124,12 @@ impl Journal {
         let position = at.position.min(log.records());
         if position < at.position {
             let (known, records) = (at.position, log.records());
-            tracing::warn!(known, records, "the audit trail is another one than before");
+            tracing::warn!(
+                known,
+                records,
+                "the audit trail has fewer records than the state store expects; it may have \
+                 been replaced"
+            );
         }
         let mut books = Books {
             ledger: at.ledger,
@@ -216,7 +221,7 @@ impl Journal {
             kept
         });
         keeping.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "a change of the ledger was cut off");
+            tracing::error!(%error, "a ledger update was interrupted");
             Err(Failure::new(
                 FailureKind::Unavailable,
                 "the mesh is shutting down",
@@ -372,18 +377,18 @@ fn exhausted(error: &ledger::Error) -> Failure {
 fn unavailable(error: &kgents_audit::Error) -> Failure {
     let code = error.code();
     let cause = error as &dyn std::error::Error;
-    tracing::error!(code, error = cause, "the audit log cannot take a record");
+    tracing::error!(code, error = cause, "failed to write to the audit log");
     let hint = match error {
         kgents_audit::Error::Displaced(_) => {
-            "its folder was taken away or replaced: put it back, or restart the mesh; \
-             nothing is done without a trail"
+            "its folder was removed or replaced: restore it, or restart the mesh; requests are \
+             refused until they can be audited"
         }
-        _ => "free space on the disk of the data folder; nothing is done without a trail",
+        _ => {
+            "free up space on the disk of the data folder; requests are refused until they can \
+             be audited"
+        }
     };
-    Failure::new(
-        FailureKind::Unavailable,
-        "the audit log cannot take a record now",
-    )
-    .hint(hint)
-    .fact("cause", error.code())
+    Failure::new(FailureKind::Unavailable, "cannot write to the audit log")
+        .hint(hint)
+        .fact("cause", error.code())
 }

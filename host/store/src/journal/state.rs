@@ -51,7 +51,7 @@ impl Books {
         let reserved = self.open.remove(event)?;
         self.ledger
             .apply(Entry::Settle { reserved, used }, at_ms)
-            .inspect_err(|error| tracing::error!(code = error.code(), %error, event, "unsettled"))
+            .inspect_err(|error| tracing::error!(code = error.code(), %error, event, "failed to settle a reservation"))
             .ok()
     }
 
@@ -59,7 +59,11 @@ impl Books {
     pub fn interrupt(&mut self, now_ms: u64) {
         for (event, reservation) in std::mem::take(&mut self.open) {
             let tokens = reservation.tokens;
-            tracing::warn!(event, tokens, "an interrupted call counts as spent");
+            tracing::warn!(
+                event,
+                tokens,
+                "charging the reservation of an interrupted call as spent"
+            );
             let entry = Entry::Settle {
                 reserved: reservation,
                 used: tokens,

@@ -23,7 +23,7 @@ pub(super) fn open(
         make(path)?;
     }
     if path.metadata()?.len() == 0 {
-        return Err(damaged(path, "it is empty"));
+        return Err(damaged(path, "the file is empty"));
     }
     let opening = || -> Result<Database, Error> {
         let db = Database::builder()
@@ -42,7 +42,7 @@ pub(super) fn open(
             None => Error::Database(error),
         }),
         Ok(opened) => opened,
-        Err(_) => Err(damaged(path, "it cannot be read")),
+        Err(_) => Err(damaged(path, "the file cannot be read")),
     }
 }
 
@@ -73,7 +73,7 @@ fn damage(error: &redb::Error) -> Option<String> {
     match error {
         redb::Error::Corrupted(why) => Some(why.clone()),
         // No mesh ever wrote another format, so that byte was changed.
-        redb::Error::UpgradeRequired(_) => Some("its format is unknown".to_owned()),
+        redb::Error::UpgradeRequired(_) => Some("unknown file format".to_owned()),
         redb::Error::Io(error) => {
             let is_content = matches!(
                 error.kind(),
@@ -135,7 +135,7 @@ mod tests {
             assert!(error.to_string().contains("state.redb"), "{what}: {error}");
             let mend = error.mend().unwrap();
             assert!(mend.contains("state.redb.damaged"), "{what}: {mend}");
-            assert!(mend.contains("lost are"), "{what}: {mend}");
+            assert!(mend.contains("you lose"), "{what}: {mend}");
         }
         fs::write(&path, whole).unwrap();
         let (_, cards) = Store::open(&path).unwrap().cards().unwrap();

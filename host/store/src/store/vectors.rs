@@ -91,7 +91,7 @@ impl Kept {
             Err(error) if !was_failing => tracing::warn!(
                 path = %path.display(),
                 error = &error as &dyn std::error::Error,
-                "embeddings are not kept for the next start"
+                "failed to cache embeddings for the next start"
             ),
             Err(_) => {}
         }
@@ -121,7 +121,7 @@ fn open(path: &Path) -> Result<Database, Error> {
         Err(error @ Error::Damaged { .. }) => {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "kept embeddings are damaged and are made anew from the cards"
+                "cached embeddings are corrupt; recomputing them from the cards"
             );
             file::make(path)?;
             file::open(path, prepare)

@@ -137,7 +137,7 @@ impl Keeper {
 
     /// Nothing of a request has reached it, so that it can be sent to the next.
     fn absent(&self) -> Fault {
-        Fault::unsent(format!("the server `{}` is not running", self.name))
+        Fault::unsent(format!("MCP server `{}` is not running", self.name))
     }
 
     /// The process; started if need be, by a message that one begins with.
@@ -176,20 +176,20 @@ impl Keeper {
 
     fn start(&self) -> Result<Running, Fault> {
         let failed = |why: &dyn std::fmt::Display| {
-            tracing::error!(server = self.name, %why, "it cannot be started");
+            tracing::error!(server = self.name, %why, "failed to start the MCP server");
             self.output.push(why.to_string(), true);
             gone(&self.name)
         };
         let (mut command, secrets) = launch::command(&self.program).map_err(|why| failed(&why))?;
         let mut process = Group::start(&mut command).map_err(|error| {
             let program = command.as_std().get_program().display();
-            failed(&format!("`{program}` cannot be started: {error}"))
+            failed(&format!("cannot start `{program}`: {error}"))
         })?;
         let child = process.first();
         let (Some(input), Some(output), Some(errors)) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take())
         else {
-            return Err(failed(&"its streams cannot be had"));
+            return Err(failed(&"cannot open the standard streams of the process"));
         };
         tracing::info!(server = self.name, pid = child.id(), "started");
         let (lines, to_write) = mpsc::channel(AHEAD);
@@ -237,7 +237,10 @@ async fn read(
         match Message::read(&line) {
             Ok(message) => desk.take(message, &lines),
             Err(unread) => {
-                tracing::warn!(server = name, "it said what is no message");
+                tracing::warn!(
+                    server = name,
+                    "MCP server wrote a line that is not a JSON-RPC message"
+                );
                 // Other lines are for people, by programs that write to the wrong stream.
                 if unread.id.is_some() || line.len() >= LINE_BYTES_MAX {
                     desk.spoil(unread.id.as_ref());
@@ -246,7 +249,7 @@ async fn read(
         }
     }
     if !desk.is_closed() {
-        tracing::warn!(server = name, "it has ended");
+        tracing::warn!(server = name, "MCP server exited");
         desk.close();
     }
 }
@@ -258,7 +261,7 @@ async fn heed(name: String, errors: ChildStderr, secrets: Vec<String>, output: A
     let mut is_first = true;
     while let Some(line) = next_line(&mut errors, WORDS_BYTES_MAX).await {
         let line = launch::masked(&String::from_utf8_lossy(&line), &secrets);
-        tracing::debug!(server = name, %line, "it says");
+        tracing::debug!(server = name, %line, "MCP server stderr");
         output.push(line, std::mem::take(&mut is_first));
     }
 }
@@ -288,7 +291,7 @@ async fn next_line(output: &mut (impl AsyncBufRead + Unpin), max: usize) -> Opti
 fn gone(name: &str) -> Fault {
     Fault::new(
         fault::INTERNAL,
-        format!("the server `{name}` is not running"),
+        format!("MCP server `{name}` is not running"),
     )
     .status(http::StatusCode::BAD_GATEWAY)
 }

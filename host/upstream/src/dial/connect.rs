@@ -119,7 +119,7 @@ impl Service<Name> for Judged {
                 .filter(|address| allow.permits(address.ip()))
                 .collect();
             if found.is_empty() {
-                let text = format!("`{host}` has no address the mesh may call");
+                let text = format!("`{host}` resolves to no allowed address");
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
             }
             Ok(found.into_iter())

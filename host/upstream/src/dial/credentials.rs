@@ -85,7 +85,7 @@ impl Secrets {
             let (header, value) = made.map_err(|what| {
                 let message = format!("agent `{name}`: {what}");
                 Failure::new(FailureKind::Unreachable, message)
-                    .hint("mend `spec.credentials` of its card")
+                    .hint("fix `spec.credentials` in the agent's card")
             })?;
             headers.insert(header, value);
         }
@@ -171,7 +171,7 @@ pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderVal
         Credentials::BearerEnv(name) => bearer(&env_secret(name)?),
         Credentials::Header(header) => {
             let name = HeaderName::try_from(header.name.as_str())
-                .map_err(|_| format!("`{}` is not the name of a header", header.name))?;
+                .map_err(|_| format!("`{}` is not a valid header name", header.name))?;
             let secret = match &header.value {
                 Some(value) => super::variables::from_environment(value)?,
                 None => secret(header.file.as_deref(), header.env.as_deref())?,
@@ -179,7 +179,7 @@ pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderVal
             Ok((name, sensitive(&secret)?))
         }
         Credentials::Svid | Credentials::ClientCredentials(_) => {
-            Err("its token has to be issued".to_owned())
+            Err("its credentials need an issued token".to_owned())
         }
     }
 }
@@ -219,8 +219,9 @@ pub(super) fn bearer(secret: &str) -> Result<(HeaderName, HeaderValue), String> 
 }
 
 fn sensitive(secret: &str) -> Result<HeaderValue, String> {
-    let mut value = HeaderValue::try_from(secret)
-        .map_err(|_| "its secret holds characters no header may".to_owned())?;
+    let mut value = HeaderValue::try_from(secret).map_err(|_| {
+        "its secret contains characters that are invalid in an HTTP header".to_owned()
+    })?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -228,16 +229,16 @@ fn sensitive(secret: &str) -> Result<HeaderValue, String> {
 fn read_secret(path: &str) -> Result<String, String> {
     let text = secret_file(path).map_err(|error| {
         // Where secrets lie is for the operator's log, not for callers.
-        tracing::error!(path, %error, "a secret cannot be read");
-        "its secret cannot be read".to_owned()
+        tracing::error!(path, %error, "failed to read a secret file");
+        "cannot read its secret".to_owned()
     })?;
     filled(&text)
 }
 
 fn env_secret(name: &str) -> Result<String, String> {
     let text = std::env::var(name).map_err(|_| {
-        tracing::error!(name, "a secret is not in the environment");
-        "its secret is not in the environment".to_owned()
+        tracing::error!(name, "the environment variable of a secret is not set");
+        "the environment variable of its secret is not set".to_owned()
     })?;
     filled(&text)
 }
@@ -254,6 +255,8 @@ pub(super) fn secret(file: Option<&str>, env: Option<&str>) -> Result<String, St
     match (file, env) {
         (Some(path), _) => read_secret(path),
         (None, Some(name)) => env_secret(name),
-        (None, None) => Err("nothing says where its secret is".to_owned()),
+        (None, None) => {
+            Err("no file or environment variable is configured for its secret".to_owned())
+        }
     }
 }

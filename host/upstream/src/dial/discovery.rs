@@ -22,7 +22,8 @@ impl UpstreamClient {
         for candidate in card_urls(url) {
             match self.document(&candidate, known).await {
                 Ok((Some(document), _)) if !is_card(&document) => {
-                    let message = format!("`url`: `{candidate}` answered JSON that is not a card");
+                    let message =
+                        format!("`url`: `{candidate}` returned JSON that is not an agent card");
                     failures.push(Failure::new(FailureKind::Refused, message));
                 }
                 Err(failure) if failure.kind == FailureKind::Refused => failures.push(failure),
@@ -37,7 +38,8 @@ impl UpstreamClient {
         self.admits(url)?;
         let get = async {
             let reply = self.get_document(url, known).await.map_err(|e| {
-                unreachable(url, &e).hint("is the agent running, and is that where its card is?")
+                unreachable(url, &e)
+                    .hint("check that the agent is running and serves its card at this URL")
             })?;
             if reply.status == StatusCode::NOT_MODIFIED {
                 reply.let_go();
@@ -46,7 +48,7 @@ impl UpstreamClient {
             if !reply.status.is_success() {
                 let failure = no_card(url, reply.status);
                 return Err(match redirect::target(&reply) {
-                    Some(to) => failure.hint(format!("it redirects to `{to}`; give that URL")),
+                    Some(to) => failure.hint(format!("it redirects to `{to}`; use that URL")),
                     None => failure,
                 });
             }
@@ -66,7 +68,7 @@ impl UpstreamClient {
             Payload::parse(body.slice(bom..))
         };
         let document = body.map(parse).transpose().map_err(|_| {
-            let message = format!("`url`: `{url}` did not answer JSON");
+            let message = format!("`url`: `{url}` did not return JSON");
             Failure::new(FailureKind::Refused, message)
         })?;
         Ok((document, freshness))
@@ -102,21 +104,22 @@ fn not_found(failures: Vec<Failure>) -> Failure {
         .iter()
         .map(|one| one.message.trim_start_matches("`url`: "));
     let message = format!(
-        "`url`: no card was found: {}",
+        "`url`: no agent card found: {}",
         tried.collect::<Vec<_>>().join("; ")
     );
     Failure::new(FailureKind::Refused, message).hint(GIVE_THE_CARD)
 }
 
 const GIVE_THE_CARD: &str =
-    "give the address of the card, for example http://HOST/.well-known/agent-card.json";
+    "use the URL of the card, for example http://HOST/.well-known/agent-card.json";
 
 /// The failure for a URL that answered `status` instead of a card.
 pub(super) fn no_card(url: &str, status: StatusCode) -> Failure {
     let message = format!("`url`: `{url}` answered {}", status.as_u16());
     let hint = match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            "it needs credentials: give `kgents agents add` --bearer-file, --bearer-env or --header"
+            "the URL requires credentials: pass --bearer-file, --bearer-env or --header to \
+             `kgents agents add`"
         }
         _ => GIVE_THE_CARD,
     };

@@ -143,7 +143,7 @@ pub enum Unfit {
     #[error("`{0}` is this mesh itself")]
     Own(String),
     /// An address that the rules leave out.
-    #[error("`{0}` is not an address the mesh may call")]
+    #[error("`{0}` is not an allowed address")]
     Address(IpAddr),
 }
 
@@ -151,8 +151,8 @@ impl Unfit {
     /// What to do about it.
     pub const fn hint(&self) -> &'static str {
         match self {
-            Self::Url(_) => "the mesh calls http:// and https:// only",
-            Self::Own(_) => "give the address of the agent, not the mesh's address for it",
+            Self::Url(_) => "use an http:// or https:// URL",
+            Self::Own(_) => "use the agent's own URL, not its URL on the mesh",
             Self::Address(_) => "allow the range under `upstreams.allow` in mesh.yaml",
         }
     }

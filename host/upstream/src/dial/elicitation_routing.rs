@@ -44,7 +44,8 @@ impl GivenUp {
 
 /// What the server is told of a question that is nobody's.
 pub(super) fn unclear() -> Fault {
-    let message = "the mesh cannot tell which of this server's callers is asked; try again";
+    let message =
+        "the mesh cannot tell which caller of this shared server the request is for; try again";
     Fault::new(fault::INTERNAL, message)
 }
 

@@ -110,7 +110,7 @@ async fn read(reply: &mut Reply, answers: &mut AgentResponses) {
             Err(frame) => answers.end(frame.trailers_ref()),
         },
         Some(Err(error)) => {
-            tracing::debug!(%error, "the agent's answer broke");
+            tracing::debug!(%error, "failed to read the agent's gRPC response");
             answers.end(None);
         }
         None => answers.end(None),

@@ -119,7 +119,7 @@ fn drive(connection: &mut Driven, cx: &mut Context<'_>) {
     let Some(driven) = connection else { return };
     if let Poll::Ready(ended) = Pin::new(driven).poll(cx) {
         if let Err(error) = ended {
-            tracing::debug!(%error, "a connection to an agent ended badly");
+            tracing::debug!(%error, "HTTP/1.1 connection closed with an error");
         }
         // What still waits for it is told so by that.
         *connection = None;

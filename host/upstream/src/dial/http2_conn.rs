@@ -159,7 +159,7 @@ impl Channels {
                 tokio::select! {
                     ended = &mut connection => {
                         if let Err(error) = ended {
-                            tracing::debug!(%error, %origin, "a gRPC connection ended badly");
+                            tracing::debug!(%error, %origin, "gRPC connection closed with an error");
                         }
                         return forget(&open, &origin, |channel| channel.sender.is_closed());
                     }

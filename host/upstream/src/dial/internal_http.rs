@@ -21,10 +21,10 @@ pub enum PostError {
     #[error("{0}")]
     Unreachable(String),
     /// The connection ended before the answer did, or what came is no HTTP.
-    #[error("the connection broke")]
+    #[error("the connection was lost")]
     Broken,
     /// The answer is larger than what is read.
-    #[error("the answer is too large")]
+    #[error("the response is too large")]
     TooLarge,
 }
 

@@ -67,7 +67,7 @@ impl UpstreamClient {
                 agent = agent.name,
                 card = interface.version,
                 speaks = other.version,
-                "the agent rejected one A2A version and answered in the other"
+                "the agent rejected one A2A version and accepted the other"
             );
             agent.speaks_old.store(!is_old, Ordering::Relaxed);
         }
@@ -166,8 +166,8 @@ fn events(
                         return Some((event, (reply, events, agent, done)));
                     }
                     Some(Err(error)) => {
-                        tracing::debug!(%error, agent, "the agent's stream broke");
-                        let failure = broken(&agent, "a stream that broke off");
+                        tracing::debug!(%error, agent, "failed to read the agent's stream");
+                        let failure = broken(&agent, "an incomplete stream");
                         return Some((Err(failure), (reply, events, agent, true)));
                     }
                     Some(Ok(data)) => {
@@ -189,7 +189,7 @@ pub(super) async fn read_body(mut reply: Reply, max: usize) -> Result<Bytes, Str
     let mut whole: Option<Bytes> = None;
     let mut more = BytesMut::new();
     while let Some(data) = reply.data().await {
-        let data = data.map_err(|_| "an answer that broke off".to_owned())?;
+        let data = data.map_err(|_| "an incomplete response".to_owned())?;
         if whole.as_ref().map_or(0, Bytes::len) + more.len() + data.len() > max {
             return Err(format!("more than {max} bytes"));
         }
@@ -226,6 +226,6 @@ fn in_old_words(headers: &mut HeaderMap) {
 pub(super) fn broken(agent: &str, what: &str) -> Failure {
     Failure::new(
         FailureKind::InvalidAgentResponse,
-        format!("`{agent}` answered {what}"),
+        format!("`{agent}` returned {what}"),
     )
 }

@@ -19,7 +19,10 @@ const SECRET_BYTES_MIN: usize = 6;
 /// # Errors
 /// Why it cannot be started, without any secret.
 pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), String> {
-    let (name, arguments) = program.command.split_first().ok_or("it has no command")?;
+    let (name, arguments) = program
+        .command
+        .split_first()
+        .ok_or("no command is configured")?;
     let mut command = Command::new(name);
     command.args(arguments).env_clear();
     let inherited = INHERITED.iter();
@@ -32,7 +35,7 @@ pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), Strin
     }
     if let Some(cwd) = &program.cwd {
         if !std::path::Path::new(cwd).is_dir() {
-            return Err(format!("`cwd`: `{cwd}` is not a folder"));
+            return Err(format!("`cwd`: `{cwd}` is not a directory"));
         }
         command.current_dir(cwd);
     }
@@ -48,7 +51,7 @@ fn resolve(value: &EnvValue) -> Result<String, String> {
         EnvValue::Text(text) => from_environment(text),
         EnvValue::Env { env } => from_environment(&format!("${{{env}}}")),
         EnvValue::File { file } => super::credentials::secret_file(file)
-            .map_err(|error| format!("`{file}` cannot be read: {error}")),
+            .map_err(|error| format!("cannot read `{file}`: {error}")),
     }
 }
 

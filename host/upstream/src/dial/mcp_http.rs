@@ -46,9 +46,10 @@ impl ServerClient {
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             return Err(unreachable(&match self.credentials.is_empty() {
                 true => {
-                    "it needs credentials (--bearer-file, --bearer-env or --header of `kgents agents add`)"
+                    "it requires credentials (--bearer-file, --bearer-env or --header of \
+                     `kgents agents add`)"
                 }
-                false => "it does not take the mesh's credentials",
+                false => "it rejected the mesh's credentials",
             }));
         }
         if let Some(to) = redirect::target(&reply) {

@@ -152,7 +152,7 @@ impl State {
             return Ok(None);
         };
         let endpoint = within_origin(&self.client.url, endpoint.trim())
-            .ok_or_else(|| unreachable(&"its `endpoint` event names another origin"))?;
+            .ok_or_else(|| unreachable(&"its `endpoint` event points to a different origin"))?;
         let (outbox, queued) = mpsc::channel(AHEAD);
         let desk = Arc::<Desk>::default();
         let mut tasks = JoinSet::new();

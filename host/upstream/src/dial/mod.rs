@@ -126,8 +126,8 @@ impl UpstreamClient {
         about: &CallContext<'_>,
     ) -> Result<HeaderMap, Failure> {
         let odd = |error: InvalidHeaderValue| {
-            tracing::error!(%error, agent = agent.name, "the upstream request cannot be built");
-            let message = format!("agent `{}` cannot be asked that", agent.name);
+            tracing::error!(%error, agent = agent.name, "failed to build the upstream request");
+            let message = format!("cannot build the request to agent `{}`", agent.name);
             Failure::new(FailureKind::Unreachable, message)
         };
         let mut headers = HeaderMap::with_capacity(HEADERS_ROOM);
@@ -204,9 +204,10 @@ impl Upstream for UpstreamClient {
     fn admits(&self, url: &str) -> Result<(), Failure> {
         // Cards and their sources are shown to whoever may see the agent.
         if names_user(url) {
-            let message = "`url`: it holds a user or password, which would be shown";
+            let message = "`url`: must not contain a username or password, because the URL is shown to \
+                 callers";
             return Err(Failure::new(FailureKind::Refused, message).hint(
-                "leave it out; name the secret under `credentials` in a card file in agents/",
+                "remove it and configure the secret under `credentials` in a card file in agents/",
             ));
         }
         // Who may have one started is judged where cards come from.
@@ -232,9 +233,10 @@ impl Upstream for UpstreamClient {
     fn fetch_server<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
         Box::pin(async move {
             if url.starts_with(STDIO_SCHEME) {
-                let message = "`mcp`: that is a program which the mesh starts itself";
+                let message = "`mcp`: a stdio server is a program that the mesh starts, and cannot be \
+                     added by URL";
                 return Err(Failure::new(FailureKind::Refused, message)
-                    .hint("name it under `mcp` in mesh.yaml"));
+                    .hint("configure it under `mcp` in mesh.yaml"));
             }
             self.admits(url)?;
             let reading = tokio::time::timeout(self.timeouts.answer, self.servers.card(url));
@@ -384,19 +386,16 @@ fn not_asked(agent: &Agent, error: &Error) -> Failure {
 fn unreachable(agent: &str, error: &Error) -> Failure {
     tracing::debug!(agent, ?error, "unreachable");
     let why = match error {
-        Error::Broken(_) => "broke the connection",
+        Error::Broken(_) => "dropped the connection",
         _ => "cannot be reached",
     };
     Failure::new(FailureKind::Unreachable, format!("`{agent}` {why}"))
-        .hint("is it running where its card says? kgents agents show NAME")
+        .hint("check that it is running at the URL in its card: kgents agents show NAME")
 }
 
 fn timed_out(agent: &str) -> Failure {
-    Failure::new(
-        FailureKind::TimedOut,
-        format!("`{agent}` did not answer in time"),
-    )
-    .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
+    Failure::new(FailureKind::TimedOut, format!("`{agent}` timed out"))
+        .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
 }
 
 /// Says which agent failed where a codec, which knows no names, could not. What an agent

@@ -198,7 +198,7 @@ impl Desk {
                 .cloned()
         });
         if let Some(Waiting { to, .. }) = id.and_then(|id| self.give_up(&id)) {
-            let message = "the server's answer is no message, or too large";
+            let message = "the server's response is not a JSON-RPC message, or is too large";
             answer(to, None, Err(Fault::new(fault::INTERNAL, message)));
         }
     }

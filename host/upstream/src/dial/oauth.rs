@@ -113,8 +113,8 @@ impl Tokens {
         };
         let failed = |why: &dyn std::fmt::Display| {
             // Where it is and what it says is for the operator's log, not for callers.
-            tracing::error!(url = client.token_url, %why, "the authorization server gives no token");
-            "its authorization server gives the mesh no token".to_owned()
+            tracing::error!(url = client.token_url, %why, "failed to get a token from the authorization server");
+            "cannot get a token from its authorization server".to_owned()
         };
         let asked = self.pool.ask(client.token_url.clone(), outgoing).await;
         let reply = asked.map_err(|error| failed(&error))?;
@@ -129,7 +129,10 @@ impl Tokens {
         let is_bearer =
             given.token_type.is_empty() || given.token_type.eq_ignore_ascii_case("bearer");
         if !is_bearer {
-            return Err(failed(&format!("a token of type {}", given.token_type)));
+            return Err(failed(&format!(
+                "unsupported token type {}",
+                given.token_type
+            )));
         }
         // Microsoft Entra's first version writes the number as text.
         let written = given.expires_in.as_str().and_then(|text| text.parse().ok());

@@ -51,13 +51,13 @@ pub(super) enum Error {
     #[error(transparent)]
     Unfit(#[from] Unfit),
     /// What follows the host is not fit for a request.
-    #[error("the path of the URL cannot be asked for")]
+    #[error("invalid URL path")]
     Path,
     /// Nobody took the connection.
-    #[error("it cannot be connected to")]
+    #[error("cannot connect")]
     Connect(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The connection ended, or what came is no HTTP.
-    #[error("the connection broke")]
+    #[error("the connection was lost")]
     Broken(#[source] hyper::Error),
 }
 

@@ -154,7 +154,11 @@ impl Servers {
             known.status.left_out.clone_from(&read.left_out);
             if !read.left_out.is_empty() {
                 let (agent, left_out) = (&agent.name, read.left_out.join(", "));
-                tracing::warn!(agent, left_out, "it offers what cannot be used");
+                tracing::warn!(
+                    agent,
+                    left_out,
+                    "ignoring unusable entries listed by the MCP server"
+                );
             }
             let tools = read.tools.iter().filter_map(|tool| tool.text("name"));
             known.tools = tools.collect();
@@ -330,7 +334,7 @@ impl UpstreamClient {
             }
             other => {
                 let message = format!(
-                    "`{}` has no `{}`: its tools answer at once",
+                    "`{}` does not support `{}`: its tools return results directly",
                     agent.name,
                     other.name()
                 );

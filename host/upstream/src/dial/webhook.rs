@@ -75,12 +75,14 @@ impl WebhookSender for WebhookClient {
         let refused =
             |why: String| Failure::new(FailureKind::InvalidParams, format!("`url`: {why}"));
         if super::names_user(url) {
-            return Err(refused("it holds a user or password".to_owned())
-                .hint("give them under `authentication`"));
+            return Err(
+                refused("must not contain a username or password".to_owned())
+                    .hint("put credentials under `authentication`"),
+            );
         }
         self.allow.check_url(url).map_err(|unfit| {
             refused(unfit.to_string())
-                .hint("the operator allows ranges under `notifications.allow` in mesh.yaml")
+                .hint("the operator can allow the range under `notifications.allow` in mesh.yaml")
         })
     }
 

@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// What stands above all operations.
-const ABOUT: &str = "The mesh's own REST. A2A is spoken beside it, as the mesh's card says.\n\n\
-    A member that is not described is refused in a request, and may come in an answer. What \
-    was answered names its audit event in the header `kgents-event`, unless everybody may read \
-    it. `HEAD` is taken where `GET` is.";
+const ABOUT: &str = "The REST API of the mesh. The A2A endpoints are listed in the mesh's agent \
+     card.\n\nUnknown fields are rejected in requests and may appear in responses. Except on \
+     public endpoints, the `kgents-event` response header identifies the audit event. `HEAD` is \
+     supported wherever `GET` is.";
 
 /// The document as it is served; made when it is asked for first.
 pub(crate) fn served() -> Payload {
@@ -57,7 +57,7 @@ pub fn document() -> Value {
                 "type": "http",
                 "scheme": "bearer",
                 "bearerFormat": "JWT",
-                "description": "A JWT-SVID of the mesh: `kgents token` prints one",
+                "description": "A JWT-SVID issued by the mesh; `kgents token` prints one",
             } },
         },
     })
@@ -139,10 +139,10 @@ impl Operation {
     fn responses(&self, answers: &mut SchemaGenerator) -> Map<String, Value> {
         let content = self.answers.content(answers);
         let mut responses = Map::new();
-        let done = json!({ "description": "Done", "content": content });
+        let done = json!({ "description": "Success", "content": content });
         responses.insert("200".to_owned(), done);
         if self.is_kept {
-            let same = json!({ "description": "The caller has it, as `If-None-Match` says" });
+            let same = json!({ "description": "Not modified: the ETag matches `If-None-Match`" });
             responses.insert("304".to_owned(), same);
         }
         let mut failures: BTreeMap<u16, Vec<String>> = BTreeMap::new();

@@ -17,7 +17,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 /// An agent card, which A2A defines.
-const CARD: &str = "An agent card of A2A 1.0, with the members of 0.3 beside its own";
+const CARD: &str = "An A2A 1.0 agent card that also has the fields of A2A 0.3";
 /// What an agent is called in a path.
 const AGENT: &str = "The agent's name in this mesh";
 
@@ -77,12 +77,12 @@ pub(super) fn all() -> impl Iterator<Item = Operation> {
 fn cards() -> Vec<Operation> {
     vec![
         get("/.well-known/agent-card.json", "GetMeshCard")
-            .is("The mesh's own card")
+            .is("Get the mesh's agent card")
             .answers(Body::Theirs(CARD))
             .kept()
             .public(),
         get("/.well-known/jwks.json", "GetCardKeys")
-            .is("The public keys with which the mesh signs cards")
+            .is("Get the public keys that verify cards signed by the mesh")
             .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
             .kept()
             .public(),
@@ -90,23 +90,23 @@ fn cards() -> Vec<Operation> {
             "/.well-known/notifications-jwks.json",
             "GetNotificationKeys",
         )
-        .is("The public keys with which the mesh signs push notifications")
+        .is("Get the public keys that verify push notifications")
         .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
         .kept()
         .public(),
         get("/.well-known/svid-jwks.json", "GetSvidKeys")
-            .is("The public key that verifies the tokens which the mesh issues")
+            .is("Get the public key that verifies tokens issued by the mesh")
             .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
             .kept()
             .public(),
         get("/agents/{name}/.well-known/agent-card.json", "GetAgentCard")
-            .is("An agent's card, as it is reached through the mesh")
+            .is("Get an agent's card, with the mesh's URLs for it")
             .by(AGENT)
             .answers(Body::Theirs(CARD))
             .kept()
             .fails(&[UnknownAgent]),
         get("/v1/openapi.json", "GetOpenApi")
-            .is("This description")
+            .is("Get this OpenAPI document")
             .answers(Body::Theirs("An OpenAPI document"))
             .kept()
             .public(),
@@ -116,12 +116,12 @@ fn cards() -> Vec<Operation> {
 fn agents() -> Vec<Operation> {
     vec![
         post("/v1/route", "Route")
-            .is("Decide who would answer a question, without calling anybody")
+            .is("Route a question without calling the agent")
             .takes(ours::<Question>())
             .answers(ours::<ShownDecision<'static>>())
             .fails(&[Denied]),
         get("/v1/agents", "ListAgents")
-            .is("The agents that the caller may see")
+            .is("List the agents visible to the caller")
             .answers(ours::<AgentList<'static>>()),
         post("/v1/agents", "RegisterAgent")
             .is("Register an agent, or replace its card")
@@ -129,19 +129,19 @@ fn agents() -> Vec<Operation> {
             .answers(ours::<RegisteredAgent<'static>>())
             .fails(&[Denied, Refused, Unreachable]),
         get("/v1/agents/{name}", "DescribeAgent")
-            .is("One agent")
+            .is("Get an agent")
             .by(AGENT)
             .answers(ours::<ShownAgent<'static>>())
             .fails(&[UnknownAgent]),
         delete("/v1/agents/{name}", "RemoveAgent")
-            .is("Take an agent out of the mesh")
+            .is("Remove an agent")
             .by(AGENT)
             .answers(ours::<RemovedAgent<'static>>())
             .fails(&[UnknownAgent, Denied, Refused]),
         get("/v1/agents/{name}/card", "GetOriginalCard")
-            .is("An agent's card as the agent gave it, with its signatures")
+            .is("Get an agent's original card, with its signatures")
             .by(AGENT)
-            .answers(Body::Theirs("The card, whatever its version of A2A"))
+            .answers(Body::Theirs("The card, in its original A2A version"))
             .fails(&[UnknownAgent, UnknownMethod]),
     ]
 }
@@ -149,27 +149,27 @@ fn agents() -> Vec<Operation> {
 fn signals() -> Vec<Operation> {
     vec![
         get("/v1/pheromones", "SensePheromones")
-            .is("The pheromones in the air that the caller may sense")
+            .is("List the active pheromones visible to the caller")
             .filtered(sense())
             .answers(ours::<PheromoneList<'static>>())
             .fails(&[InvalidParams, Denied]),
         post("/v1/pheromones", "EmitPheromone")
-            .is("Emit a pheromone: a signal to other agents that fades")
+            .is("Emit a pheromone: a decaying signal to other agents")
             .takes(ours::<PheromoneDraft>())
             .answers(ours::<ShownPheromone<'static>>())
             .fails(&[Denied]),
         get("/v1/router/feedback", "ListFeedback")
-            .is("What was said of decisions, about agents that the caller may see")
+            .is("List routing feedback about agents visible to the caller")
             .answers(ours::<FeedbackList>())
             .fails(&[Denied]),
         post("/v1/router/feedback", "GiveFeedback")
-            .is("Say whether a decision was right, and whose the question is")
+            .is("Mark a routing decision as right or wrong, and name the correct agent")
             .takes(ours::<FeedbackDraft>())
             .answers(ours::<Given>())
             .fails(&[Denied, UnknownAgent, Refused]),
         delete("/v1/router/feedback/{id}", "UndoFeedback")
-            .is("Take back what was said of a decision")
-            .by("The feedback's own `id`")
+            .is("Delete routing feedback")
+            .by("The `id` of the feedback")
             .answers(ours::<Given>())
             .fails(&[InvalidParams, Denied]),
     ]
@@ -178,17 +178,17 @@ fn signals() -> Vec<Operation> {
 fn reflexes() -> Vec<Operation> {
     vec![
         get("/v1/reflexes", "ListReflexes")
-            .is("The reflexes of the mesh, and how they are doing")
+            .is("List reflexes and their status")
             .answers(ours::<ReflexList>())
             .fails(&[Denied]),
         get("/v1/reflexes/{name}", "DescribeReflex")
-            .is("One reflex: what it did lately, and why it is quiet")
+            .is("Get a reflex, with its recent runs and why it is idle")
             .by("The reflex's name")
             .answers(ours::<ReflexDetail>())
             .fails(&[InvalidParams, Denied]),
         delete("/v1/reflexes/{name}/memory", "ForgetReflex")
-            .is("Have a reflex forget what it remembers")
-            .by("The reflex's name, also of one that is not there any more")
+            .is("Clear a reflex's stored state")
+            .by("The reflex's name; the reflex may already have been removed")
             .answers(ours::<ForgottenReflex>())
             .fails(&[InvalidParams, Denied]),
     ]
@@ -198,17 +198,20 @@ fn reflexes() -> Vec<Operation> {
 fn processes() -> Vec<Operation> {
     vec![
         post("/v1/notifications/{secret}", "Notify")
-            .is("For agents: tell the mesh of a task that somebody is notified of")
-            .by("What the mesh gave the agent for this task")
-            .takes(Body::Theirs("A `StreamResponse` of A2A 1.0, or a `Task`"))
-            .answers(Body::Theirs("Nothing: an object without members"))
+            .is(
+                "Webhook for agents: report an update to a task that has a push notification \
+                 config",
+            )
+            .by("The secret that the mesh gave the agent for this task")
+            .takes(Body::Theirs("An A2A 1.0 `StreamResponse`, or a `Task`"))
+            .answers(Body::Theirs("An empty object"))
             .fails(&[Denied, UnknownAgent])
             .secret(),
         get(ingress::HEALTH_PATH, "GetHealth")
-            .is("Whether the process answers")
+            .is("Check that the process is alive")
             .public(),
         get(ingress::READY_PATH, "GetReadiness")
-            .is("Whether the mesh can serve")
+            .is("Check that the mesh is ready to serve")
             .public()
             .fails(&[Unavailable]),
     ]
@@ -222,12 +225,12 @@ fn sense() -> Vec<Value> {
     let count = json!({
         "type": "integer", "minimum": 1, "maximum": SENSE_LIMIT_MAX, "default": 100,
     });
-    let meant = "Only what is meant for this agent, and broadcasts";
+    let meant = "Only pheromones that target this agent, and broadcasts";
     vec![
-        parameter("type", "Only this type", text()),
+        parameter("type", "Only pheromones of this type", text()),
         parameter("target", meant, text()),
-        parameter("min_intensity", "Only what is at least so strong", share),
-        parameter("limit", "At most so many, the strongest", count),
+        parameter("min_intensity", "Minimum intensity", share),
+        parameter("limit", "Maximum number of results, strongest first", count),
     ]
 }
 

@@ -57,9 +57,9 @@ pub(super) fn ask(model: &str, dimensions: Option<usize>, texts: &[&str]) -> Vec
 pub fn read(body: &[u8], texts: usize) -> Result<Vectors, EncodeError> {
     let wrong = EncodeError::Answer;
     let answered: Answered = serde_json::from_slice(body)
-        .map_err(|_| wrong("something else than a list of embeddings"))?;
+        .map_err(|_| wrong("a response that is not a list of embeddings"))?;
     if answered.data.len() != texts {
-        return Err(wrong("another number of vectors than there were texts"));
+        return Err(wrong("a different number of vectors than texts"));
     }
     let rows = in_order(answered.data)?;
     let dimensions = rows.first().map_or(0, Vec::len);
@@ -67,12 +67,10 @@ pub fn read(body: &[u8], texts: usize) -> Result<Vectors, EncodeError> {
         return Err(wrong("vectors of different lengths"));
     }
     if dimensions > NUMBERS_MAX {
-        return Err(wrong("a vector of more than 16,384 numbers"));
+        return Err(wrong("a vector with more than 16,384 dimensions"));
     }
     let fitted: Option<Vec<Embedding>> = rows.iter().map(|row| fit(row)).collect();
-    let fitted = fitted.ok_or(wrong(
-        "a vector without direction: empty, all zero, or not finite",
-    ))?;
+    let fitted = fitted.ok_or(wrong("a vector that is empty, all zero, or not finite"))?;
     Ok(Vectors { fitted, dimensions })
 }
 
@@ -83,7 +81,7 @@ fn in_order(rows: Vec<Row>) -> Result<Vec<Vec<f32>>, EncodeError> {
         let place = places.get_mut(row.index.unwrap_or(at));
         let free = place.filter(|place| place.is_none());
         let free = free.ok_or(EncodeError::Answer(
-            "vectors whose indices are not those of the texts",
+            "vectors whose indices do not match the texts",
         ))?;
         *free = Some(row.embedding);
     }
@@ -127,29 +125,32 @@ mod tests {
     fn what_is_wrong_with_an_answer_is_told() {
         let row = |numbers: &str| format!(r#"{{"data":[{{"index":0,"embedding":[{numbers}]}}]}}"#);
         let cases = [
-            (String::new(), "something else"),
-            ("null".to_owned(), "something else"),
+            (String::new(), "not a list of embeddings"),
+            ("null".to_owned(), "not a list of embeddings"),
             (
                 r#"{"data":[{"index":0,"embedd"#.to_owned(),
-                "something else",
+                "not a list of embeddings",
             ),
-            (r#"{"error":{"message":"no"}}"#.to_owned(), "something else"),
+            (
+                r#"{"error":{"message":"no"}}"#.to_owned(),
+                "not a list of embeddings",
+            ),
             (
                 r#"{"data":[{"embedding":"AACAPw=="}]}"#.to_owned(),
-                "something else",
+                "not a list of embeddings",
             ),
-            (row("NaN"), "something else"),
-            (row("-Infinity"), "something else"),
-            (row("null"), "something else"),
-            (row("1e999"), "something else"),
+            (row("NaN"), "not a list of embeddings"),
+            (row("-Infinity"), "not a list of embeddings"),
+            (row("null"), "not a list of embeddings"),
+            (row("1e999"), "not a list of embeddings"),
             // Beyond 32 bits: refused while reading, or as not finite.
-            (row("1e39"), "the encoder answered"),
-            (row("0,0,-0.0"), "without direction"),
-            (row(""), "without direction"),
-            (r#"{"data":[]}"#.to_owned(), "another number"),
+            (row("1e39"), "the encoder returned"),
+            (row("0,0,-0.0"), "empty, all zero, or not finite"),
+            (row(""), "empty, all zero, or not finite"),
+            (r#"{"data":[]}"#.to_owned(), "a different number"),
             (
                 row("1").replace("[{", "[{\"embedding\":[1]},{"),
-                "another number",
+                "a different number",
             ),
             (row("1").replace("\"index\":0", "\"index\":1"), "indices"),
             (row(&vec!["1"; NUMBERS_MAX + 1].join(",")), "more than"),

@@ -26,7 +26,8 @@ pub(super) fn bearer(path: &Path) -> Result<HeaderValue, EncodeError> {
     let file = File::open(path).map_err(unreadable)?;
     let mode = mode(&file.metadata().map_err(unreadable)?);
     if mode & 0o077 != 0 {
-        let what = format!("is open to others (mode {mode:03o}); run `chmod 600 {shown}`");
+        let what =
+            format!("is accessible to other users (mode {mode:03o}); run `chmod 600 {shown}`");
         return Err(wrong(what));
     }
     let mut text = String::new();
@@ -34,14 +35,14 @@ pub(super) fn bearer(path: &Path) -> Result<HeaderValue, EncodeError> {
         .read_to_string(&mut text)
         .map_err(unreadable)?;
     if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(wrong(format!("is above {FILE_BYTES_MAX} bytes")));
+        return Err(wrong(format!("is larger than {FILE_BYTES_MAX} bytes")));
     }
     let key = text.trim();
     if key.is_empty() {
         return Err(wrong("is empty".to_owned()));
     }
     let mut header = HeaderValue::try_from(format!("Bearer {key}"))
-        .map_err(|_| wrong("holds characters that no header may".to_owned()))?;
+        .map_err(|_| wrong("contains characters that are invalid in an HTTP header".to_owned()))?;
     header.set_sensitive(true);
     Ok(header)
 }

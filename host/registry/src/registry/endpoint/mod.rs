@@ -71,7 +71,7 @@ pub enum EndpointError {
     #[error("`encoder.key_file`: {0}")]
     Key(String),
     /// TLS, or the thread that asks.
-    #[error("the encoder's endpoint cannot be asked")]
+    #[error("cannot set up the client for the encoder's endpoint")]
     Start(#[source] std::io::Error),
 }
 
@@ -185,7 +185,7 @@ impl Endpoint {
             limit,
             answer,
         };
-        let gone = || EncodeError::Unreachable("the thread that asks is gone".to_owned());
+        let gone = || EncodeError::Unreachable("the encoder's client thread has exited".to_owned());
         self.jobs.send(job).map_err(|_| gone())?;
         let wait = || answered.recv().unwrap_or_else(|_| Err(gone()));
         let body = match Handle::try_current().map(|handle| handle.runtime_flavor()) {
