@@ -1,4 +1,4 @@
-//! Identity as the operator wants it.
+//! Authenticates callers by a JWT-SVID of the mesh or, if configured, an OAuth access token.
 
 use crate::authority::Authority;
 use crate::issuer::Issuer;

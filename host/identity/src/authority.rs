@@ -1,8 +1,7 @@
-//! Identity: the dev authority, which issues and verifies JWT-SVIDs.
+//! The development authority, which issues and verifies JWT-SVIDs.
 //!
-//! A JWT-SVID is a JWT signed with ES256 whose `sub` is a SPIFFE ID and whose
-//! `aud` names who may accept it. Source: SPIFFE JWT-SVID specification. Beside it, the access
-//! tokens of an `issuer` that the operator trusts.
+//! A JWT-SVID is a JWT signed with ES256 whose `sub` is a SPIFFE ID and whose `aud` names who
+//! may accept it. Source: SPIFFE JWT-SVID specification.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

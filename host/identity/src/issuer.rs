@@ -1,5 +1,5 @@
-//! Access tokens of an OAuth 2.1 authorization server that the operator trusts: JWTs that are
-//! meant for this mesh and name one of its users. Its keys are fetched by the dialler's rules.
+//! Verifies the JWT access tokens of a trusted OAuth 2.1 authorization server and maps them to
+//! users. Its keys are fetched through the upstream client, subject to the egress allowlist.
 //! Source: RFC 9068; MCP 2026-07-28, "Authorization".
 
 use super::groups::{self, texts};

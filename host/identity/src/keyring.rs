@@ -1,5 +1,5 @@
-//! The mesh's own keys for one purpose: one signs; those before and after it are published
-//! too, so that neither a signature nor a key set that somebody has kept is ever worthless.
+//! Rotates the mesh's signing keys for one purpose. One key signs. The previous and next keys
+//! are also published, so existing signatures and cached key sets stay valid across a rotation.
 
 use arc_swap::ArcSwap;
 use kgents_signing::{PrivateKey, jwks};

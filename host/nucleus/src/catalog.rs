@@ -1,5 +1,5 @@
-//! The evidence of this nucleus: its registry, who has which conversation, and the
-//! owners of its tasks.
+//! Gives the exchange access to the local registry and to the owners of conversations and
+//! tasks.
 
 use kgents_directory::{Directory, QueryEmbedding};
 use kgents_exchange::ownership::{Owned, TaskOwner};

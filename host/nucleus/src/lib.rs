@@ -1,6 +1,6 @@
 //! The control plane of one cluster. [`nucleus`] opens the data folder and wires every adapter
-//! to the exchange. [`admin`] serves cards and the REST API, which [`admin::openapi`] describes, and
-//! [`own`] has the built-in agents.
+//! to the exchange. [`admin`] serves cards and the REST API, which [`admin::openapi`]
+//! describes, and [`builtin_agents`] has b-gent, l-gent and echo.
 //!
 //! It makes no decision that a decider could make.
 

@@ -1,4 +1,4 @@
-//! What is counted of push notifications.
+//! Metrics of push notifications.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

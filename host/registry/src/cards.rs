@@ -1,13 +1,10 @@
-//! Signed cards: whose signature holds over an agent's card, and the mesh's own signature
-//! over the cards that it serves, which are not the agents' any more once their addresses
-//! are the mesh's.
-//!
-//! Reading order: `trust` (whose keys count), this file (fetching theirs, signing what is
-//! served).
+//! Verifies the signatures of agent cards and signs the cards that the mesh serves. A served
+//! card has the mesh's URLs, so the agent's own signature does not cover it. `trust` decides
+//! whose keys count.
 //!
 //! INVARIANT: a card is signed only for an address that the mesh knows to be its own. The
-//! `Host` of a request is anybody's word: who could have it signed would have a genuine
-//! card that leads callers, and their tokens, elsewhere.
+//! `Host` header is untrusted: signing it would give an attacker a valid card that sends
+//! callers, and their tokens, elsewhere.
 
 use crate::trust::{Signer, Trust, Wanted};
 use kgents_directory::SignatureStatus;

@@ -1,7 +1,6 @@
-//! The health prober: asks each agent's interface whether it answers, and lets
-//! the decider say what that means. An answer of any kind below 500 shows that
-//! something there speaks HTTP; what it says is not judged here. A rule of the
-//! operator may mark an agent for a while, whatever its probes say.
+//! The health prober: probes each agent's interface and lets the decider classify the results.
+//! Any response below 500 counts as reachable; its content is ignored. A reflex can override an
+//! agent's health for a limited time.
 
 use crate::registry::Registry;
 use futures_util::StreamExt;

@@ -1,4 +1,4 @@
-//! Whose signatures count, and what they say of a card.
+//! The trusted card signers, their keys, and the signature status of a card.
 
 use arc_swap::ArcSwap;
 use kgents_directory::SignatureStatus;

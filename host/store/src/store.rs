@@ -1,10 +1,10 @@
-//! The nucleus's state on disk (redb): cards, task owners, the ledger as of a
-//! position of the audit log, pheromones, feedback, what reflexes remember, and who is
-//! notified of tasks; in a file beside it, embeddings by content.
+//! The redb database of the nucleus: cards, task owners, a ledger checkpoint, pheromones,
+//! feedback, reflex state and push notification configs. Embeddings are cached in a separate
+//! file.
 //!
-//! Cards, pheromones and feedback are committed when they change. Task owners and the
-//! ledger are views of the audit log: they are brought here in batches, and
-//! what is missing is replayed from the log at start.
+//! Cards, pheromones and feedback are committed when they change. Task owners and the ledger
+//! are derived from the audit log: they are checkpointed in batches, and later records are
+//! replayed at startup.
 
 mod file;
 mod owners;

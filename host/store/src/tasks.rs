@@ -1,8 +1,6 @@
-//! Who owns which task: the agent that runs it and the caller it belongs to. Whose a
-//! conversation with an agent is, is kept in the same way.
-//! Owners ride in outcome records, live in memory until they are brought into
-//! the store, and are looked up there afterwards. `page` puts what agents tell of a
-//! caller's tasks in order.
+//! Task ownership: the agent that runs each task and the caller it belongs to. Conversations
+//! are tracked the same way. Owners are written with outcome records, held in memory until the
+//! next checkpoint, and read from the store after that.
 
 use crate::store::TaskStore;
 use kgents_exchange::ownership::{Owned, TaskOwner};

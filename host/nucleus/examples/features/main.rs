@@ -1,5 +1,4 @@
-//! Writes what the host's own search finds for labelled questions, for the fit of
-//! the router's calibration.
+//! Writes the search features of labelled questions, used to fit the router's calibration.
 //!
 //! ```text
 //! cargo run --release --example features -- CARDS QUERIES OUT [WHITENING]

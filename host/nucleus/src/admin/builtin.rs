@@ -1,5 +1,5 @@
-//! Messages to the mesh's own agents: planned, judged as the operation they ask
-//! for, done, worded.
+//! Handles a message to a built-in agent: parses it into an operation, authorizes and runs
+//! that, and formats the reply.
 
 use super::Admin;
 use crate::builtin_agents::{Address, Performed, ask, subject};

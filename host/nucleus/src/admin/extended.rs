@@ -1,5 +1,5 @@
-//! Cards for callers who show who they are: the mesh's tells of the agents that they may
-//! see, an agent's is its own.
+//! Extended agent cards, for authenticated callers. The mesh's card lists the agents visible to
+//! the caller; an agent's card is fetched from the agent.
 
 use super::Admin;
 use super::operation::mesh_card;

@@ -1,6 +1,6 @@
-//! What callers say of routing decisions: given, read and taken back by whoever
-//! may teach, what others said by whoever may overrule them. Nobody learns of an
-//! agent that they may not see.
+//! Gives, lists and deletes routing feedback. This needs the `teach` action, and deleting
+//! another caller's feedback needs `overrule`. Agents that the caller may not see are never
+//! revealed.
 
 use super::Admin;
 use kgents_directory::successor;

@@ -1,5 +1,5 @@
-//! What is asked of the mesh itself: cards, routing without calling, the
-//! registry, pheromones.
+//! Dispatches admin operations, and implements those on cards, routing without a call, the
+//! agent list and pheromones.
 
 use super::Admin;
 use super::Services;

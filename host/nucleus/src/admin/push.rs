@@ -1,5 +1,5 @@
-//! Who is notified of a task: the four operations on it, configurations that come with a
-//! message, and what agents tell the mesh.
+//! The four A2A operations on push notification configs, configs sent with a message, and
+//! notifications from agents.
 
 use super::Admin;
 use futures_util::StreamExt;

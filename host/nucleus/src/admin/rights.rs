@@ -1,5 +1,5 @@
-//! What the caller may do here: what a front door shows of the mesh to one that wants to
-//! know beforehand. It grants nothing; each call is judged when it comes.
+//! Reports a caller's permissions, so that a frontend can show only what is allowed. The report
+//! grants nothing: each call is still authorized.
 
 use super::Admin;
 use kgents_a2a::Skill;

@@ -1,4 +1,4 @@
-//! Agents as REST shows them to whoever may see them.
+//! The REST representations of agents.
 
 use super::Admin;
 use kgents_a2a::{Interface, Skill};

@@ -1,5 +1,5 @@
-//! Watches tasks of which somebody is notified: takes what agents tell, and asks those
-//! that say nothing. Asking is a call like the owner's own: judged, and in the trail.
+//! Watches tasks that have push notification configs: receives updates from agents and polls
+//! those that send none. A poll is authorized and audited as a call by the task's owner.
 
 use super::Admin;
 use kgents_exchange::exchange::{ReplyBody, blocking};

@@ -1,4 +1,4 @@
-//! What the cards of the mesh's own agents say.
+//! The cards of the built-in agents.
 
 use kgents_a2a::card::{Card, Skill};
 use kgents_a2a::{BuiltinAgentInfo, builtin_card};

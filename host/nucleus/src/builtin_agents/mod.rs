@@ -1,6 +1,5 @@
-//! The mesh's own agents: b-gent (the token budget), l-gent (the library of
-//! agents) and echo. The decider says what a message asks for and words the
-//! result; here it is done.
+//! The built-in agents: b-gent (token budgets), l-gent (the agent library) and echo. The
+//! decider parses each message and formats the reply; this module runs the operation.
 
 mod cards;
 

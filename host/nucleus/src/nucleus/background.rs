@@ -1,4 +1,4 @@
-//! What goes on in the background, and how often.
+//! The periodic background tasks and their intervals.
 
 use super::Nucleus;
 use std::time::Duration;

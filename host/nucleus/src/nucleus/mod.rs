@@ -1,6 +1,6 @@
-//! The nucleus put together: state opened (`state`), deciders warm, the exchange ready.
-//! `door` tells who comes in; `background` has what goes on while it runs, of which `servers`
-//! keeps up with those of tools, and `renewals` with agents that change their card.
+//! Assembles the nucleus: opens its `state`, warms up the deciders and builds the exchange.
+//! `background` runs the periodic tasks, including the refresh of MCP tools (`servers`) and
+//! agent cards (`renewals`).
 
 mod background;
 mod renewals;

@@ -1,6 +1,6 @@
-//! Cards that came from a URL, read again: when they are old, and as soon as a call does not
-//! find their agent. One that has changed is registered as it was before, under the name that
-//! its agent has here. One that is refused changes nothing, and is told of.
+//! Refreshes cards that came from a URL, when they are stale or a call cannot reach their
+//! agent. A changed card is registered under the agent's existing name. A rejected card is
+//! logged and changes nothing.
 
 use super::Nucleus;
 use super::background::interval;

@@ -1,7 +1,7 @@
-//! What servers of tools offer, read again and again, and as soon as they say that it changed:
-//! their tools are the skills by which questions find them, and what the mesh lists as its
-//! own. Each is read by itself, so one that is slow or gone holds up no other, and what was
-//! read of it last stays.
+//! Refreshes the tool lists of MCP servers, periodically and when a server announces a change.
+//! The tools serve as skills for routing and appear in the mesh's own tool list. Each server is
+//! refreshed independently, so a slow or unreachable one delays no other and keeps its last
+//! list.
 
 use super::Nucleus;
 use super::background::interval;

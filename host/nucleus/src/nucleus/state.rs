@@ -1,4 +1,4 @@
-//! What lies in the data folder, opened, and what stands on it.
+//! Opens the data folder and the subsystems that are built on it.
 
 use super::{Error, Settings};
 use crate::builtin_agents::{self, BuiltinAgents};

@@ -1,4 +1,4 @@
-//! What is kept of the past, and what had to be left out of it, as of each scrape.
+//! Metrics of records written to and dropped from history, read at each scrape.
 
 use kgents_history::{Counts, History};
 use prometheus_client::collector::Collector;

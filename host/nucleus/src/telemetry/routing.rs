@@ -1,5 +1,5 @@
-//! What was decided before and what was learnt, as of each scrape: read where it is
-//! counted, so that no figure is a copy that lags behind.
+//! Metrics of the route cache and the trainer, read from their source at each scrape so that
+//! they are never stale.
 
 use kgents_learning::learning::{State, Trainer};
 use kgents_routing::model::ModelSource;

@@ -1,5 +1,4 @@
-//! Telling whom callers named: each event to each of them, again and again for a while
-//! where nobody takes it.
+//! Delivers each task event to each of the task's webhooks, with retries for a limited time.
 
 use super::share::{Share, Waiting};
 use super::signer::Notification;

@@ -1,13 +1,9 @@
-//! Push notifications: who is notified of which tasks, kept so that a restart forgets
-//! nobody. Agents tell the mesh, or are asked by it, and the mesh tells whom its callers
-//! named; no agent learns who that is.
+//! The push notification configs of all tasks, persisted across restarts. Agents notify the
+//! mesh or are polled by it, and the mesh notifies the callers' webhooks. Agents never see
+//! those webhooks.
 //!
-//! Reading order: `watched` (a task and who is notified), `share` (what one caller may take
-//! up), this file (all of them), `deliver` (telling them), `signer` (proving who tells). Agents
-//! are watched by the exchange (`exchange/watch`).
-//!
-//! INVARIANT: a row is in the store before it is in memory, and only whoever holds
-//! `changing` changes either.
+//! INVARIANT: a row is written to the store before it is put in memory, and both happen only
+//! under the `changing` lock.
 
 mod deliver;
 mod share;

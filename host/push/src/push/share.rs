@@ -1,5 +1,5 @@
-//! What one caller may take up: events that wait, and notifications on their way. Each
-//! caller has a share of its own, so that nobody holds up the others or fills the memory.
+//! Per-caller quotas for queued events and in-flight notifications, so that one caller cannot
+//! delay the others or exhaust memory.
 
 use kgents_types::Payload;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Signed notifications: a JWT for receivers that ask for `Bearer` and share no secret with
-//! the mesh. Source: A2A 1.0.1 §6.6; the claims are our decision.
+//! Signs a JWT for webhooks that ask for `Bearer` authentication and share no secret with the
+//! mesh. Source: A2A 1.0.1 §6.6; the claims are our decision.
 //!
-//! INVARIANT: these keys sign nothing else. A card is signed with whatever members its author
-//! gave it, so the key of cards would sign anybody's claims.
+//! INVARIANT: these keys sign nothing else. A card is signed with whatever fields its author
+//! gave it, so the card key could be made to sign arbitrary claims.
 
 use super::Key;
 use kgents_exchange::clock::Clock;

@@ -1,4 +1,4 @@
-//! A task, and who is notified of it.
+//! A watched task and its push notification configs.
 
 use super::too_many;
 use kgents_exchange::principal::Principal;

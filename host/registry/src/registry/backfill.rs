@@ -1,6 +1,6 @@
-//! Vectors that were not made when a card was registered, because the encoder failed or
-//! there were too many texts to wait for: made in the background, batch by batch, while
-//! the agents are found by words alone.
+//! Computes missing embeddings in the background, in batches. They are missing when the encoder
+//! failed at registration or there were too many texts to wait for. Until then, the agents are
+//! found by lexical search only.
 
 use super::Registry;
 use super::embed::{AT_ONCE, PATIENCE};

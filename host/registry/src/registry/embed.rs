@@ -1,5 +1,5 @@
-//! Texts to vectors, by whatever encoder there is, remembered by content so that a
-//! restart does not embed them again.
+//! Embeds texts with the configured encoder. Embeddings are cached by content, so a restart
+//! does not recompute them.
 
 use super::encode::{Encode, EncodeError, Remote};
 use crate::metrics::EncoderMetrics;

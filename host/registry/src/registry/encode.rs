@@ -1,5 +1,4 @@
-//! What an encoder is to the mesh, wherever it computes: texts in, vectors out,
-//! or the reason why there are none.
+//! The interface of local and remote text encoders, and their errors.
 
 use kgents_encoder::{Embedding, Encoder, Whitening};
 use std::sync::Arc;

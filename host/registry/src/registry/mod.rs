@@ -1,10 +1,6 @@
-//! The registry: which agents there are. Cards are kept raw and revisioned;
-//! what is derived from them (names, index) is one immutable directory per
-//! revision, so that readers never wait; two of them share what did not change.
-//!
-//! Reading order: `directory` over `sorted` and `namings`; `encode` and `endpoint` (encoders),
-//! `embed`; `renewal` for when a card is read again; this file, `catch_up` for what an encoder
-//! did not do at once, and `judge` for what signatures say once other keys are known.
+//! The agent registry. Cards are stored unmodified, with a revision. Each revision publishes an
+//! immutable directory (names and search index), so readers never block. Consecutive
+//! directories share unchanged data.
 
 mod backfill;
 mod embed;

@@ -1,5 +1,6 @@
-//! What the signatures of cards say, and says anew when other keys are known: then an
-//! agent is another one to policies, and so to whoever remembers their answers.
+//! Verifies the signatures of cards, and again when the known keys change. Policies can read
+//! the signature status, so a change gives the agent a new revision, which invalidates cached
+//! authorization decisions.
 
 use super::{Agent, Origin, Registry};
 use crate::trust::Trust;

@@ -1,15 +1,12 @@
-//! The journal: audit records and what rides on them, applied together.
+//! Appends audit records and applies their effects on the ledger and task owners.
 //!
-//! The log is the truth. The ledger and the task owners are views of it: they
-//! change in memory when a record is appended, are brought into the store in
-//! batches, and what is missing there is replayed from the log at start. So no
-//! interaction waits for a commit of the store.
+//! The audit log is the source of truth. The ledger and task owners change in memory when a
+//! record is appended and are checkpointed to the store in batches; later records are replayed
+//! at startup. No interaction waits for a store commit.
 //!
-//! Reading order: `books` (what changes), this file (when, and with what).
-//!
-//! INVARIANT: the ledger changes and its record is appended under the lock of
-//! `books`, so the log holds the changes in the order in which they were made,
-//! and a copy taken under it holds exactly the records up to the newest one.
+//! INVARIANT: a ledger change and the append of its record happen under the lock of `state`.
+//! The log therefore has the changes in order, and a snapshot taken under the lock reflects
+//! exactly the records up to the newest one.
 
 mod state;
 

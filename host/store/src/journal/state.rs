@@ -1,5 +1,5 @@
-//! What the records change: the ledger, what is set aside, and the newest
-//! record. Changed in memory by whoever appends, and again by replay.
+//! The journal's in-memory state: the ledger, open reservations and the newest record. Both
+//! appends and replay update it.
 
 use super::{Error, unavailable};
 use crate::tasks::Tasks;

@@ -1,5 +1,5 @@
-//! The file of the state: made whole or not at all, looked through before it is trusted,
-//! and never taken for a new one when it is damaged.
+//! Opens the database file. It is created atomically and checked for integrity before use, and
+//! a corrupt file is never treated as a new one.
 
 use super::Error;
 use redb::Database;

@@ -1,4 +1,4 @@
-//! Whose tasks are: looked up by their caller, and by their id to tell who had one before.
+//! The tables of task owners, indexed by caller, and by task id to find earlier owners.
 
 use super::{CALLERS, Error, Store, TASKS, decode, encode};
 use kgents_exchange::ownership::TaskOwner;

@@ -1,5 +1,5 @@
-//! Embeddings by their content, in a file of their own: all of it can be made again, so
-//! that a damaged one is replaced and holds no mesh up.
+//! The embedding cache, keyed by content, in its own file. Embeddings can be recomputed, so a
+//! corrupt file is replaced and does not block startup.
 
 use super::{Error, Store, file};
 use parking_lot::Mutex;

@@ -1,6 +1,6 @@
-//! Servers of tools that the operator has the mesh start: one process each, spoken with over
-//! its standard streams, started with the first request and again when it has ended. It gets
-//! the variables that it was given and no others of the mesh's.
+//! The stdio transport for MCP servers that the mesh runs as child processes. A process starts
+//! on the first request and is restarted after it exits. It gets only its configured
+//! environment variables and the few that `launch` passes on.
 
 use super::launch::{self, LastOutput};
 use super::multiplexer::{AHEAD, Desk, begins};

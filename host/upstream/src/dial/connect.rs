@@ -1,5 +1,5 @@
-//! Connections: names are resolved here, and only addresses that are allowed
-//! come out, so what is connected to is what was judged.
+//! Opens TCP and TLS connections. The DNS resolver returns only allowed addresses, so the
+//! address that was checked is the one connected to.
 
 use super::Allow;
 use super::egress_allowlist::Unfit;

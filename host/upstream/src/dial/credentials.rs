@@ -1,5 +1,5 @@
-//! As whom the mesh calls an agent: with what the operator configured for it,
-//! or with nothing. The caller's own credentials never come here.
+//! Adds the credentials that the operator configured for an agent to upstream requests. The
+//! caller's credentials are never forwarded.
 
 use super::oauth::Tokens;
 use super::pool::{Error, Outgoing, Pool, Reply};

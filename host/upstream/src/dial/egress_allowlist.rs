@@ -1,6 +1,5 @@
-//! Which addresses the mesh may call: public ones, and what the operator adds.
-//! Decided on the address that is connected to, after name resolution, so that
-//! a name cannot point inside later.
+//! The egress allowlist (SSRF protection): public addresses, plus the ranges that the operator
+//! adds. It is checked after DNS resolution, which prevents DNS rebinding.
 
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

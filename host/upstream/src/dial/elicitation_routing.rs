@@ -1,6 +1,7 @@
-//! Whom does a server ask that many callers share? Over standard streams a question does not
-//! say which call it is about. It is one of those that are under way when it comes, or that
-//! were given up. That a call ends tells nothing: its server may have tired of waiting.
+//! Decides which caller gets an elicitation from a shared MCP server. Over stdio, an
+//! elicitation does not identify its call: it may belong to any call that is in flight or was
+//! abandoned. A call that ends rules nothing out, since the server may have stopped waiting for
+//! the reply.
 
 use kgents_mcp::{Fault, fault};
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! Calls to agents that speak gRPC.
+//! Calls agents over gRPC.
 
 use super::http2_conn::Reply;
 use super::{ANSWER_BYTES_MAX, UpstreamClient, heed, millis, not_asked, timed_out};

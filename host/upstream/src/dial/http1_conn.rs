@@ -1,6 +1,5 @@
-//! One HTTP/1.1 connection. It has no task of its own: whoever waits for an
-//! answer drives it, so an answer wakes one task, once. A connection that
-//! nobody waits on is left alone by everybody but the peer.
+//! One HTTP/1.1 connection, without a task of its own. The task that awaits the response drives
+//! it, so a response causes a single wakeup. An idle connection is not polled.
 
 use super::connect::Socket;
 use bytes::Bytes;

@@ -1,5 +1,4 @@
-//! HTTP/2 connections, which gRPC needs: many calls at once over each, and what
-//! comes after a body reaches us.
+//! HTTP/2 connections for gRPC, with multiplexed calls and trailers.
 
 use super::connect::{self, Connector};
 use super::egress_allowlist::Allow;

@@ -1,6 +1,5 @@
-//! Calls to what is no agent but part of the mesh, at an address that its operator
-//! wrote: it is called wherever it is. `upstreams.allow` is about addresses that
-//! strangers' cards name.
+//! HTTP client for services whose URL the operator configured. `upstreams.allow` does not
+//! apply: it restricts the URLs in untrusted agent cards.
 
 use super::connect::Speaks;
 use super::pool::{Error, Keep, Outgoing, Pool};

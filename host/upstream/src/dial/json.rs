@@ -1,4 +1,4 @@
-//! Calls to agents that speak JSON, by JSON-RPC or as REST.
+//! Calls agents over JSON-RPC and HTTP+JSON.
 
 use super::credentials::Whom;
 use super::pool::{Outgoing, Reply};

@@ -1,12 +1,6 @@
-//! The dialler: the only place from which the mesh calls out, and only to
-//! interfaces that are registered and addresses that are allowed.
-//!
-//! Reading order: `allow` (where to), `connect`, `line` and `pool` (how),
-//! `credentials` with `oauth` (as whom), this file (what); `json` for agents that speak JSON,
-//! `channel` and `grpc` for those that speak gRPC, `servers` and their `child` processes
-//! (`desk`, `group`, `launch`) or HTTP transports (`mcp_http`, `mcp_sse`) for those of the Model
-//! Context Protocol; `discovery` fetches cards; `notify` and `post` call what is
-//! no agent.
+//! [`UpstreamClient`] calls agents and MCP servers, only at registered interfaces and allowed
+//! addresses. [`WebhookClient`] delivers push notifications, and [`InternalHttpClient`] calls
+//! services that the operator configured.
 
 mod child;
 mod connect;

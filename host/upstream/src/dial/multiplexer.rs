@@ -1,5 +1,5 @@
-//! Who waits for what, of a server that many callers share: what belongs to one is told from
-//! what belongs to another by ids and tokens of our own.
+//! Multiplexes many callers over one MCP server, by replacing their request ids and progress
+//! tokens with unique ones.
 
 use super::elicitation_routing::{self, Call, GivenUp};
 use bytes::Bytes;

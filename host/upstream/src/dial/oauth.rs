@@ -1,5 +1,5 @@
-//! Tokens that authorization servers give the mesh itself, as their client, for calling one
-//! agent. They are asked like agents: at allowed addresses only. Source: RFC 6749 §4.4.
+//! Fetches and caches the OAuth tokens with which the mesh calls an agent (client credentials
+//! grant). The egress allowlist also applies to authorization servers. Source: RFC 6749 §4.4.
 
 use super::credentials::{bearer, secret};
 use super::json::read_body;

@@ -1,5 +1,5 @@
-//! Connections to agents, kept for the next call. What a URL says of where to
-//! connect is read and judged once, for all URLs of one origin.
+//! HTTP/1.1 connection pool. Each origin is parsed and checked against the egress allowlist
+//! once, for all of its URLs.
 
 use super::connect::{self, Connector};
 use super::egress_allowlist::{Allow, Unfit};

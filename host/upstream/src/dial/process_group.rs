@@ -1,5 +1,5 @@
-//! A process and those that it has started, which end together: what `npx` or a shell was told
-//! to run is a process of its own.
+//! A child process and its descendants, terminated together: `npx` or a shell runs the actual
+//! server as a separate process.
 
 use std::io;
 use std::time::Duration;

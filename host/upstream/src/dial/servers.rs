@@ -1,6 +1,5 @@
-//! Servers of the Model Context Protocol, called like agents: at registered interfaces and
-//! allowed addresses, with the credentials that the operator configured. How they speak is
-//! `kgents_mcp`'s to know.
+//! Clients for the registered MCP servers. The egress allowlist and configured credentials
+//! apply as they do for agents. `kgents_mcp` implements the protocol.
 
 use super::child::ChildWire;
 use super::credentials::Secrets;

@@ -1,6 +1,5 @@
-//! Notifications to addresses that callers named. Whoever may ask an agent could
-//! otherwise have the mesh call what only the mesh reaches: so rules of their own say
-//! where, judged on the address that is connected to, and redirects are not followed.
+//! Posts push notifications to URLs that callers supply. To prevent SSRF, webhooks have their
+//! own allowlist, checked after DNS resolution, and redirects are not followed.
 
 use super::connect::Speaks;
 use super::pool::{Error, Keep, Outgoing, Pool, Reply};

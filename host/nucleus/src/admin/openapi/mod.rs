@@ -1,7 +1,4 @@
-//! What the mesh's own REST is, in OpenAPI 3.1, for people and for whoever generates a
-//! client: made of the types that requests are read into and answers are written from.
-//!
-//! Reading order: `operations` (the list), this file (the document).
+//! Generates the OpenAPI 3.1 document of the REST API from its request and response types.
 
 mod operations;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The operations of the mesh's own REST: what each takes, what it answers, how it fails.
+//! The operations of the REST API, with their requests, responses and errors.
 
 use crate::admin::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 use kgents_a2a::ingress;

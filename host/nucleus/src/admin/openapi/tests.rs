@@ -1,4 +1,4 @@
-//! The description is held to the codec, to the documentation and to itself.
+//! Checks the OpenAPI document against the request decoder, the documentation and itself.
 
 use super::{Schemas, document, operations};
 use bytes::Bytes;

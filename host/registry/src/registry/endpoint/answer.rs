@@ -1,5 +1,5 @@
-//! The JSON of an OpenAI-compatible embeddings endpoint: what it is asked and what
-//! it answers. Pure. Source: OpenAI API reference, `POST /embeddings`.
+//! The request and response JSON of an OpenAI-compatible embeddings endpoint. Pure. Source:
+//! OpenAI API reference, `POST /embeddings`.
 
 use super::fit::{NUMBERS_MAX, fit};
 use crate::registry::encode::EncodeError;

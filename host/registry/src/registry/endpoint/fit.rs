@@ -1,17 +1,16 @@
-//! Brings vectors of any length to the one length of this mesh. Pure.
+//! Converts vectors of any dimension to the mesh's 384 dimensions. Pure.
 //!
-//! Shorter ones are filled up with zeros, which changes no cosine. Longer ones are
-//! projected: the signs of the numbers are flipped by lot, a Hadamard transform
-//! spreads every number over all places, and 384 places drawn by lot are kept, the
-//! same ones every time. That is a projection on 384 directions at right angles to
-//! each other, each a vector of signs. With n the next power of two above the
-//! vector's length and c a cosine, what becomes of c is off by a standard deviation
-//! of (1 − c²) · √((1 − 384/n) / 384): at most .026 from 512 numbers, .040 from
-//! 1,024, .046 from 2,048, .049 from 4,096, and nothing between vectors that are
-//! alike. Source: Johnson and Lindenstrauss, 1984; Ailon and Chazelle, The fast
-//! Johnson–Lindenstrauss transform, 2009; Tropp, Improved analysis of the subsampled
-//! randomized Hadamard transform, 2011. A model that can make shorter vectors itself
-//! does it better: `dimensions: 384`.
+//! Shorter vectors are padded with zeros, which preserves cosines. Longer ones go through a
+//! subsampled randomized Hadamard transform with a fixed seed: flip signs at random, transform,
+//! and keep 384 random coordinates. This is a projection onto 384 orthogonal sign vectors. With
+//! n the next power of two above the input dimension, a cosine c gets an error with standard
+//! deviation (1 − c²) · √((1 − 384/n) / 384): at most .026 from 512 dimensions, .040 from
+//! 1,024, .046 from 2,048, .049 from 4,096, and none for identical vectors. A model that can
+//! shorten its own vectors does better: `dimensions: 384`.
+//!
+//! Source: Johnson and Lindenstrauss, 1984; Ailon and Chazelle, The fast Johnson–Lindenstrauss
+//! transform, 2009; Tropp, Improved analysis of the subsampled randomized Hadamard transform,
+//! 2011.
 
 use kgents_encoder::{DIMENSIONS, Embedding};
 

@@ -1,5 +1,5 @@
-//! The key that an endpoint wants to see. It lies in a file of its owner's alone,
-//! is read for each request, since keys are renewed in place, and is never told.
+//! Reads the API key of the embeddings endpoint from a file that only its owner may access. The
+//! file is read for each request, since keys are rotated in place. The key is never logged.
 
 use crate::registry::encode::EncodeError;
 use http::HeaderValue;

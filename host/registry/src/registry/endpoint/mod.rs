@@ -1,11 +1,7 @@
-//! An OpenAI-compatible embeddings endpoint as an encoder.
+//! An encoder that calls an OpenAI-compatible embeddings endpoint, behind a circuit breaker.
 //!
-//! Reading order: `answer` over `fit` (what it says), `key` (as whom it is asked),
-//! `breaker` (when it is left alone), this file (the asking).
-//!
-//! Whoever asks waits where it stands, sometimes on a worker of a runtime. So the
-//! connections live on a thread with a runtime of its own, and who waits never
-//! waits, by a chain of tasks, for itself.
+//! Callers block, sometimes on a runtime's worker thread. The connections therefore run on a
+//! dedicated thread with its own runtime, so a blocked caller cannot deadlock them.
 
 pub mod answer;
 mod fit;
