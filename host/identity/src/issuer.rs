@@ -32,11 +32,11 @@ const RETRY: Duration = Duration::from_secs(10);
 const AGAIN: Duration = Duration::from_secs(60);
 /// Longest name of a stranger that is repeated.
 const SHOWN_BYTES_MAX: usize = 128;
-const NOT_ITS: &str = "the token is from another issuer";
-const LACKING: &str = "the token lacks iss, aud or exp";
+const WRONG_ISSUER: &str = "the token is from another issuer";
+const MISSING_CLAIMS: &str = "the token lacks iss, aud or exp";
 const UNKNOWN_KEY: &str = "the token's key is not among its issuer's published keys";
 const NOT_SIGNED: &str = "the token was not signed by its issuer";
-const OTHER_KIND: &str = "the token is not an access token";
+const NOT_ACCESS_TOKEN: &str = "the token is not an access token";
 /// What an access token may say that it is; one that says nothing may be one too.
 /// Source: RFC 9068 §2.1, and issuers that are older.
 const KINDS: [&str; 3] = ["at+jwt", "application/at+jwt", "JWT"];
@@ -148,7 +148,10 @@ impl Issuer {
         }
         let claims = self.claims(token)?;
         let audiences = texts(claims.get("aud"));
-        if !audiences.iter().any(|audience| self.means_us(audience)) {
+        if !audiences
+            .iter()
+            .any(|audience| self.is_our_audience(audience))
+        {
             return Err(refuse("the token is meant for another audience"));
         }
         let time = |name: &str| {
@@ -197,7 +200,7 @@ impl Issuer {
                 Err(error) => wrong = reason(error.kind()),
             }
             // These are found where the signature is good: it was the right key.
-            if [NOT_ITS, LACKING].contains(&wrong) {
+            if [WRONG_ISSUER, MISSING_CLAIMS].contains(&wrong) {
                 break;
             }
         }
@@ -225,7 +228,7 @@ impl Issuer {
             .find_map(|key| es512::verified_claims(token, key));
         let claims = claims.ok_or_else(|| refuse(NOT_SIGNED))?;
         if claims.get("iss").and_then(Value::as_str) != Some(&self.settings.issuer) {
-            return Err(refuse(NOT_ITS));
+            return Err(refuse(WRONG_ISSUER));
         }
         Ok(claims)
     }
@@ -262,7 +265,7 @@ impl Issuer {
         Ok(fitting)
     }
 
-    fn means_us(&self, audience: &str) -> bool {
+    fn is_our_audience(&self, audience: &str) -> bool {
         let is_below = |address: &String| {
             let path = audience.strip_prefix(address.as_str());
             path.is_some_and(|path| matches!(path, "" | "/") || passthrough::server(path).is_some())
@@ -341,7 +344,7 @@ fn check_header(has_crit: bool, kind: Option<&str>) -> Result<(), Failure> {
         return Err(refuse(CRITICAL));
     }
     if kind.is_some_and(|kind| !is_for_access(kind)) {
-        return Err(refuse(OTHER_KIND));
+        return Err(refuse(NOT_ACCESS_TOKEN));
     }
     Ok(())
 }
@@ -376,9 +379,9 @@ fn segment(subject: &str) -> String {
 fn reason(kind: &ErrorKind) -> &'static str {
     match kind {
         ErrorKind::InvalidSignature => NOT_SIGNED,
-        ErrorKind::InvalidIssuer => NOT_ITS,
-        ErrorKind::MissingRequiredClaim(_) => LACKING,
-        _ => OTHER_KIND,
+        ErrorKind::InvalidIssuer => WRONG_ISSUER,
+        ErrorKind::MissingRequiredClaim(_) => MISSING_CLAIMS,
+        _ => NOT_ACCESS_TOKEN,
     }
 }
 
@@ -528,7 +531,10 @@ mod tests {
                 "the token's key is not among its issuer's published keys",
             ),
             (server.headed(&critical, json!({})), CRITICAL),
-            (server.headed(&of_kind("logout+jwt"), json!({})), OTHER_KIND),
+            (
+                server.headed(&of_kind("logout+jwt"), json!({})),
+                NOT_ACCESS_TOKEN,
+            ),
             ("a.b.c".to_owned(), "the token is not a JWT"),
         ] {
             let failure = server.issuer.verify(&token, NOW_MS).unwrap_err();
@@ -549,7 +555,7 @@ mod tests {
             assert!(one.issuer.verify(&token, NOW_MS).is_ok());
             let lacking = server.signed_by(None, json!({ "exp": null }));
             let failure = one.issuer.verify(&lacking, NOW_MS).unwrap_err();
-            assert_eq!(failure.message, LACKING);
+            assert_eq!(failure.message, MISSING_CLAIMS);
         }
         let forged = self::server().signed_by(None, json!({}));
         let failure = one.issuer.verify(&forged, NOW_MS).unwrap_err();

@@ -34,17 +34,17 @@ pub struct Error {
 pub struct Keyring {
     dir: PathBuf,
     purpose: &'static str,
-    current: ArcSwap<Current>,
+    current: ArcSwap<ActiveKeys>,
 }
 
-struct Current {
+struct ActiveKeys {
     signing: Arc<PrivateKey>,
     published: Payload,
 }
 
 /// What is to be done with keys that were made then.
 #[derive(Debug, PartialEq)]
-struct Plan {
+struct RotationPlan {
     /// Whether another is due.
     make: bool,
     /// Which one signs.
@@ -54,12 +54,12 @@ struct Plan {
 }
 
 /// `made` in ascending order. Source: our decision; RFC 7517 leaves it to us.
-fn plan(made: &[u64], now_ms: u64) -> Plan {
+fn plan(made: &[u64], now_ms: u64) -> RotationPlan {
     let signs_from = |made: u64| made.saturating_add(ANNOUNCED_MS);
     let ready = made.iter().rev().find(|made| signs_from(**made) <= now_ms);
     let followed = made.iter().zip(made.iter().skip(1));
     let is_over = |next: u64| signs_from(next).saturating_add(KEPT_MS) <= now_ms;
-    Plan {
+    RotationPlan {
         make: made
             .last()
             .is_none_or(|newest| newest.saturating_add(RENEWED_AFTER_MS) <= now_ms),
@@ -101,7 +101,7 @@ impl Keyring {
     }
 }
 
-fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<Current, Error> {
+fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<ActiveKeys, Error> {
     let prefix = format!("{purpose}-");
     let fail = |path: &Path, why: String| Error {
         purpose,
@@ -148,7 +148,7 @@ fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<Current, Error
     let published = jwks(keys.iter().map(|(_, key)| &**key));
     let signing = keys.iter().find(|(made, _)| Some(*made) == plan.signing);
     let signing = signing.map(|(_, key)| Arc::clone(key));
-    Ok(Current {
+    Ok(ActiveKeys {
         signing: signing.ok_or_else(|| fail(dir, "no signing key found".to_owned()))?,
         published: Payload::parse(published.into())
             .map_err(|error| fail(dir, error.to_string()))?,
@@ -174,7 +174,7 @@ mod tests {
         let day = |days: u64| days * DAY_MS;
         let check = |made: &[u64], now, make, signing, drop: &[u64]| {
             let made: Vec<u64> = made.iter().map(|made| day(*made)).collect();
-            let expected = Plan {
+            let expected = RotationPlan {
                 make,
                 signing: Option::<u64>::map(signing, day),
                 drop: drop.iter().map(|made| day(*made)).collect(),

@@ -8,14 +8,14 @@ use prometheus_client::registry::Registry;
 
 /// What became of a try.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Sent {
+struct OutcomeLabel {
     outcome: &'static str,
 }
 
 /// Counts of push notifications.
 #[derive(Clone, Debug, Default)]
 pub struct PushMetrics {
-    notifications: Family<Sent, Counter>,
+    notifications: Family<OutcomeLabel, Counter>,
     watched: Gauge,
 }
 
@@ -41,11 +41,15 @@ impl PushMetrics {
 
     /// Counts a try.
     pub fn sent(&self, outcome: &'static str) {
-        self.notifications.get_or_create(&Sent { outcome }).inc();
+        self.notifications
+            .get_or_create(&OutcomeLabel { outcome })
+            .inc();
     }
 
     /// How many tries had this outcome.
     pub fn count(&self, outcome: &'static str) -> u64 {
-        self.notifications.get_or_create(&Sent { outcome }).get()
+        self.notifications
+            .get_or_create(&OutcomeLabel { outcome })
+            .get()
     }
 }

@@ -34,7 +34,7 @@ pub struct Health {
     registry: Arc<Registry>,
     clock: Arc<dyn Clock>,
     every: Duration,
-    known: Mutex<HashMap<String, Known>>,
+    known: Mutex<HashMap<String, AgentHealth>>,
     listener: OnceLock<Listener>,
     marked: Notify,
     changes: AtomicU64,
@@ -72,7 +72,7 @@ pub struct Mark {
 }
 
 #[derive(Default)]
-struct Known {
+struct AgentHealth {
     /// Of the card that was probed; another one starts anew.
     revision: u64,
     probes: VecDeque<Judged>,
@@ -125,7 +125,9 @@ impl Health {
         // What is known of the name may be of the card before.
         let state = known.get(&agent.name).map(|known| known.state(agent));
         let state = state.filter(|(status, _)| *status == agent.status());
-        state.unwrap_or_else(|| Known::default().state(agent)).1
+        state
+            .unwrap_or_else(|| AgentHealth::default().state(agent))
+            .1
     }
 
     /// Sets an agent's health for a while, if `may_still` says so of who marks it: what was
@@ -140,7 +142,7 @@ impl Health {
         one.mark = Some(mark);
         let change = self.settle(agent, one, lineage);
         drop(known);
-        if self.tell(change) {
+        if self.notify(change) {
             self.marked.notify_one();
         }
     }
@@ -168,7 +170,7 @@ impl Health {
             let one = known.entry(agent.name.clone()).or_default();
             let change = self.settle(agent, one, Lineage::default());
             drop(known);
-            if self.tell(change) {
+            if self.notify(change) {
                 self.marked.notify_one();
             }
         }
@@ -216,10 +218,10 @@ impl Health {
         let known = all.entry(agent.name.clone()).or_default();
         if known.revision != agent.revision {
             // A mark is of the agent, whatever its card says.
-            *known = Known {
+            *known = AgentHealth {
                 revision: agent.revision,
                 mark: known.mark.take(),
-                ..Known::default()
+                ..AgentHealth::default()
             };
         }
         known.probes.push_back(Judged {
@@ -254,11 +256,11 @@ impl Health {
         known.verdict = Some((status, verdict.reason));
         let change = self.settle(agent, known, Lineage::default());
         drop(all);
-        self.tell(change)
+        self.notify(change)
     }
 
     /// Brings an agent's state to what is known; tells what that changed.
-    fn settle(&self, agent: &Agent, known: &Known, reflexes: Lineage) -> Option<Change> {
+    fn settle(&self, agent: &Agent, known: &AgentHealth, reflexes: Lineage) -> Option<Change> {
         let (status, reason) = known.state(agent);
         let was = agent.status();
         agent.set_status(status).then(|| Change {
@@ -270,7 +272,7 @@ impl Health {
         })
     }
 
-    fn tell(&self, change: Option<Change>) -> bool {
+    fn notify(&self, change: Option<Change>) -> bool {
         let Some(change) = change else {
             return false;
         };
@@ -288,7 +290,7 @@ impl Health {
     }
 }
 
-impl Known {
+impl AgentHealth {
     /// The agent's state, and why.
     fn state(&self, agent: &Agent) -> (Status, String) {
         if let Some(mark) = &self.mark {

@@ -43,7 +43,7 @@ pub struct Wanted {
 }
 
 /// What came of fetching one.
-struct Fetched {
+struct FetchedKeys {
     keys: Option<(KeySet, Instant)>,
     tried: Instant,
 }
@@ -55,7 +55,7 @@ pub struct Trust {
     published: Vec<Wanted>,
     issuers: Vec<Arc<str>>,
     given: Vec<Trusted>,
-    fetched: Mutex<BTreeMap<Wanted, Fetched>>,
+    fetched: Mutex<BTreeMap<Wanted, FetchedKeys>>,
     known: ArcSwap<Vec<Trusted>>,
 }
 
@@ -152,7 +152,7 @@ impl Trust {
     pub fn learn(&self, wanted: Wanted, keys: Option<KeySet>) {
         let mut fetched = self.fetched.lock();
         // Also of sets that no card names any more, and of those that never were.
-        fetched.retain(|_, Fetched { keys, tried }| {
+        fetched.retain(|_, FetchedKeys { keys, tried }| {
             keys.take_if(|(_, at)| at.elapsed() > KEPT);
             keys.is_some() || tried.elapsed() <= AGAIN
         });
@@ -160,7 +160,7 @@ impl Trust {
             return;
         }
         let now = Instant::now();
-        let place = fetched.entry(wanted).or_insert(Fetched {
+        let place = fetched.entry(wanted).or_insert(FetchedKeys {
             keys: None,
             tried: now,
         });

@@ -21,21 +21,21 @@ const AT_HAND: usize = 16_384;
 /// A task id is only ever looked up
 /// together with the caller who asks: another caller's task does not exist.
 pub struct Tasks {
-    fresh: Mutex<Fresh>,
+    fresh: Mutex<Unflushed>,
     at_hand: quick_cache::sync::Cache<Key, Arc<Vec<TaskOwner>>>,
     store: Arc<dyn TaskStore>,
 }
 
 /// What is not in the store yet.
 #[derive(Default)]
-struct Fresh {
+struct Unflushed {
     /// By the task's id; none displaces another.
     owners: HashMap<String, Vec<TaskOwner>>,
     /// Grows each time owners reach the store.
     stored: u64,
 }
 
-impl Fresh {
+impl Unflushed {
     fn of(&self, task: &str) -> &[TaskOwner] {
         self.owners.get(task).map_or(&[], Vec::as_slice)
     }
@@ -48,7 +48,7 @@ impl Tasks {
     /// Owners on top of a store.
     pub fn new(store: Arc<dyn TaskStore>) -> Self {
         Self {
-            fresh: Mutex::new(Fresh::default()),
+            fresh: Mutex::new(Unflushed::default()),
             at_hand: quick_cache::sync::Cache::new(AT_HAND),
             store,
         }

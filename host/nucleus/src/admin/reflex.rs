@@ -58,26 +58,26 @@ impl Admin {
             return;
         };
         let room = Arc::new(Semaphore::new(AT_ONCE));
-        while let Some(errand) = errands.recv().await {
+        while let Some(reflex_call) = errands.recv().await {
             let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
                 return;
             };
             let exchange = self.clone();
             tokio::spawn(async move {
-                exchange.run_errand(&errand).await;
+                exchange.run_reflex_call(&reflex_call).await;
                 drop(permit);
             });
         }
     }
 
-    async fn run_errand(&self, errand: &ReflexCall) {
-        let (who, lineage) = (errand.who().clone(), errand.lineage.clone());
+    async fn run_reflex_call(&self, reflex_call: &ReflexCall) {
+        let (who, lineage) = (reflex_call.who().clone(), reflex_call.lineage.clone());
         // Nobody reads a card that would be rewritten to this address.
         let reply = self
-            .open_interaction(who, &errand.call, lineage, &"".into())
+            .open_interaction(who, &reflex_call.call, lineage, &"".into())
             .await;
         if let ReplyBody::Once(Err(failure)) = reply.body {
-            errand.failed(&failure, self.clock.now_ms());
+            reflex_call.failed(&failure, self.clock.now_ms());
         }
     }
 }

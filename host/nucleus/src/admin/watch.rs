@@ -83,22 +83,22 @@ impl Admin {
                         told
                     } else {
                         tokio::time::sleep(pause).await;
-                        let so_far = self.so_far(&key, &mut events).await;
+                        let current_task = self.current_task(&key, &mut events).await;
                         // What came meanwhile may be in the task, or not: only the next
                         // answer has it for certain.
-                        is_whole = so_far.is_some() && events.is_empty();
-                        if so_far.is_some() {
+                        is_whole = current_task.is_some() && events.is_empty();
+                        if current_task.is_some() {
                             wait = pace.ask_max;
                             pause = if is_whole { Duration::ZERO } else { pace.ask };
                         } else {
                             wait = (wait * 2).min(pace.ask_max * PATIENCE);
                             ask_again = Instant::now() + wait;
                         }
-                        so_far.unwrap_or(told)
+                        current_task.unwrap_or(told)
                     }
                 }
                 Err(_) => {
-                    let asked = self.ask_after(&key).await;
+                    let asked = self.poll_task(&key).await;
                     // Who does not answer, or may not be asked, is not asked as often.
                     let most = if asked.is_ok() { 1 } else { PATIENCE };
                     wait = (wait * 2).min(pace.ask_max * most);
@@ -121,7 +121,7 @@ impl Admin {
             let is_cut = !waiting.is_task() && (!is_whole || deliveries.has_gap());
             deliveries.add(waiting);
             if is_last {
-                if is_cut && let Some(task) = self.at_the_end(&key, &mut events).await {
+                if is_cut && let Some(task) = self.final_task(&key, &mut events).await {
                     deliveries.add(task);
                 }
                 break;
@@ -133,10 +133,14 @@ impl Admin {
 
     /// The task as it is, in place of what its agent has told of it until now; none where it
     /// cannot be had.
-    async fn so_far(&self, key: &Key, events: &mut mpsc::Receiver<Waiting>) -> Option<Waiting> {
+    async fn current_task(
+        &self,
+        key: &Key,
+        events: &mut mpsc::Receiver<Waiting>,
+    ) -> Option<Waiting> {
         // Of a full queue one stays, so that what found no room is asked for, too.
         let told = events.len().min(events.max_capacity() - 1);
-        let asked = tokio::time::timeout(SO_FAR_WITHIN, self.ask_after(key)).await;
+        let asked = tokio::time::timeout(SO_FAR_WITHIN, self.poll_task(key)).await;
         let task = self
             .services
             .push
@@ -149,11 +153,11 @@ impl Admin {
     }
 
     /// The task as it ended; none where its agent does not give it for a while.
-    async fn at_the_end(&self, key: &Key, events: &mut mpsc::Receiver<Waiting>) -> Option<Waiting> {
+    async fn final_task(&self, key: &Key, events: &mut mpsc::Receiver<Waiting>) -> Option<Waiting> {
         let mut wait = self.services.push.pace().ask;
         for _ in 0..ASKED_AT_THE_END {
             tokio::time::sleep(wait).await;
-            let task = self.so_far(key, events).await;
+            let task = self.current_task(key, events).await;
             // An agent may tell of the end before its task has it.
             let ended = task.filter(|task| ResultMetadata::of(&task.event).terminal);
             if ended.is_some() {
@@ -165,7 +169,7 @@ impl Admin {
     }
 
     /// Asks how a task is doing, in its owner's name.
-    async fn ask_after(&self, key: &Key) -> Result<Payload, Failure> {
+    async fn poll_task(&self, key: &Key) -> Result<Payload, Failure> {
         let gone = || {
             Failure::new(
                 FailureKind::TaskNotFound,

@@ -24,12 +24,12 @@ impl Nucleus {
             self.admin.watch_tasks(),
             self.reflexes.tend(),
             self.keep_servers(),
-            self.keep_cards(),
-            self.keep_issuer(),
+            self.refresh_cards(),
+            self.refresh_issuer_keys(),
         );
     }
 
-    async fn keep_issuer(&self) {
+    async fn refresh_issuer_keys(&self) {
         if let Some(issuer) = &self.issuer {
             issuer.keep_up(self.exchange.dial.as_ref()).await;
         }

@@ -21,7 +21,7 @@ const AT_ONCE: usize = 64;
 
 impl Nucleus {
     /// Keeps up with all cards for as long as the mesh runs.
-    pub(super) async fn keep_cards(&self) {
+    pub(super) async fn refresh_cards(&self) {
         let mut looks = interval(LOOK_EVERY);
         let mut reading: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
@@ -38,18 +38,18 @@ impl Nucleus {
                 if agent.origin.url().is_some()
                     && let Some(known) = agent.renewal.begin(now)
                 {
-                    reading.push(Box::pin(self.read_again(Arc::clone(agent), known)));
+                    reading.push(Box::pin(self.refresh_card(Arc::clone(agent), known)));
                 }
             }
         }
     }
 
-    async fn read_again(&self, agent: Arc<Agent>, known: Freshness) {
+    async fn refresh_card(&self, agent: Arc<Agent>, known: Freshness) {
         let url = agent.origin.url().unwrap_or_default();
         let fetched = self.exchange.dial.fetch_newer(url, &known).await;
         let (freshness, taken) = match fetched {
             Ok((None, freshness)) => (freshness, Ok(())),
-            Ok((Some(card), freshness)) => (freshness, self.take_over(&agent, url, card).await),
+            Ok((Some(card), freshness)) => (freshness, self.replace_card(&agent, url, card).await),
             // Its health tells of that.
             Err(Failure {
                 kind: FailureKind::Unreachable | FailureKind::TimedOut,
@@ -70,7 +70,12 @@ impl Nucleus {
     }
 
     /// Registers the card that an agent has now, where that is another one.
-    async fn take_over(&self, agent: &Arc<Agent>, url: &str, raw: Payload) -> Result<(), Failure> {
+    async fn replace_card(
+        &self,
+        agent: &Arc<Agent>,
+        url: &str,
+        raw: Payload,
+    ) -> Result<(), Failure> {
         let cards = &self.admin.services.cards;
         let raw = endpoint::resolve(raw, Some(url), agent.card.endpoint.as_deref());
         if unsigned(&raw) == unsigned(agent.card.raw()) && cards.standing(&raw) == agent.standing {
@@ -79,7 +84,7 @@ impl Nucleus {
         let mut card = self.admin.foreign_card(raw)?;
         card.endpoint.clone_from(&agent.card.endpoint);
         cards.admit(&card).await?;
-        is_of(agent, &card, &cards.standing(card.raw()))?;
+        check_same_agent(agent, &card, &cards.standing(card.raw()))?;
         if self.renew(agent, card).await? {
             tracing::info!(agent = agent.name, url, "the agent's card changed");
         }
@@ -104,7 +109,7 @@ fn unsigned(card: &Payload) -> Payload {
 ///
 /// # Errors
 /// `Refused`, with what tells them apart.
-fn is_of(agent: &Agent, card: &Card, standing: &SignatureStatus) -> Result<(), Failure> {
+fn check_same_agent(agent: &Agent, card: &Card, standing: &SignatureStatus) -> Result<(), Failure> {
     let refused = |message: String| Err(Failure::new(FailureKind::Refused, message));
     if card.name != agent.card.name {
         return refused(format!("`name`: the card now belongs to `{}`", card.name));

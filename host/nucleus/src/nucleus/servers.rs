@@ -27,30 +27,30 @@ impl Nucleus {
     /// Keeps up with all servers for as long as the mesh runs.
     pub(super) async fn keep_servers(&self) {
         let mut looks = interval(LOOK_EVERY);
-        let mut keepers = Keepers::new();
+        let mut tasks = RefreshTasks::new();
         let (mut revision, mut servers) = (None, Vec::new());
         loop {
             tokio::select! {
                 _ = looks.tick() => {}
                 // Read again with the next look, however often it says that it has changed.
-                Some(()) = keepers.ended() => continue,
+                Some(()) = tasks.ended() => continue,
             }
             let directory = self.registry.directory();
             if revision != Some(directory.revision) {
                 revision = Some(directory.revision);
                 let is_server = |agent: &&Arc<Agent>| agent.card.is_server();
                 servers = directory.agents().filter(is_server).cloned().collect();
-                keepers.give_up(&servers);
+                tasks.give_up(&servers);
                 self.exchange.dial.keep_servers(&servers);
             }
             for server in &servers {
-                keepers.keep(server, || self.keep_server(Arc::clone(server)));
+                tasks.keep(server, || self.refresh_server(Arc::clone(server)));
             }
         }
     }
 
     /// Reads one, waits until it is time to do so again, and tells its name.
-    async fn keep_server(&self, server: Arc<Agent>) -> String {
+    async fn refresh_server(&self, server: Arc<Agent>) -> String {
         let dial = &self.exchange.dial;
         // Listened to while it is read, so that no change is lost in between.
         let mut changed = dial.offer_changed(&server);
@@ -115,12 +115,12 @@ impl Nucleus {
 }
 
 /// What keeps up with one server each, by its name.
-struct Keepers<F> {
+struct RefreshTasks<F> {
     known: HashMap<String, (Arc<Agent>, AbortHandle)>,
     running: FuturesUnordered<Abortable<F>>,
 }
 
-impl<F: Future<Output = String>> Keepers<F> {
+impl<F: Future<Output = String>> RefreshTasks<F> {
     fn new() -> Self {
         Self {
             known: HashMap::new(),
@@ -206,15 +206,15 @@ mod tests {
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
         let embedder = Embedder::new(None, Arc::clone(&store));
         let registry = Registry::open(store, embedder, "local", Vec::new()).unwrap();
-        let mut keepers = Keepers::new();
+        let mut tasks = RefreshTasks::new();
         let held = Arc::new(());
         let mut held_after = |more: Value| {
             registry.put(vec![entry(more)]).unwrap();
             let server = Arc::clone(registry.directory().agent("files").unwrap());
-            keepers.give_up(std::slice::from_ref(&server));
-            while keepers.ended().now_or_never().flatten().is_some() {}
+            tasks.give_up(std::slice::from_ref(&server));
+            while tasks.ended().now_or_never().flatten().is_some() {}
             let left = Arc::strong_count(&held) - 1;
-            keepers.keep(&server, || {
+            tasks.keep(&server, || {
                 let held = Arc::clone(&held);
                 async move {
                     let _held = held;
@@ -233,8 +233,8 @@ mod tests {
         ] {
             assert_eq!(held_after(more.clone()), 0, "{more}");
         }
-        keepers.give_up(&[]);
-        assert_eq!(keepers.ended().now_or_never(), Some(Some(())));
+        tasks.give_up(&[]);
+        assert_eq!(tasks.ended().now_or_never(), Some(Some(())));
         assert_eq!(Arc::strong_count(&held), 1, "it was removed");
     }
 }

@@ -39,7 +39,7 @@ impl Debug for RoutingMetrics {
 
 impl Collector for RoutingMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let mut page = Page(encoder);
+        let mut page = Scrape(encoder);
         if let Some(decisions) = self.decisions.upgrade() {
             page.remembered(&decisions.counts())?;
         }
@@ -52,9 +52,9 @@ impl Collector for RoutingMetrics {
 }
 
 /// What is written at one scrape.
-struct Page<'a>(DescriptorEncoder<'a>);
+struct Scrape<'a>(DescriptorEncoder<'a>);
 
-impl Page<'_> {
+impl Scrape<'_> {
     fn remembered(&mut self, counts: &Counts) -> Result<(), Error> {
         self.gauge(
             "kgents_decisions_remembered",
@@ -205,7 +205,7 @@ mod tests {
 
     impl Collector for Fixed {
         fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-            let mut page = Page(encoder);
+            let mut page = Scrape(encoder);
             page.remembered(&self.0)?;
             page.model(None)?;
             page.state(State::Learning)

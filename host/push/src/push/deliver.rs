@@ -1,6 +1,6 @@
 //! Delivers each task event to each of the task's webhooks, with retries for a limited time.
 
-use super::share::{Share, Waiting};
+use super::share::{Quota, Waiting};
 use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
 use kgents_a2a::push::task_of_old;
@@ -201,7 +201,7 @@ impl Push {
     }
 
     /// Where somebody is notified, and in whose share.
-    fn target(&self, key: &Key, id: &str) -> Option<(PushTarget, Arc<Share>)> {
+    fn target(&self, key: &Key, id: &str) -> Option<(PushTarget, Arc<Quota>)> {
         let kept = self.kept.lock();
         let row = kept.rows.get(key)?;
         let target = PushTarget::of(row.watched.config(id)?).ok()?;

@@ -26,7 +26,7 @@ use kgents_store::store::Store;
 use kgents_types::push::unmarked;
 use kgents_types::{Failure, FailureKind, Payload};
 use parking_lot::Mutex;
-use share::Share;
+use share::Quota;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
@@ -68,13 +68,13 @@ pub struct Push {
     pub metrics: PushMetrics,
     room: Semaphore,
     changing: Mutex<()>,
-    kept: Mutex<Kept>,
+    kept: Mutex<WatchedTasks>,
     begun: mpsc::UnboundedSender<Begun>,
     beginning: Mutex<Option<mpsc::UnboundedReceiver<Begun>>>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct WatchedTasks {
     rows: BTreeMap<Key, Row>,
     secrets: HashMap<String, Key>,
 }
@@ -84,10 +84,10 @@ struct Row {
     /// Whoever watches it; none when it is over.
     events: Option<mpsc::Sender<Waiting>>,
     /// Its caller's, one for all tasks.
-    share: Arc<Share>,
+    share: Arc<Quota>,
 }
 
-impl Kept {
+impl WatchedTasks {
     fn of_caller<'a>(&'a self, caller: &'a str) -> impl Iterator<Item = (&'a Key, &'a Row)> {
         let first = Key {
             caller: caller.to_owned(),
@@ -124,7 +124,7 @@ impl Push {
         };
         for (key, row) in push.store.push()? {
             match serde_json::from_slice::<Watched>(&row) {
-                Ok(watched) => push.take_in(watched),
+                Ok(watched) => push.insert_row(watched),
                 Err(error) => {
                     let source = error;
                     return Err(store::Error::Unreadable { key, source });
@@ -194,7 +194,7 @@ impl Push {
         }
         let config = watched.notify(config)?;
         self.write(key, Some(&watched))?;
-        self.take_in(watched);
+        self.insert_row(watched);
         let watched = self.watched(key).filter(|_| is_new && !is_over);
         Ok((config, watched))
     }
@@ -221,7 +221,7 @@ impl Push {
             self.forget(key);
         } else {
             self.write(key, Some(&watched))?;
-            self.take_in(watched);
+            self.insert_row(watched);
         }
         Ok(())
     }
@@ -238,7 +238,7 @@ impl Push {
         let mut watched = Watched::clone(&before);
         watched.end(now_ms);
         self.write(key, Some(&watched))?;
-        self.take_in(watched);
+        self.insert_row(watched);
         Ok(())
     }
 
@@ -342,7 +342,7 @@ impl Push {
     }
 
     /// Puts a row into memory; it is watched from then on unless it was, or is over.
-    fn take_in(&self, watched: Watched) {
+    fn insert_row(&self, watched: Watched) {
         let key = watched.key.clone();
         let is_over = watched.is_over();
         let mut kept = self.kept.lock();

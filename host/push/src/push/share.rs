@@ -12,7 +12,7 @@ const WAITING_BYTES_MAX: u32 = 32 * 1024 * 1024;
 const AT_ONCE: usize = 8;
 
 /// One caller's share.
-pub(super) struct Share {
+pub(super) struct Quota {
     /// Held by each notification on its way.
     pub sending: Semaphore,
     /// Bytes that may still wait.
@@ -33,7 +33,7 @@ impl Waiting {
     }
 }
 
-impl Default for Share {
+impl Default for Quota {
     fn default() -> Self {
         Self {
             sending: Semaphore::new(AT_ONCE),
@@ -42,7 +42,7 @@ impl Default for Share {
     }
 }
 
-impl Share {
+impl Quota {
     /// Takes room for an event; none where too much waits already. One by itself always
     /// finds room.
     pub fn hold(&self, event: Payload) -> Option<Waiting> {
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn what_waits_is_bounded_by_its_bytes() {
-        let share = Share::default();
+        let share = Quota::default();
         let half = Payload::of(&"x".repeat(WAITING_BYTES_MAX as usize / 2));
         let first = share.hold(half.clone()).unwrap();
         assert!(share.hold(half.clone()).is_none());

@@ -89,7 +89,7 @@ fn full(push: &Push, has_ended: impl Fn(usize) -> bool) {
         if has_ended(task) {
             watched.end(task as u64);
         }
-        push.take_in(watched);
+        push.insert_row(watched);
     }
 }
 

@@ -26,7 +26,7 @@ const RETRY_REFUSED: Duration = Duration::from_secs(600);
 
 /// Agents without vectors.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct Backlog {
     queue: Mutex<Queue>,
     news: Notify,
 }
@@ -52,7 +52,7 @@ pub enum Step {
     Failed,
 }
 
-impl Waiting {
+impl Backlog {
     /// Notes the outcome of a change: who of those changed still waits.
     pub fn changed<'a>(&self, changed: impl Iterator<Item = &'a str>, waiting: Vec<AgentKey>) {
         let mut queue = self.queue.lock();
@@ -156,7 +156,7 @@ impl Registry {
         let directory = self.directory();
         let agents = names.iter().filter_map(|name| directory.agent(name));
         let agents: Vec<Arc<Agent>> = agents.cloned().collect();
-        let is_well = self.make_some(&agents);
+        let is_well = self.embed_batch(&agents);
         let texts = |agent: &Agent| all_texts(&agent.card).collect::<Vec<_>>();
         let is_ready = |agent: &&Arc<Agent>| self.embedder.cached(&texts(agent)).is_some();
         let ready: Vec<&str> = agents
@@ -164,7 +164,7 @@ impl Registry {
             .filter(is_ready)
             .map(|agent| agent.name.as_str())
             .collect();
-        if self.derive_again(&ready, |agent, _| Arc::clone(agent)) && is_well {
+        if self.rebuild_agents(&ready, |agent, _| Arc::clone(agent)) && is_well {
             Step::More
         } else {
             Step::Failed
@@ -172,7 +172,7 @@ impl Registry {
     }
 
     /// Makes one batch of what these agents miss. False when it did not work.
-    fn make_some(&self, agents: &[Arc<Agent>]) -> bool {
+    fn embed_batch(&self, agents: &[Arc<Agent>]) -> bool {
         let most = self.embedder.remote();
         let most = most.map_or(AT_ONCE, |remote| remote.batch);
         let size = self.waiting.queue.lock().size.unwrap_or(most).min(most);
@@ -211,7 +211,7 @@ impl Registry {
         }
         queue.last = Some(whose.name.as_str().into());
         drop(queue);
-        let is_refused = is_refused && self.embedder.takes_any_text();
+        let is_refused = is_refused && self.embedder.accepts_test_text();
         if is_refused {
             tracing::warn!(
                 agent = whose.name,
@@ -227,7 +227,7 @@ impl Registry {
     /// signatures say something else, under a new revision, since questions are answered
     /// otherwise from here on. `agent` gives each as it is to be. False when the store
     /// failed; all is as before then.
-    pub(super) fn derive_again(
+    pub(super) fn rebuild_agents(
         &self,
         names: &[&str],
         agent: impl Fn(&Arc<Agent>, u64) -> Arc<Agent>,

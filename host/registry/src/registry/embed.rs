@@ -98,7 +98,7 @@ impl Embedder {
                 degraded: Some(NOT_YET),
             };
         }
-        match self.noted(encoder.encode_question(text)) {
+        match self.record_outcome(encoder.encode_question(text)) {
             Ok(mut vectors) => QueryEmbedding {
                 vector: vectors.pop(),
                 degraded: None,
@@ -150,7 +150,7 @@ impl Embedder {
     pub(super) fn has_name(&self, limit: Duration) -> Result<(), EncodeError> {
         match &self.encoder {
             Some(encoder) if encoder.name().is_none() => self
-                .noted(encoder.encode_within(&["name"], limit))
+                .record_outcome(encoder.encode_within(&["name"], limit))
                 .map(drop),
             _ => Ok(()),
         }
@@ -190,14 +190,14 @@ impl Embedder {
                 .iter()
                 .try_for_each(|text| self.compute(encoder, text));
         }
-        let vectors = self.noted(encoder.encode_within(texts, limit))?;
+        let vectors = self.record_outcome(encoder.encode_within(texts, limit))?;
         let vectors: Vec<Quantized> = vectors.iter().map(Embedding::quantised).collect();
         self.keep(texts, &vectors);
         Ok(())
     }
 
     /// Whether the encoder takes a harmless text. If not, it refuses the key or the settings.
-    pub(super) fn takes_any_text(&self) -> bool {
+    pub(super) fn accepts_test_text(&self) -> bool {
         let encoder = self.encoder.as_ref();
         let takes =
             encoder.is_some_and(|encoder| encoder.encode_within(&["name"], PATIENCE).is_ok());
@@ -228,7 +228,7 @@ impl Embedder {
     }
 
     /// Makes and keeps the vector of one text of a card, in turn with others: the registry
-    /// and the teacher go through the same texts, and one of them may have made it.
+    /// and the trainer go through the same texts, and one of them may have made it.
     fn compute(&self, encoder: &dyn Encode, text: &str) -> Result<(), EncodeError> {
         let turn = self.turn.lock();
         let known = self.known(&digest(self.name().unwrap_or_default(), text));
@@ -268,7 +268,7 @@ impl Embedder {
 
     /// Counts a failure, and says once that the encoder fails and once that it
     /// works again.
-    fn noted<T>(&self, outcome: Result<T, EncodeError>) -> Result<T, EncodeError> {
+    fn record_outcome<T>(&self, outcome: Result<T, EncodeError>) -> Result<T, EncodeError> {
         match &outcome {
             Ok(_) => {
                 if self.state.is_down.swap(false, Ordering::Relaxed) {

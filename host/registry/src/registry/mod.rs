@@ -28,7 +28,7 @@ use std::time::Duration;
 
 /// A card as it is stored.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredCard {
     card: Payload,
     source: String,
     revision: u64,
@@ -56,7 +56,7 @@ pub struct Registry {
     trust: Arc<Trust>,
     own: Vec<Arc<Agent>>,
     changing: Mutex<()>,
-    waiting: backfill::Waiting,
+    waiting: backfill::Backlog,
     /// Told after each change.
     listeners: Mutex<Vec<Listener>>,
     /// URLs of cards that mesh.yaml lists.
@@ -97,7 +97,7 @@ impl Registry {
         let own = own
             .into_iter()
             .map(|(name, card)| {
-                let origin = verify_signatures::judged(&trust, Origin::Own, &card);
+                let origin = verify_signatures::with_signature_status(&trust, Origin::Own, &card);
                 Arc::new(Agent::new(name, card, origin, 0, &cluster))
             })
             .collect::<Vec<_>>();
@@ -106,8 +106,11 @@ impl Registry {
         for (name, bytes) in rows {
             match read(&bytes) {
                 Ok((card, source, at)) => {
-                    let origin =
-                        verify_signatures::judged(&trust, Origin::Registered { source }, &card);
+                    let origin = verify_signatures::with_signature_status(
+                        &trust,
+                        Origin::Registered { source },
+                        &card,
+                    );
                     agents.push(Arc::new(Agent::new(name, card, origin, at, &cluster)));
                 }
                 Err(problem) => tracing::warn!(agent = name, problem, "skipping a stored card"),
@@ -121,7 +124,7 @@ impl Registry {
             prepare(agents.iter().map(|agent| &agent.card), &embedder);
         }
         let built = Directory::build(revision, agents, &embedder).map_err(unreadable)?;
-        let waiting = backfill::Waiting::default();
+        let waiting = backfill::Backlog::default();
         embedder.metrics().count_waiting(built.waiting.len());
         waiting.changed(std::iter::empty(), built.waiting);
         Ok(Self {
@@ -221,7 +224,7 @@ impl Registry {
         let mut agents: Vec<Arc<Agent>> = Vec::new();
         for entry in entries {
             created.push(old.agent(&entry.name).is_none());
-            let stored = Stored {
+            let stored = StoredCard {
                 card: entry.card.raw().clone(),
                 source: entry.source.clone(),
                 revision,
@@ -232,8 +235,11 @@ impl Registry {
                 serde_json::to_vec(&stored).unwrap_or_default(),
             ));
             let source = entry.source;
-            let origin =
-                verify_signatures::judged(&self.trust, Origin::Registered { source }, &entry.card);
+            let origin = verify_signatures::with_signature_status(
+                &self.trust,
+                Origin::Registered { source },
+                &entry.card,
+            );
             let agent = Agent::new(entry.name, entry.card, origin, revision, &self.cluster);
             agents.push(Arc::new(agent));
         }
@@ -368,7 +374,7 @@ fn unreadable(error: kgents_search::Error) -> store::Error {
 }
 
 fn read(bytes: &[u8]) -> Result<(Card, String, u64), String> {
-    let stored: Stored = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
+    let stored: StoredCard = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
     let mut card = Card::parse(stored.card).map_err(|failure| failure.message)?;
     card.endpoint = stored.endpoint;
     Ok((card, stored.source, stored.revision))

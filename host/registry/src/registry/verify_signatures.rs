@@ -10,7 +10,11 @@ use kgents_types::{Failure, FailureKind};
 use std::sync::Arc;
 
 /// Where an agent comes from, with what the signatures of its card say.
-pub(super) fn judged(trust: &Trust, origin: Origin, card: &Card) -> (Origin, SignatureStatus) {
+pub(super) fn with_signature_status(
+    trust: &Trust,
+    origin: Origin,
+    card: &Card,
+) -> (Origin, SignatureStatus) {
     let standing = match origin {
         Origin::Own => SignatureStatus::Own,
         Origin::Registered { .. } => trust.judge(card.raw().as_bytes()),
@@ -25,20 +29,27 @@ impl Registry {
     /// # Errors
     /// `Unavailable` when the store fails; all is as before then.
     pub fn judge_again(&self) -> Result<(), Failure> {
-        let judged = |agent: &Agent| judged(&self.trust, agent.origin.clone(), &agent.card);
+        let with_signature_status =
+            |agent: &Agent| with_signature_status(&self.trust, agent.origin.clone(), &agent.card);
         let directory = self.directory();
         let changed: Vec<&str> = directory
             .agents()
-            .filter(|agent| judged(agent).1 != agent.standing)
+            .filter(|agent| with_signature_status(agent).1 != agent.standing)
             .map(|agent| agent.name.as_str())
             .collect();
         let again = |old: &Arc<Agent>, revision| {
             let (name, card) = (old.name.clone(), old.card.clone());
-            let agent = Agent::new(name, card, judged(old), revision, &self.cluster);
+            let agent = Agent::new(
+                name,
+                card,
+                with_signature_status(old),
+                revision,
+                &self.cluster,
+            );
             agent.set_status(old.status());
             Arc::new(agent)
         };
-        if self.derive_again(&changed, again) {
+        if self.rebuild_agents(&changed, again) {
             return Ok(());
         }
         let message = "failed to store the updated signature status of cards";

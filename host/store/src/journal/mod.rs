@@ -24,7 +24,7 @@ use kgents_exchange::ports::{Audit, Effects, LogPosition};
 use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
-use state::{Books, Carried};
+use state::{JournalState, RecordEffects};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -74,7 +74,7 @@ pub struct Journal {
     log: Log,
     store: Arc<Store>,
     clock: Arc<dyn Clock>,
-    books: Mutex<Books>,
+    state: Mutex<JournalState>,
     tasks: Arc<Tasks>,
     /// Number of records that the store contains.
     brought: AtomicU64,
@@ -128,25 +128,25 @@ impl Journal {
                  been replaced"
             );
         }
-        let mut books = Books {
+        let mut state = JournalState {
             ledger: at.ledger,
             open: at.open,
             last: None,
         };
-        books.ledger.configure(budgets, now_ms);
+        state.ledger.configure(budgets, now_ms);
         for record in log.replay(LogPosition::at(position)) {
             let (place, record) = record?;
-            books.replay(place.index(), &record, &tasks)?;
-            books.last = Some(place);
+            state.replay(place.index(), &record, &tasks)?;
+            state.last = Some(place);
         }
-        books.interrupt(now_ms);
+        state.interrupt(now_ms);
         // Accounts that the replay passed through and that nothing is left of.
-        books.ledger.configure(budgets, now_ms);
+        state.ledger.configure(budgets, now_ms);
         Ok(Self {
             log,
             store,
             clock,
-            books: Mutex::new(books),
+            state: Mutex::new(state),
             tasks,
             brought: AtomicU64::new(position),
         })
@@ -154,13 +154,13 @@ impl Journal {
 
     /// Reads from the ledger.
     pub fn ledger<T>(&self, read: impl FnOnce(&Ledger) -> T) -> T {
-        read(&self.books.lock().ledger)
+        read(&self.state.lock().ledger)
     }
 
     /// Applies the budgets anew, when their files changed.
     pub fn configure(&self, budgets: &[Budget]) {
         let now_ms = self.clock.now_ms();
-        self.books.lock().ledger.configure(budgets, now_ms);
+        self.state.lock().ledger.configure(budgets, now_ms);
     }
 
     /// Changes the ledger for one of the mesh's own agents, and appends the
@@ -174,29 +174,29 @@ impl Journal {
             Entry::Allocate { account, .. } | Entry::Charge { account, .. } => account.clone(),
             Entry::Reserve(reserved) | Entry::Settle { reserved, .. } => reserved.account.clone(),
         };
-        let mut books = self.books.lock();
-        let done = books
+        let mut state = self.state.lock();
+        let done = state
             .ledger
             .apply(asked, at_ms)
             .map_err(Unchanged::Refused)?;
-        let carried = Carried {
+        let carried = RecordEffects {
             at_ms,
             ledger: vec![done.clone()],
-            ..Carried::default()
+            ..RecordEffects::default()
         };
         let record = Record::Outcome(Outcome {
             event,
             carried: carried.raw(),
         });
-        match books.append(&self.log, &record) {
+        match state.append(&self.log, &record) {
             Ok(place) => Ok(Changed {
-                account: books.ledger.account(&name, at_ms),
+                account: state.ledger.account(&name, at_ms),
                 done,
                 at_ms,
                 place,
             }),
             Err(failure) => {
-                books.ledger.undo(&done, at_ms);
+                state.ledger.undo(&done, at_ms);
                 Err(Unchanged::Lost(failure))
             }
         }
@@ -212,8 +212,8 @@ impl Journal {
         let keeping = tokio::spawn(async move {
             let kept = journal.durable(changed.place).await;
             if kept.is_err() {
-                let mut books = journal.books.lock();
-                books.ledger.undo(&changed.done, changed.at_ms);
+                let mut state = journal.state.lock();
+                state.ledger.undo(&changed.done, changed.at_ms);
             }
             kept
         });
@@ -235,14 +235,14 @@ impl Journal {
     pub async fn bring_up(&self) -> Result<u64, Error> {
         let brought = self.brought.load(Ordering::Relaxed);
         let (at, last) = {
-            let books = self.books.lock();
-            let Some(last) = books.last.filter(|last| last.index() >= brought) else {
+            let state = self.state.lock();
+            let Some(last) = state.last.filter(|last| last.index() >= brought) else {
                 return Ok(0);
             };
             let at = LedgerAt {
                 position: last.next().index(),
-                ledger: books.ledger.clone(),
-                open: books.open.clone(),
+                ledger: state.ledger.clone(),
+                open: state.open.clone(),
             };
             (at, last)
         };
@@ -250,7 +250,7 @@ impl Journal {
         // The store must never know more than the log.
         if let Err(error) = self.log.durable(last).await {
             // That record is lost; the next to be appended is the newest then.
-            self.books.lock().last.take_if(|newest| *newest == last);
+            self.state.lock().last.take_if(|newest| *newest == last);
             return Err(error.into());
         }
         let (store, position) = (Arc::clone(&self.store), at.position);
@@ -272,24 +272,24 @@ impl Audit for Journal {
     ) -> Result<LogPosition, Failure> {
         let _span = tracing::debug_span!("audit.append", record = "intent").entered();
         let Some(reservation) = reserve else {
-            return self.books.lock().append(&self.log, &Record::Intent(intent));
+            return self.state.lock().append(&self.log, &Record::Intent(intent));
         };
         let at_ms = self.clock.now_ms();
         let event = intent.event.clone();
-        let mut books = self.books.lock();
-        let done = books
+        let mut state = self.state.lock();
+        let done = state
             .ledger
             .apply(Entry::Reserve(reservation.clone()), at_ms)
             .map_err(|error| exhausted(&error))?;
-        let carried = Carried {
+        let carried = RecordEffects {
             at_ms,
             ledger: vec![done],
-            ..Carried::default()
+            ..RecordEffects::default()
         };
         intent.carried = carried.raw();
-        match books.append(&self.log, &Record::Intent(intent)) {
+        match state.append(&self.log, &Record::Intent(intent)) {
             Ok(place) => {
-                books.open.insert(event, reservation);
+                state.open.insert(event, reservation);
                 Ok(place)
             }
             Err(failure) => {
@@ -298,7 +298,7 @@ impl Audit for Journal {
                     reserved: reservation,
                     used: 0,
                 };
-                books.ledger.replay(&back, at_ms);
+                state.ledger.replay(&back, at_ms);
                 Err(failure)
             }
         }
@@ -312,21 +312,21 @@ impl Audit for Journal {
             task,
             conversations,
         } = effects;
-        let mut books = self.books.lock();
+        let mut state = self.state.lock();
         // What is done stays done also when the log cannot take the record: the
         // tokens are used, the task is there. The intent tells of it.
-        let settled = books.settle(&event.metadata.name, used, at_ms);
+        let settled = state.settle(&event.metadata.name, used, at_ms);
         for owner in task.iter().chain(&conversations) {
             self.tasks.remember(owner);
         }
-        let carried = Carried {
+        let carried = RecordEffects {
             at_ms,
             ledger: settled.into_iter().collect(),
             task,
             conversations,
         };
         let carried = carried.raw();
-        books.append(&self.log, &Record::Outcome(Outcome { event, carried }))
+        state.append(&self.log, &Record::Outcome(Outcome { event, carried }))
     }
 
     fn durable(&self, place: LogPosition) -> BoxFuture<'_, Result<(), Failure>> {

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 /// What is applied but perhaps not yet in the store.
 #[derive(Default)]
-pub(super) struct Books {
+pub(super) struct JournalState {
     pub ledger: Ledger,
     /// Reservations of interactions under way, by event.
     pub open: BTreeMap<String, Reservation>,
@@ -25,7 +25,7 @@ pub(super) struct Books {
 
 /// What rides on a record: everything needed to do it again.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Carried {
+pub(super) struct RecordEffects {
     /// When it was done, in milliseconds since the epoch: budgets have windows.
     pub at_ms: u64,
     /// What was done to the ledger, in order.
@@ -39,7 +39,7 @@ pub(super) struct Carried {
     pub conversations: Vec<TaskOwner>,
 }
 
-impl Books {
+impl JournalState {
     pub fn append(&mut self, log: &Log, record: &Record) -> Result<LogPosition, Failure> {
         let place = log.append(record).map_err(|error| unavailable(&error))?;
         self.last = Some(place);
@@ -81,7 +81,7 @@ impl Books {
         let Some(carried) = carried else {
             return Ok(());
         };
-        let carried: Carried = serde_json::from_str(carried.get())
+        let carried: RecordEffects = serde_json::from_str(carried.get())
             .map_err(|source| Error::Carried { position, source })?;
         for entry in carried.ledger {
             match entry {
@@ -113,7 +113,7 @@ impl Books {
     }
 }
 
-impl Carried {
+impl RecordEffects {
     pub fn raw(&self) -> Option<Box<RawValue>> {
         if self.ledger.is_empty() && self.task.is_none() && self.conversations.is_empty() {
             return None;

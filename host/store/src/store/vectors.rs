@@ -14,11 +14,11 @@ const WRITTEN_TOGETHER: usize = 64;
 
 pub(super) struct Vectors {
     path: PathBuf,
-    kept: Mutex<Kept>,
+    kept: Mutex<CacheState>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct CacheState {
     /// Opened when it is needed: who has no encoder needs none.
     file: Option<Database>,
     /// Those that the file has not got yet. They are of use all the same, so that no
@@ -67,7 +67,7 @@ impl Drop for Vectors {
     }
 }
 
-impl Kept {
+impl CacheState {
     /// Writes what the file has not got yet; whether that worked.
     fn write(&mut self, path: &Path) -> bool {
         if self.fresh.is_empty() {

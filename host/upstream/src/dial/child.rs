@@ -3,8 +3,8 @@
 //! environment variables and the few that `launch` passes on.
 
 use super::launch::{self, LastOutput};
-use super::multiplexer::{AHEAD, Desk, begins};
-use super::process_group::Group;
+use super::multiplexer::{AHEAD, PendingRequests, is_handshake};
+use super::process_group::ProcessGroup;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kgents_mcp::message::Message;
@@ -33,9 +33,9 @@ const REST_MAX: Duration = Duration::from_secs(60);
 const WELL: Duration = Duration::from_secs(30);
 
 /// A way to a server that is a process of ours.
-pub(super) struct ChildWire(Arc<Keeper>);
+pub(super) struct StdioTransport(Arc<Supervisor>);
 
-struct Keeper {
+struct Supervisor {
     name: String,
     program: Program,
     state: tokio::sync::Mutex<State>,
@@ -54,19 +54,19 @@ struct State {
 
 struct Running {
     lines: mpsc::Sender<Bytes>,
-    desk: Arc<Desk>,
+    pending: Arc<PendingRequests>,
     /// What reads and writes its streams,
     streams: JoinSet<()>,
     /// and of that what holds its input.
     input: AbortHandle,
     /// None once it is being ended.
-    process: Option<Group>,
+    process: Option<ProcessGroup>,
 }
 
 impl Running {
     /// Ends its input, and by that the process.
     fn end(&mut self) -> BoxFuture<'static, ()> {
-        self.desk.close();
+        self.pending.close();
         self.input.abort();
         let (process, streams) = (self.process.take(), std::mem::take(&mut self.streams));
         Box::pin(async move {
@@ -89,7 +89,7 @@ impl Drop for Running {
     }
 }
 
-impl ChildWire {
+impl StdioTransport {
     /// Tells `started` of each process.
     pub fn new(
         name: String,
@@ -97,7 +97,7 @@ impl ChildWire {
         started: watch::Sender<()>,
         output: Arc<LastOutput>,
     ) -> Self {
-        Self(Arc::new(Keeper {
+        Self(Arc::new(Supervisor {
             name,
             program,
             state: tokio::sync::Mutex::default(),
@@ -107,7 +107,7 @@ impl ChildWire {
     }
 }
 
-impl Wire for ChildWire {
+impl Wire for StdioTransport {
     fn send(&self, out: Outgoing) -> BoxFuture<'static, Result<Received, Fault>> {
         let keeper = Arc::clone(&self.0);
         Box::pin(async move { keeper.send(out).await })
@@ -128,37 +128,43 @@ impl Wire for ChildWire {
     }
 }
 
-impl Keeper {
+impl Supervisor {
     async fn send(&self, out: Outgoing) -> Result<Received, Fault> {
-        let begins = out.body.as_deref().is_some_and(begins);
-        let (lines, desk) = self.running(begins).await?;
-        desk.send(out, lines).await.ok_or_else(|| self.absent())
+        let is_handshake = out.body.as_deref().is_some_and(is_handshake);
+        let (lines, pending) = self.running(is_handshake).await?;
+        pending
+            .send(out, lines)
+            .await
+            .ok_or_else(|| self.not_sent())
     }
 
     /// Nothing of a request has reached it, so that it can be sent to the next.
-    fn absent(&self) -> Fault {
+    fn not_sent(&self) -> Fault {
         Fault::unsent(format!("MCP server `{}` is not running", self.name))
     }
 
     /// The process; started if need be, by a message that one begins with.
-    async fn running(&self, begins: bool) -> Result<(mpsc::Sender<Bytes>, Arc<Desk>), Fault> {
+    async fn running(
+        &self,
+        is_handshake: bool,
+    ) -> Result<(mpsc::Sender<Bytes>, Arc<PendingRequests>), Fault> {
         let mut state = self.state.lock().await;
         if let Some(running) = state
             .running
             .as_ref()
-            .filter(|running| !running.lines.is_closed() && !running.desk.is_closed())
+            .filter(|running| !running.lines.is_closed() && !running.pending.is_closed())
         {
-            return Ok((running.lines.clone(), Arc::clone(&running.desk)));
+            return Ok((running.lines.clone(), Arc::clone(&running.pending)));
         }
         state.running = None;
-        if !begins {
-            return Err(self.absent());
+        if !is_handshake {
+            return Err(self.not_sent());
         }
         let now = Instant::now();
         if let Some(started) = state.started {
             let lived = now.saturating_duration_since(started);
             if lived < state.rest {
-                return Err(gone(&self.name));
+                return Err(not_running(&self.name));
             }
             state.rest = if lived >= WELL {
                 REST_MIN
@@ -168,7 +174,7 @@ impl Keeper {
         }
         state.started = Some(now);
         let running = self.start()?;
-        let found = (running.lines.clone(), Arc::clone(&running.desk));
+        let found = (running.lines.clone(), Arc::clone(&running.pending));
         state.running = Some(running);
         self.started.send_replace(());
         Ok(found)
@@ -178,10 +184,10 @@ impl Keeper {
         let failed = |why: &dyn std::fmt::Display| {
             tracing::error!(server = self.name, %why, "failed to start the MCP server");
             self.output.push(why.to_string(), true);
-            gone(&self.name)
+            not_running(&self.name)
         };
         let (mut command, secrets) = launch::command(&self.program).map_err(|why| failed(&why))?;
-        let mut process = Group::start(&mut command).map_err(|error| {
+        let mut process = ProcessGroup::start(&mut command).map_err(|error| {
             let program = command.as_std().get_program().display();
             failed(&format!("cannot start `{program}`: {error}"))
         })?;
@@ -193,12 +199,12 @@ impl Keeper {
         };
         tracing::info!(server = self.name, pid = child.id(), "started");
         let (lines, to_write) = mpsc::channel(AHEAD);
-        let desk = Arc::<Desk>::default();
+        let pending = Arc::<PendingRequests>::default();
         let mut streams = JoinSet::new();
         let input = streams.spawn(write(input, to_write));
-        let heard = (Arc::clone(&desk), lines.clone());
+        let heard = (Arc::clone(&pending), lines.clone());
         streams.spawn(read(self.name.clone(), output, heard));
-        streams.spawn(heed(
+        streams.spawn(log_stderr(
             self.name.clone(),
             errors,
             secrets,
@@ -206,7 +212,7 @@ impl Keeper {
         ));
         Ok(Running {
             lines,
-            desk,
+            pending,
             streams,
             input,
             process: Some(process),
@@ -230,12 +236,12 @@ async fn write(mut input: ChildStdin, mut lines: mpsc::Receiver<Bytes>) {
 async fn read(
     name: String,
     output: impl AsyncRead + Unpin,
-    (desk, lines): (Arc<Desk>, mpsc::Sender<Bytes>),
+    (pending, lines): (Arc<PendingRequests>, mpsc::Sender<Bytes>),
 ) {
     let mut output = BufReader::new(output);
     while let Some(line) = next_line(&mut output, LINE_BYTES_MAX).await {
         match Message::read(&line) {
-            Ok(message) => desk.take(message, &lines),
+            Ok(message) => pending.take(message, &lines),
             Err(unread) => {
                 tracing::warn!(
                     server = name,
@@ -243,19 +249,24 @@ async fn read(
                 );
                 // Other lines are for people, by programs that write to the wrong stream.
                 if unread.id.is_some() || line.len() >= LINE_BYTES_MAX {
-                    desk.spoil(unread.id.as_ref());
+                    pending.fail_unparsable(unread.id.as_ref());
                 }
             }
         }
     }
-    if !desk.is_closed() {
+    if !pending.is_closed() {
         tracing::warn!(server = name, "MCP server exited");
-        desk.close();
+        pending.close();
     }
 }
 
 /// Logs what it says to people, and keeps the last lines, with `secrets` masked.
-async fn heed(name: String, errors: ChildStderr, secrets: Vec<String>, output: Arc<LastOutput>) {
+async fn log_stderr(
+    name: String,
+    errors: ChildStderr,
+    secrets: Vec<String>,
+    output: Arc<LastOutput>,
+) {
     // The last line of a program that exits may have no line end.
     let mut errors = BufReader::new(errors.chain(b"\n".as_slice()));
     let mut is_first = true;
@@ -288,7 +299,7 @@ async fn next_line(output: &mut (impl AsyncBufRead + Unpin), max: usize) -> Opti
     }
 }
 
-fn gone(name: &str) -> Fault {
+fn not_running(name: &str) -> Fault {
     Fault::new(
         fault::INTERNAL,
         format!("MCP server `{name}` is not running"),
@@ -317,7 +328,7 @@ mod tests {
             command: ["sh", "-c", ONCE].map(str::to_owned).to_vec(),
             env: BTreeMap::new(),
         };
-        let wire = ChildWire::new(
+        let wire = StdioTransport::new(
             "once".to_owned(),
             program,
             watch::Sender::default(),
@@ -369,7 +380,7 @@ mod tests {
             tell.blocking_send(()).unwrap();
             pipe.read_to_end(&mut Vec::new()).unwrap();
         });
-        let wire = ChildWire::new(
+        let wire = StdioTransport::new(
             "leaves".to_owned(),
             program,
             watch::Sender::default(),
@@ -411,13 +422,14 @@ mod tests {
             (large.as_slice(), true),
             (b"listening".as_slice(), false),
         ] {
-            let (desk, (lines, _written)) = (Arc::<Desk>::default(), mpsc::channel(1));
+            let (pending, (lines, _written)) =
+                (Arc::<PendingRequests>::default(), mpsc::channel(1));
             let (to, mut from) = mpsc::channel(AHEAD);
             let id = Id::number(1).unwrap();
             let body = message::request(Some(&id), "tools/list", &Object::default());
-            let _asked = desk.wait((id, None), body, to, lines.clone()).unwrap();
+            let _asked = pending.wait((id, None), body, to, lines.clone()).unwrap();
             let line = [said, b"\n"].concat();
-            read("files".to_owned(), line.as_slice(), (desk, lines)).await;
+            read("files".to_owned(), line.as_slice(), (pending, lines)).await;
             let told = from.recv().await;
             let is_failure = matches!(
                 told,

@@ -2,7 +2,7 @@
 //! address that was checked is the one connected to.
 
 use super::Allow;
-use super::egress_allowlist::Unfit;
+use super::egress_allowlist::EgressError;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
@@ -20,20 +20,20 @@ use tokio::net::TcpStream;
 use tower_service::Service;
 
 /// Opens connections, with TLS where the URL says https.
-pub(super) type Connector = HttpsConnector<HttpConnector<Judged>>;
+pub(super) type Connector = HttpsConnector<HttpConnector<FilteringResolver>>;
 /// What it opens.
 pub(super) type Socket = MaybeHttpsStream<TokioIo<TcpStream>>;
 
 /// Resolves names and lets only allowed addresses through.
 #[derive(Clone)]
-pub(super) struct Judged {
+pub(super) struct FilteringResolver {
     resolver: GaiResolver,
     allow: Arc<Allow>,
 }
 
 /// Which HTTP is to be spoken over a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Speaks {
+pub(super) enum HttpVersion {
     Http1,
     /// For gRPC.
     Http2,
@@ -48,19 +48,19 @@ pub(super) enum Speaks {
 pub(super) fn connector(
     allow: Arc<Allow>,
     connect: Duration,
-    speaks: Speaks,
+    version: HttpVersion,
 ) -> io::Result<Connector> {
-    connector_with_roots(allow, connect, speaks, None)
+    connector_with_roots(allow, connect, version, None)
 }
 
 /// The same, trusting `roots` instead of the system's certificate authorities.
 pub(super) fn connector_with_roots(
     allow: Arc<Allow>,
     connect: Duration,
-    speaks: Speaks,
+    version: HttpVersion,
     roots: Option<ClientConfig>,
 ) -> io::Result<Connector> {
-    let mut http = HttpConnector::new_with_resolver(Judged {
+    let mut http = HttpConnector::new_with_resolver(FilteringResolver {
         resolver: GaiResolver::new(),
         allow,
     });
@@ -77,9 +77,9 @@ pub(super) fn connector_with_roots(
     let tls = HttpsConnectorBuilder::new()
         .with_tls_config(config)
         .https_or_http();
-    Ok(match speaks {
-        Speaks::Http1 => tls.enable_http1().wrap_connector(http),
-        Speaks::Http2 => tls.enable_http2().wrap_connector(http),
+    Ok(match version {
+        HttpVersion::Http1 => tls.enable_http1().wrap_connector(http),
+        HttpVersion::Http2 => tls.enable_http2().wrap_connector(http),
     })
 }
 
@@ -88,7 +88,7 @@ pub(super) fn connector_with_roots(
 ///
 /// # Errors
 /// `Own` where it does.
-pub(super) fn check(socket: &Socket, allow: &Allow) -> Result<(), Unfit> {
+pub(super) fn check(socket: &Socket, allow: &Allow) -> Result<(), EgressError> {
     let tcp = match socket {
         MaybeHttpsStream::Http(tcp) => tcp.inner(),
         MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner().inner(),
@@ -100,7 +100,7 @@ pub(super) fn check(socket: &Socket, allow: &Allow) -> Result<(), Unfit> {
     }
 }
 
-impl Service<Name> for Judged {
+impl Service<Name> for FilteringResolver {
     type Response = std::vec::IntoIter<SocketAddr>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;

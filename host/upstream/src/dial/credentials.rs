@@ -1,7 +1,7 @@
 //! Adds the credentials that the operator configured for an agent to upstream requests. The
 //! caller's credentials are never forwarded.
 
-use super::oauth::Tokens;
+use super::oauth::TokenCache;
 use super::pool::{Error, Outgoing, Pool, Reply};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use kgents_directory::Agent;
@@ -22,16 +22,16 @@ const SVID_LEFT_MS: u64 = 450_000;
 const SVIDS_MAX: usize = 10_000;
 
 /// Reads, or makes, what an agent wants to see.
-pub(super) struct Secrets {
+pub(super) struct CredentialProvider {
     authority: Arc<dyn SvidIssuer>,
     /// Tokens made, by agent, with the moment from which they are made anew.
     svids: Mutex<HashMap<String, (HeaderValue, u64)>>,
-    tokens: Tokens,
+    tokens: TokenCache,
 }
 
 /// Who is called, and what the operator configured for it.
 #[derive(Clone, Copy)]
-pub(super) struct Whom<'a> {
+pub(super) struct Callee<'a> {
     /// Its name.
     pub name: &'a str,
     /// What it wants to see.
@@ -40,7 +40,7 @@ pub(super) struct Whom<'a> {
     pub server: Option<&'a str>,
 }
 
-impl<'a> Whom<'a> {
+impl<'a> Callee<'a> {
     /// An agent that is no such server.
     pub fn agent(agent: &'a Agent) -> Self {
         Self {
@@ -51,13 +51,13 @@ impl<'a> Whom<'a> {
     }
 }
 
-impl Secrets {
+impl CredentialProvider {
     /// `pool` is for asking authorization servers.
     pub fn new(authority: Arc<dyn SvidIssuer>, pool: Arc<Pool>) -> Self {
         Self {
             authority,
             svids: Mutex::new(HashMap::new()),
-            tokens: Tokens::new(pool),
+            tokens: TokenCache::new(pool),
         }
     }
 
@@ -69,20 +69,20 @@ impl Secrets {
     pub async fn add(
         &self,
         headers: &mut HeaderMap,
-        whom: Whom<'_>,
+        callee: Callee<'_>,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        let name = whom.name;
-        for credentials in whom.credentials {
-            let made = match credentials {
+        let name = callee.name;
+        for credentials in callee.credentials {
+            let static_header = match credentials {
                 Credentials::ClientCredentials(client) => {
-                    let client = meant_for(client, whom.server);
+                    let client = with_default_resource(client, callee.server);
                     let token = self.tokens.of(name, &client, now_ms).await;
                     token.map(|token| (header::AUTHORIZATION, token))
                 }
-                credentials => self.made(credentials, name, now_ms),
+                credentials => self.static_header(credentials, name, now_ms),
             };
-            let (header, value) = made.map_err(|what| {
+            let (header, value) = static_header.map_err(|what| {
                 let message = format!("agent `{name}`: {what}");
                 Failure::new(FailureKind::Unreachable, message)
                     .hint("fix `spec.credentials` in the agent's card")
@@ -101,12 +101,12 @@ impl Secrets {
     pub async fn ask(
         &self,
         pool: &Pool,
-        (whom, now_ms): (Whom<'_>, u64),
+        (callee, now_ms): (Callee<'_>, u64),
         url: String,
         outgoing: Outgoing,
     ) -> Result<Reply, Error> {
         let is_fetched = |one: &Credentials| matches!(one, Credentials::ClientCredentials(_));
-        if !whom.credentials.iter().any(is_fetched) {
+        if !callee.credentials.iter().any(is_fetched) {
             return pool.follow(url, outgoing).await;
         }
         let mut again = outgoing.clone();
@@ -115,11 +115,11 @@ impl Secrets {
             return Ok(reply);
         }
         let refused = again.headers.get(header::AUTHORIZATION);
-        self.forget(whom.name, refused).await;
-        if self.add(&mut again.headers, whom, now_ms).await.is_err() {
+        self.forget(callee.name, refused).await;
+        if self.add(&mut again.headers, callee, now_ms).await.is_err() {
             return Ok(reply);
         }
-        reply.let_go();
+        reply.discard();
         pool.follow(url, again).await
     }
 
@@ -128,7 +128,7 @@ impl Secrets {
         self.tokens.forget(agent, refused).await;
     }
 
-    fn made(
+    fn static_header(
         &self,
         credentials: &Credentials,
         agent: &str,
@@ -187,7 +187,7 @@ pub fn stored_header(credentials: &Credentials) -> Result<(HeaderName, HeaderVal
 /// What a token is asked for: that for a server of tools has to name it, unless `audience`
 /// (Auth0) or a `/.default` scope (Microsoft Entra, which rejects `resource`) does so.
 /// Source: MCP 2026-07-28, "Resource Parameter Implementation".
-fn meant_for(client: &ClientCredentials, server: Option<&str>) -> ClientCredentials {
+fn with_default_resource(client: &ClientCredentials, server: Option<&str>) -> ClientCredentials {
     let is_entra = client
         .scope
         .as_ref()
@@ -232,7 +232,7 @@ fn read_secret(path: &str) -> Result<String, String> {
         tracing::error!(path, %error, "failed to read a secret file");
         "cannot read its secret".to_owned()
     })?;
-    filled(&text)
+    non_empty(&text)
 }
 
 fn env_secret(name: &str) -> Result<String, String> {
@@ -240,10 +240,10 @@ fn env_secret(name: &str) -> Result<String, String> {
         tracing::error!(name, "the environment variable of a secret is not set");
         "the environment variable of its secret is not set".to_owned()
     })?;
-    filled(&text)
+    non_empty(&text)
 }
 
-fn filled(secret: &str) -> Result<String, String> {
+fn non_empty(secret: &str) -> Result<String, String> {
     if secret.is_empty() {
         return Err("its secret is empty".to_owned());
     }

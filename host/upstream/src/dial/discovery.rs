@@ -1,6 +1,6 @@
 //! Fetches agent cards and key sets, and finds a card from its agent's base URL.
 
-use super::json::{broken, read_body};
+use super::json::{invalid_response, read_body};
 use super::pool::{Error, Reply};
 use super::{UpstreamClient, get, redirect, timed_out, unreachable};
 use crate::endpoint::{card_urls, is_card};
@@ -42,7 +42,7 @@ impl UpstreamClient {
                     .hint("check that the agent is running and serves its card at this URL")
             })?;
             if reply.status == StatusCode::NOT_MODIFIED {
-                reply.let_go();
+                reply.discard();
                 return Ok((None, known.clone()));
             }
             if !reply.status.is_success() {
@@ -54,7 +54,10 @@ impl UpstreamClient {
             }
             let freshness = Freshness::of(&reply.headers);
             let body = read_body(reply, CARD_BYTES_MAX).await;
-            Ok((Some(body.map_err(|w| broken(url, &w))?), freshness))
+            Ok((
+                Some(body.map_err(|w| invalid_response(url, &w))?),
+                freshness,
+            ))
         };
         let (body, freshness) = tokio::time::timeout(self.timeouts.answer, get)
             .await
@@ -80,12 +83,12 @@ impl UpstreamClient {
         let mut plain = get();
         plain.headers.extend(known.conditions());
         let mut outgoing = plain.clone();
-        outgoing.headers.extend(self.always.clone());
+        outgoing.headers.extend(self.default_headers.clone());
         let reply = self.pool.follow(url.to_owned(), outgoing).await?;
         if reply.status != StatusCode::BAD_REQUEST {
             return Ok(reply);
         }
-        reply.let_go();
+        reply.discard();
         self.pool.follow(url.to_owned(), plain).await
     }
 }

@@ -78,13 +78,13 @@ impl Allow {
     ///
     /// # Errors
     /// `Own` where that is the mesh itself.
-    pub fn check_peer(&self, peer: SocketAddr, local: SocketAddr) -> Result<(), Unfit> {
+    pub fn check_peer(&self, peer: SocketAddr, local: SocketAddr) -> Result<(), EgressError> {
         let is_here = canonical(peer.ip()) == canonical(local.ip());
         let mut everywhere = self.own.iter().filter(|own| own.ip().is_unspecified());
         let is_own = self.is_own(&peer.ip().to_string(), peer.port())
             || (is_here && everywhere.any(|own| own.port() == peer.port()));
         if is_own {
-            return Err(Unfit::Own(peer.to_string()));
+            return Err(EgressError::Own(peer.to_string()));
         }
         Ok(())
     }
@@ -105,19 +105,19 @@ impl Allow {
     ///
     /// # Errors
     /// What is not allowed about it.
-    pub fn check_url(&self, url: &str) -> Result<(), Unfit> {
+    pub fn check_url(&self, url: &str) -> Result<(), EgressError> {
         let uri = url.parse::<http::Uri>().ok();
         let fits = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         let uri = uri.filter(fits);
         let host = uri.as_ref().and_then(http::Uri::host);
-        let host = host.ok_or_else(|| Unfit::Url(url.to_owned()))?;
+        let host = host.ok_or_else(|| EgressError::Url(url.to_owned()))?;
         let literal = host.trim_start_matches('[').trim_end_matches(']');
         let port = uri.as_ref().map_or(0, port_of);
         if self.is_own(literal, port) {
-            return Err(Unfit::Own(url.to_owned()));
+            return Err(EgressError::Own(url.to_owned()));
         }
         match literal.parse::<IpAddr>() {
-            Ok(address) if !self.permits(address) => Err(Unfit::Address(address)),
+            Ok(address) if !self.permits(address) => Err(EgressError::Address(address)),
             _ => Ok(()),
         }
     }
@@ -134,7 +134,7 @@ fn port_of(uri: &http::Uri) -> u16 {
 
 /// Why the mesh does not call a URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum EgressError {
     /// Not a URL of HTTP with a host.
     #[error("`{0}` is not an http or https URL")]
     Url(String),
@@ -146,7 +146,7 @@ pub enum Unfit {
     Address(IpAddr),
 }
 
-impl Unfit {
+impl EgressError {
     /// What to do about it.
     pub const fn hint(&self) -> &'static str {
         match self {
@@ -256,7 +256,10 @@ mod tests {
             "http://[::ffff:127.0.0.1]:8420/",
             "http://127.0.0.2:8420/",
         ] {
-            assert!(matches!(allow.check_url(url), Err(Unfit::Own(_))), "{url}");
+            assert!(
+                matches!(allow.check_url(url), Err(EgressError::Own(_))),
+                "{url}"
+            );
         }
         assert!(allow.check_url("http://127.0.0.1:8421/").is_ok());
     }
@@ -291,11 +294,11 @@ mod tests {
     fn what_is_no_http_is_not_taken_for_a_range_to_allow() {
         let allow = Allow::default();
         for url in ["file:///etc/passwd", "ftp://8.8.8.8/", "http://", "x", ""] {
-            let unfit = allow.check_url(url).unwrap_err();
-            assert_eq!(unfit, Unfit::Url(url.to_owned()));
-            assert!(unfit.hint().contains("https"), "{url}");
+            let denied = allow.check_url(url).unwrap_err();
+            assert_eq!(denied, EgressError::Url(url.to_owned()));
+            assert!(denied.hint().contains("https"), "{url}");
         }
-        let unfit = allow.check_url("https://10.0.0.1/x").unwrap_err();
-        assert!(unfit.hint().contains("upstreams.allow"), "{unfit}");
+        let denied = allow.check_url("https://10.0.0.1/x").unwrap_err();
+        assert!(denied.hint().contains("upstreams.allow"), "{denied}");
     }
 }

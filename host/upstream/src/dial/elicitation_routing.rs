@@ -21,9 +21,9 @@ pub(super) struct Call {
 
 /// When each caller last gave up a call.
 #[derive(Default)]
-pub(super) struct GivenUp(HashMap<String, Instant>);
+pub(super) struct AbandonedCalls(HashMap<String, Instant>);
 
-impl GivenUp {
+impl AbandonedCalls {
     pub fn note(&mut self, caller: &str, now: Instant) {
         self.0.retain(|_, at| now < *at + LINGERS);
         self.0.insert(caller.to_owned(), now);
@@ -58,8 +58,8 @@ mod tests {
     fn a_question_goes_to_a_caller_only_where_it_can_be_no_others() {
         let began = Instant::now();
         let after = |seconds| began + Duration::from_secs(seconds);
-        let mut given_up = GivenUp::default();
-        given_up.note("ada", began);
+        let mut abandoned = AbandonedCalls::default();
+        abandoned.note("ada", began);
         let cases: [(&[&str], u64, Option<u64>); 5] = [
             (&["ada", "ada"], 5, Some(1)),
             (&["ada", "eve"], 60, None),
@@ -73,7 +73,7 @@ mod tests {
                 at: after(place),
             };
             let calls: Vec<Call> = (0..).zip(callers).map(call).collect();
-            let asker = given_up.asker(calls.iter().zip(0..), after(seconds));
+            let asker = abandoned.asker(calls.iter().zip(0..), after(seconds));
             assert_eq!(asker, expected, "{callers:?} after {seconds} s");
         }
     }

@@ -1,7 +1,9 @@
 //! Calls agents over gRPC.
 
 use super::http2_conn::Reply;
-use super::{ANSWER_BYTES_MAX, UpstreamClient, heed, millis, not_asked, timed_out};
+use super::{
+    ANSWER_BYTES_MAX, UpstreamClient, millis, record_extensions, request_failed, timed_out,
+};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::BodyExt;
@@ -46,9 +48,11 @@ impl UpstreamClient {
         );
         let shown = headers.get(header::AUTHORIZATION).cloned();
         let answering = async {
-            let asking = self.channels.post(&interface.url, &path, headers, body);
-            let mut reply = asking.await.map_err(|error| not_asked(agent, &error))?;
-            heed(about, reply.response.headers());
+            let asking = self.http2_pool.post(&interface.url, &path, headers, body);
+            let mut reply = asking
+                .await
+                .map_err(|error| request_failed(agent, &error))?;
+            record_extensions(about, reply.response.headers());
             if is_refused(reply.response.headers()) {
                 self.credentials.forget(&agent.name, shown.as_ref()).await;
             }
@@ -79,7 +83,7 @@ impl UpstreamClient {
         let headers = [(header::CONTENT_TYPE, content), (header::TE, trailers)];
         let nothing = grpc::frame(&[]).unwrap_or_default();
         let headers = HeaderMap::from_iter(headers);
-        let asking = self.channels.post(url, HEALTH, headers, nothing);
+        let asking = self.http2_pool.post(url, HEALTH, headers, nothing);
         match tokio::time::timeout(self.timeouts.probe, asking).await {
             Err(_) => Outcome::TimedOut(millis(self.timeouts.probe)),
             Ok(Err(_)) => Outcome::Unreachable,

@@ -14,34 +14,34 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 /// What the mesh sends: whole, since it is there whole.
-pub(super) type Asked = Request<Full<Bytes>>;
+pub(super) type FullRequest = Request<Full<Bytes>>;
 
 /// A request without an answer.
-pub(super) struct Lost {
+pub(super) struct SendError {
     /// The request, if nothing of it was sent.
-    pub unsent: Option<Box<Asked>>,
+    pub unsent: Option<Box<FullRequest>>,
     /// What broke.
     pub error: hyper::Error,
 }
 
 /// A connection and who drives it.
-pub(super) struct Line {
+pub(super) struct Http1Connection {
     sender: SendRequest<Full<Bytes>>,
     /// `None` once it has ended.
     connection: Option<Connection<Socket, Full<Bytes>>>,
-    relay: Arc<Relay>,
+    relay: Arc<WakerRelay>,
     /// Wakes the relay.
     waker: Waker,
 }
 
-impl Line {
+impl Http1Connection {
     /// HTTP on a new socket.
     ///
     /// # Errors
     /// When hyper cannot begin.
     pub async fn open(socket: Socket) -> hyper::Result<Self> {
         let (sender, connection) = handshake(socket).await?;
-        let relay = Arc::new(Relay::default());
+        let relay = Arc::new(WakerRelay::default());
         Ok(Self {
             sender,
             connection: Some(connection),
@@ -55,12 +55,12 @@ impl Line {
     ///
     /// # Errors
     /// When the connection breaks before.
-    pub async fn send(&mut self, request: Asked) -> Result<Response<Incoming>, Lost> {
+    pub async fn send(&mut self, request: FullRequest) -> Result<Response<Incoming>, SendError> {
         let mut answering = pin!(self.sender.try_send_request(request));
         let (connection, relay, waker) = (&mut self.connection, &self.relay, &self.waker);
         poll_fn(|cx| relay.step(waker, cx, connection, |cx| answering.as_mut().poll(cx)))
             .await
-            .map_err(|mut lost| Lost {
+            .map_err(|mut lost| SendError {
                 unsent: lost.take_message().map(Box::new),
                 error: lost.into_error(),
             })
@@ -112,9 +112,9 @@ impl Line {
     }
 }
 
-type Driven = Option<Connection<Socket, Full<Bytes>>>;
+type ConnectionDriver = Option<Connection<Socket, Full<Bytes>>>;
 
-fn drive(connection: &mut Driven, cx: &mut Context<'_>) {
+fn drive(connection: &mut ConnectionDriver, cx: &mut Context<'_>) {
     let Some(driven) = connection else { return };
     if let Poll::Ready(ended) = Pin::new(driven).poll(cx) {
         if let Err(error) = ended {
@@ -130,22 +130,22 @@ fn drive(connection: &mut Driven, cx: &mut Context<'_>) {
 /// the parts of hyper wake each other at every step, and each of those would
 /// have the task run once more for nothing.
 #[derive(Default)]
-struct Relay(Mutex<Wakes>);
+struct WakerRelay(Mutex<WakeState>);
 
 #[derive(Default)]
-struct Wakes {
+struct WakeState {
     noted: bool,
     waiting: Option<Waker>,
 }
 
-impl Relay {
+impl WakerRelay {
     /// Looks whether something is there, and drives the connection for it if
     /// not. `waker` is this relay's.
     fn step<T>(
         &self,
         waker: &Waker,
         cx: &Context<'_>,
-        connection: &mut Driven,
+        connection: &mut ConnectionDriver,
         mut look: impl FnMut(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
         self.begin();
@@ -181,7 +181,7 @@ impl Relay {
     }
 }
 
-impl Wake for Relay {
+impl Wake for WakerRelay {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -211,8 +211,8 @@ mod tests {
         }
     }
 
-    fn relay() -> (Arc<Relay>, Waker, Arc<Task>, Waker) {
-        let relay = Arc::new(Relay::default());
+    fn relay() -> (Arc<WakerRelay>, Waker, Arc<Task>, Waker) {
+        let relay = Arc::new(WakerRelay::default());
         let task = Arc::new(Task::default());
         let (inner, outer) = (Arc::clone(&relay).into(), Arc::clone(&task).into());
         (relay, inner, task, outer)

@@ -28,16 +28,16 @@ const LOOK_EVERY: Duration = Duration::from_secs(15);
 const ALIVE_WITHIN: Duration = Duration::from_secs(20);
 
 /// Connections by the origin that they lead to.
-type Open = Mutex<HashMap<Uri, Vec<Channel>>>;
+type Open = Mutex<HashMap<Uri, Vec<Http2Connection>>>;
 
 /// The connections to all agents that speak gRPC.
-pub(super) struct Channels {
+pub(super) struct Http2Pool {
     connector: Connector,
     allow: Arc<Allow>,
     open: Arc<Open>,
 }
 
-struct Channel {
+struct Http2Connection {
     sender: SendRequest<Full<Bytes>>,
     /// Held by each call under way.
     calls: Arc<()>,
@@ -52,7 +52,7 @@ pub(super) struct Reply {
     _call: Arc<()>,
 }
 
-impl Channels {
+impl Http2Pool {
     /// None yet. `connector` has to speak HTTP/2.
     pub fn new(connector: Connector, allow: Arc<Allow>) -> Self {
         Self {
@@ -115,7 +115,7 @@ impl Channels {
         let mut open = self.open.lock();
         let channels = open.get_mut(origin)?;
         channels.retain(|channel| !channel.sender.is_closed());
-        let free = |channel: &&mut Channel| Arc::strong_count(&channel.calls) <= CALLS_MAX;
+        let free = |channel: &&mut Http2Connection| Arc::strong_count(&channel.calls) <= CALLS_MAX;
         let channel = channels.iter_mut().find(free)?;
         channel.used = Instant::now();
         Some((channel.sender.clone(), Arc::clone(&channel.calls)))
@@ -139,7 +139,7 @@ impl Channels {
             .await
             .map_err(Error::Broken)?;
         let calls = Arc::new(());
-        let channel = Channel {
+        let channel = Http2Connection {
             sender: sender.clone(),
             calls: Arc::clone(&calls),
             used: Instant::now(),
@@ -173,7 +173,7 @@ impl Channels {
     }
 }
 
-fn forget(open: &Weak<Open>, origin: &Uri, is_over: impl Fn(&Channel) -> bool) {
+fn forget(open: &Weak<Open>, origin: &Uri, is_over: impl Fn(&Http2Connection) -> bool) {
     let Some(open) = open.upgrade() else { return };
     let mut open = open.lock();
     if let Some(channels) = open.get_mut(origin) {

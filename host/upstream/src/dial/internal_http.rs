@@ -1,9 +1,9 @@
 //! HTTP client for services whose URL the operator configured. `upstreams.allow` does not
 //! apply: it restricts the URLs in untrusted agent cards.
 
-use super::connect::Speaks;
-use super::pool::{Error, Keep, Outgoing, Pool};
-use super::{Allow, Rule, always, connect};
+use super::connect::HttpVersion;
+use super::pool::{Error, Outgoing, Pool, PoolLimits};
+use super::{Allow, Rule, connect, default_headers};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Method, Response, StatusCode};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -58,9 +58,9 @@ impl InternalHttpClient {
         ];
         let allow = Arc::new(Allow::new(everywhere));
         let connector =
-            connect::connector_with_roots(Arc::clone(&allow), connect, Speaks::Http1, roots)?;
+            connect::connector_with_roots(Arc::clone(&allow), connect, HttpVersion::Http1, roots)?;
         Ok(Self {
-            pool: Pool::new(connector, allow, Keep::default()),
+            pool: Pool::new(connector, allow, PoolLimits::default()),
         })
     }
 
@@ -95,7 +95,9 @@ impl InternalHttpClient {
         url: String,
         bytes_max: usize,
     ) -> Result<(StatusCode, Bytes), PostError> {
-        let answer = self.get_with(url.clone(), always(), bytes_max).await?;
+        let answer = self
+            .get_with(url.clone(), default_headers(), bytes_max)
+            .await?;
         if answer.0 != StatusCode::BAD_REQUEST {
             return Ok(answer);
         }

@@ -1,8 +1,11 @@
 //! Calls agents over JSON-RPC and HTTP+JSON.
 
-use super::credentials::Whom;
+use super::credentials::Callee;
 use super::pool::{Outgoing, Reply};
-use super::{ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, heed, not_asked, redirect, timed_out};
+use super::{
+    ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, record_extensions, redirect, request_failed,
+    timed_out,
+};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -96,7 +99,7 @@ impl UpstreamClient {
                 return Err(Failure::new(FailureKind::Unreachable, message)
                     .hint("add it again with that endpoint: kgents agents add CARD --url URL"));
             }
-            heed(about, &reply.headers);
+            record_extensions(about, &reply.headers);
             let content_type = reply.headers.remove(header::CONTENT_TYPE);
             let content_type = content_type.as_ref().and_then(|kind| kind.to_str().ok());
             let status = reply.status;
@@ -107,7 +110,7 @@ impl UpstreamClient {
             }
             let body = read_body(reply, ANSWER_BYTES_MAX)
                 .await
-                .map_err(|what| broken(&agent.name, &what))?;
+                .map_err(|what| invalid_response(&agent.name, &what))?;
             upstream::answer(&expect, status, content_type, body).map(Answer::Once)
         };
         tokio::time::timeout_at(about.deadline, answering)
@@ -124,18 +127,18 @@ impl UpstreamClient {
         let kinds = (request.accept, request.content_type);
         let mut headers = self.headers(agent, kinds, about).await?;
         if request.old {
-            in_old_words(&mut headers);
+            use_legacy_headers(&mut headers);
         }
         let outgoing = Outgoing {
             method: request.method,
             headers,
             body: request.body,
         };
-        let whom = (Whom::agent(agent), self.clock.now_ms());
+        let callee = (Callee::agent(agent), self.clock.now_ms());
         self.credentials
-            .ask(&self.pool, whom, request.url, outgoing)
+            .ask(&self.pool, callee, request.url, outgoing)
             .await
-            .map_err(|error| not_asked(agent, &error))
+            .map_err(|error| request_failed(agent, &error))
     }
 }
 
@@ -167,7 +170,7 @@ fn events(
                     }
                     Some(Err(error)) => {
                         tracing::debug!(%error, agent, "failed to read the agent's stream");
-                        let failure = broken(&agent, "an incomplete stream");
+                        let failure = invalid_response(&agent, "an incomplete stream");
                         return Some((Err(failure), (reply, events, agent, true)));
                     }
                     Some(Ok(data)) => {
@@ -214,7 +217,7 @@ fn is_stream(content_type: &str) -> bool {
 }
 
 /// What a server of A2A 0.3 looks for.
-fn in_old_words(headers: &mut HeaderMap) {
+fn use_legacy_headers(headers: &mut HeaderMap) {
     let version = HeaderValue::from_static(kgents_types::A2A_VERSION_OLD);
     headers.insert(HeaderName::from_static(head::VERSION_HEADER), version);
     if let Some(extensions) = headers.get(&EXTENSIONS).cloned() {
@@ -223,7 +226,7 @@ fn in_old_words(headers: &mut HeaderMap) {
     }
 }
 
-pub(super) fn broken(agent: &str, what: &str) -> Failure {
+pub(super) fn invalid_response(agent: &str, what: &str) -> Failure {
     Failure::new(
         FailureKind::InvalidAgentResponse,
         format!("`{agent}` returned {what}"),

@@ -1,6 +1,6 @@
 //! Sends HTTP requests to a remote MCP server, with the credentials configured for it.
 
-use super::credentials::{Secrets, Whom};
+use super::credentials::{Callee, CredentialProvider};
 use super::pool::{Error, Outgoing, Pool};
 use super::redirect;
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(super) struct ServerClient {
     pub pool: Arc<Pool>,
-    pub secrets: Arc<Secrets>,
+    pub secrets: Arc<CredentialProvider>,
     pub clock: Arc<dyn Clock>,
     /// The server's name in the mesh.
     pub name: String,
@@ -29,17 +29,22 @@ pub(super) struct ServerClient {
 impl ServerClient {
     /// Sends a request to `url`, which is within the server's origin.
     pub async fn send_to(&self, url: String, mut outgoing: Outgoing) -> Result<Sending, Fault> {
-        let whom = Whom {
+        let callee = Callee {
             name: &self.name,
             credentials: &self.credentials,
             server: Some(&self.url),
         };
         let now_ms = self.clock.now_ms();
-        let added = self.secrets.add(&mut outgoing.headers, whom, now_ms).await;
+        let added = self
+            .secrets
+            .add(&mut outgoing.headers, callee, now_ms)
+            .await;
         added.map_err(|failure| unreachable(&failure))?;
-        let asking = self.secrets.ask(&self.pool, (whom, now_ms), url, outgoing);
+        let asking = self
+            .secrets
+            .ask(&self.pool, (callee, now_ms), url, outgoing);
         let reply = asking.await.map_err(|error| match error {
-            Error::Unfit(reason) => unreachable(&reason),
+            Error::Egress(reason) => unreachable(&reason),
             error => unreachable(&error),
         })?;
         let (status, headers) = (reply.status, reply.headers.clone());

@@ -4,7 +4,7 @@
 //! Source: MCP 2024-11-05, "HTTP with SSE"; 2025-03-26, "Backwards Compatibility".
 
 use super::mcp_http::{ServerClient, unreachable};
-use super::multiplexer::{self, AHEAD, Desk};
+use super::multiplexer::{self, AHEAD, PendingRequests};
 use super::pool::Outgoing as Request;
 use super::redirect::within_origin;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The transport to a remote server: Streamable HTTP, or else HTTP+SSE.
-pub(super) struct RemoteWire(Arc<State>);
+pub(super) struct HttpTransport(Arc<State>);
 
 struct State {
     streamable: HttpWire,
@@ -39,17 +39,17 @@ struct State {
 /// An open event stream.
 struct Session {
     outbox: mpsc::Sender<Bytes>,
-    desk: Arc<Desk>,
+    pending: Arc<PendingRequests>,
     _tasks: JoinSet<()>,
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.desk.close();
+        self.pending.close();
     }
 }
 
-impl RemoteWire {
+impl HttpTransport {
     pub fn new(client: ServerClient) -> Self {
         Self(Arc::new(State {
             streamable: HttpWire::new(Arc::new(client.clone())),
@@ -60,7 +60,7 @@ impl RemoteWire {
     }
 }
 
-impl Wire for RemoteWire {
+impl Wire for HttpTransport {
     fn send(&self, out: Outgoing) -> BoxFuture<'static, Result<Received, Fault>> {
         let state = Arc::clone(&self.0);
         Box::pin(async move {
@@ -115,16 +115,16 @@ impl State {
                 self.client.name
             ))
         };
-        let (outbox, desk) = {
+        let (outbox, pending) = {
             let mut session = self.session.lock().await;
-            session.take_if(|session| session.desk.is_closed());
-            if session.is_none() && out.body.as_deref().is_some_and(multiplexer::begins) {
+            session.take_if(|session| session.pending.is_closed());
+            if session.is_none() && out.body.as_deref().is_some_and(multiplexer::is_handshake) {
                 *session = self.connect().await?;
             }
             let session = session.as_ref().ok_or_else(closed)?;
-            (session.outbox.clone(), Arc::clone(&session.desk))
+            (session.outbox.clone(), Arc::clone(&session.pending))
         };
-        desk.send(out, outbox).await.ok_or_else(closed)
+        pending.send(out, outbox).await.ok_or_else(closed)
     }
 
     /// Opens the event stream; `None` if the server does not speak this transport.
@@ -154,18 +154,18 @@ impl State {
         let endpoint = within_origin(&self.client.url, endpoint.trim())
             .ok_or_else(|| unreachable(&"its `endpoint` event points to a different origin"))?;
         let (outbox, queued) = mpsc::channel(AHEAD);
-        let desk = Arc::<Desk>::default();
+        let pending = Arc::<PendingRequests>::default();
         let mut tasks = JoinSet::new();
-        tasks.spawn(read(events, Arc::clone(&desk), outbox.clone()));
+        tasks.spawn(read(events, Arc::clone(&pending), outbox.clone()));
         let writer = Writer {
             client: self.client.clone(),
             endpoint,
-            desk: Arc::clone(&desk),
+            pending: Arc::clone(&pending),
         };
         tasks.spawn(Arc::new(writer).write(queued));
         Ok(Some(Session {
             outbox,
-            desk,
+            pending,
             _tasks: tasks,
         }))
     }
@@ -183,23 +183,27 @@ fn events(body: BoxStream<'static, Result<Bytes, Fault>>) -> BoxStream<'static, 
     batches.flatten().boxed()
 }
 
-async fn read(mut events: BoxStream<'static, Bytes>, desk: Arc<Desk>, outbox: mpsc::Sender<Bytes>) {
+async fn read(
+    mut events: BoxStream<'static, Bytes>,
+    pending: Arc<PendingRequests>,
+    outbox: mpsc::Sender<Bytes>,
+) {
     while let Some(data) = events.next().await {
         match Message::read(&data) {
-            Ok(message) => desk.take(message, &outbox),
-            Err(unread) if unread.id.is_some() => desk.spoil(unread.id.as_ref()),
+            Ok(message) => pending.take(message, &outbox),
+            Err(unread) if unread.id.is_some() => pending.fail_unparsable(unread.id.as_ref()),
             // Some servers send their keep-alive as an event.
             Err(_) => {}
         }
     }
-    desk.close();
+    pending.close();
 }
 
 /// Posts the messages of a session.
 struct Writer {
     client: ServerClient,
     endpoint: String,
-    desk: Arc<Desk>,
+    pending: Arc<PendingRequests>,
 }
 
 impl Writer {
@@ -216,7 +220,7 @@ impl Writer {
             let writer = Arc::clone(&self);
             requests.spawn(async move {
                 if !writer.post(body).await {
-                    writer.desk.spoil(Some(&id));
+                    writer.pending.fail_unparsable(Some(&id));
                 }
             });
         }
@@ -238,7 +242,7 @@ impl Writer {
         };
         if reply.status == StatusCode::NOT_FOUND {
             // The server has forgotten the session.
-            self.desk.close();
+            self.pending.close();
         }
         // The connection is reused only after the body has been read.
         let draining = async { while let Some(Ok(_)) = reply.body.next().await {} };

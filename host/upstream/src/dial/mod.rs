@@ -31,13 +31,13 @@ pub use internal_http::{InternalHttpClient, PostError};
 pub use webhook::WebhookClient;
 
 use crate::probe::Probe;
-use connect::Speaks;
-use credentials::{Secrets, Whom};
+use connect::HttpVersion;
+use credentials::{Callee, CredentialProvider};
 use futures_util::future::BoxFuture;
 use futures_util::stream::StreamExt;
 use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use http2_conn::Channels;
+use http2_conn::Http2Pool;
 use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_a2a::{head, upstream};
 use kgents_directory::{Agent, Freshness, Newer};
@@ -45,7 +45,7 @@ use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::SvidIssuer;
 use kgents_exchange::ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
-use pool::{Error, Keep, Outgoing, Pool};
+use pool::{Error, Outgoing, Pool, PoolLimits};
 use servers::Servers;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,7 @@ const HEADERS_ROOM: usize = 8;
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 static EXTENSIONS: HeaderName = HeaderName::from_static(head::EXTENSIONS_HEADER);
 
-/// How long the dialler waits.
+/// Timeouts of upstream calls.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
     /// For a connection.
@@ -72,18 +72,18 @@ pub struct Timeouts {
 /// Calls agents over HTTP.
 pub struct UpstreamClient {
     pool: Arc<Pool>,
-    channels: Channels,
+    http2_pool: Http2Pool,
     servers: Servers,
     allow: Arc<Allow>,
     timeouts: Timeouts,
     /// Headers of every request.
-    always: HeaderMap,
-    credentials: Arc<Secrets>,
+    default_headers: HeaderMap,
+    credentials: Arc<CredentialProvider>,
     clock: Arc<dyn kgents_exchange::clock::Clock>,
 }
 
 impl UpstreamClient {
-    /// A dialler that reaches what `allow` says.
+    /// A client that reaches the addresses in `allow`.
     ///
     /// # Errors
     /// When TLS cannot be set up at all.
@@ -94,18 +94,21 @@ impl UpstreamClient {
         clock: Arc<dyn kgents_exchange::clock::Clock>,
     ) -> std::io::Result<Self> {
         let allow = Arc::new(allow);
-        let connector = |speaks| connect::connector(Arc::clone(&allow), timeouts.connect, speaks);
-        let (http1, http2) = (connector(Speaks::Http1)?, connector(Speaks::Http2)?);
-        let pool = Arc::new(Pool::new(http1, Arc::clone(&allow), Keep::default()));
-        let credentials = Arc::new(Secrets::new(authority, Arc::clone(&pool)));
+        let connector = |version| connect::connector(Arc::clone(&allow), timeouts.connect, version);
+        let (http1, http2) = (
+            connector(HttpVersion::Http1)?,
+            connector(HttpVersion::Http2)?,
+        );
+        let pool = Arc::new(Pool::new(http1, Arc::clone(&allow), PoolLimits::default()));
+        let credentials = Arc::new(CredentialProvider::new(authority, Arc::clone(&pool)));
         let (calls, shows) = (Arc::clone(&pool), Arc::clone(&credentials));
         Ok(Self {
             servers: Servers::new(calls, shows, Arc::clone(&clock)),
             pool,
-            channels: Channels::new(http2, Arc::clone(&allow)),
+            http2_pool: Http2Pool::new(http2, Arc::clone(&allow)),
             allow,
             timeouts,
-            always: always(),
+            default_headers: default_headers(),
             credentials,
             clock,
         })
@@ -137,15 +140,15 @@ impl UpstreamClient {
             let extensions = HeaderValue::try_from(extensions).map_err(odd)?;
             headers.insert(&EXTENSIONS, extensions);
         }
-        for (name, value) in &self.always {
+        for (name, value) in &self.default_headers {
             headers.insert(name, value.clone());
         }
         if let Some(content_type) = content_type {
             let content_type = HeaderValue::from_static(content_type);
             headers.insert(header::CONTENT_TYPE, content_type);
         }
-        let (whom, now_ms) = (Whom::agent(agent), self.clock.now_ms());
-        self.credentials.add(&mut headers, whom, now_ms).await?;
+        let (callee, now_ms) = (Callee::agent(agent), self.clock.now_ms());
+        self.credentials.add(&mut headers, callee, now_ms).await?;
         Ok(headers)
     }
 
@@ -197,7 +200,7 @@ impl Upstream for UpstreamClient {
 
     fn admits(&self, url: &str) -> Result<(), Failure> {
         // Cards and their sources are shown to whoever may see the agent.
-        if names_user(url) {
+        if has_userinfo(url) {
             let message = "`url`: must not contain a username or password, because the URL is shown to \
                  callers";
             return Err(Failure::new(FailureKind::Refused, message).hint(
@@ -283,7 +286,7 @@ impl Upstream for UpstreamClient {
 }
 
 /// Whether a URL has something before an `@` in its authority.
-fn names_user(url: &str) -> bool {
+fn has_userinfo(url: &str) -> bool {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     authority.contains('@')
@@ -301,7 +304,7 @@ impl Probe for UpstreamClient {
             let budget = self.timeouts.probe;
             let asked = tokio::time::Instant::now();
             if agent.card.program.is_some() {
-                let answering = self.servers.is_there(agent);
+                let answering = self.servers.is_responsive(agent);
                 return match tokio::time::timeout(budget, answering).await {
                     Err(_) => Outcome::TimedOut(millis(budget)),
                     Ok(false) => Outcome::Unreachable,
@@ -319,7 +322,7 @@ impl Probe for UpstreamClient {
                 Ok(Err(_)) => Outcome::Unreachable,
                 Ok(Ok(reply)) => {
                     let (status, elapsed) = (reply.status, asked.elapsed());
-                    reply.let_go();
+                    reply.discard();
                     if status.is_server_error() {
                         Outcome::Status(status.as_u16())
                     } else {
@@ -336,7 +339,7 @@ fn millis(duration: Duration) -> u32 {
 }
 
 /// Notes which extensions an answer says were used.
-fn heed(about: &CallContext<'_>, headers: &HeaderMap) {
+fn record_extensions(about: &CallContext<'_>, headers: &HeaderMap) {
     if let Some(activated) = about.activated
         && let Some(said) = head::extensions(headers)
     {
@@ -344,7 +347,7 @@ fn heed(about: &CallContext<'_>, headers: &HeaderMap) {
     }
 }
 
-fn always() -> HeaderMap {
+fn default_headers() -> HeaderMap {
     upstream::HEADERS
         .into_iter()
         .map(|(name, value)| {
@@ -367,9 +370,9 @@ fn get() -> Outgoing {
 }
 
 /// Why an agent got no request, or gave no answer to it.
-fn not_asked(agent: &Agent, error: &Error) -> Failure {
+fn request_failed(agent: &Agent, error: &Error) -> Failure {
     match error {
-        Error::Unfit(reason) => {
+        Error::Egress(reason) => {
             let message = format!("agent `{}`: {reason}", agent.name);
             Failure::new(FailureKind::Unreachable, message).hint(reason.hint())
         }
@@ -413,7 +416,7 @@ mod tests {
             "https://u@agent.example",
             "http://u:p@[::1]:80?x",
         ] {
-            assert!(names_user(url), "{url}");
+            assert!(has_userinfo(url), "{url}");
         }
         for url in [
             "http://agent.example/@u",
@@ -421,7 +424,7 @@ mod tests {
             "https://[::1]:8/.well-known/agent-card.json",
             "/x@y",
         ] {
-            assert!(!names_user(url), "{url}");
+            assert!(!has_userinfo(url), "{url}");
         }
     }
 }

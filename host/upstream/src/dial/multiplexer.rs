@@ -1,7 +1,7 @@
 //! Multiplexes many callers over one MCP server, by replacing their request ids and progress
 //! tokens with unique ones.
 
-use super::elicitation_routing::{self, Call, GivenUp};
+use super::elicitation_routing::{self, AbandonedCalls, Call};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
@@ -30,15 +30,15 @@ const ELICIT: &str = "elicitation/create";
 
 /// The callers of one process.
 #[derive(Default)]
-pub(super) struct Desk {
-    waiting: Mutex<HashMap<String, Waiting>>,
+pub(super) struct PendingRequests {
+    waiting: Mutex<HashMap<String, Waiter>>,
     /// Locked after `waiting`.
-    given_up: Mutex<GivenUp>,
+    abandoned: Mutex<AbandonedCalls>,
     listening: Mutex<Vec<mpsc::Sender<Message>>>,
     is_closed: AtomicBool,
 }
 
-struct Waiting {
+struct Waiter {
     to: mpsc::Sender<Message>,
     /// Where the server may ask something about it.
     call: Option<Call>,
@@ -47,15 +47,15 @@ struct Waiting {
 }
 
 /// A request under way. Dropping it tells the server that nobody waits any more.
-pub(super) struct Asked {
+pub(super) struct PendingRequest {
     id: Id,
     lines: mpsc::Sender<Bytes>,
-    desk: Arc<Desk>,
+    pending: Arc<PendingRequests>,
 }
 
-impl Drop for Asked {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
-        if self.desk.give_up(self.id.as_str()).is_none() {
+        if self.pending.abandon(self.id.as_str()).is_none() {
             return;
         }
         let mut params = Object::default();
@@ -65,7 +65,7 @@ impl Drop for Asked {
     }
 }
 
-impl Desk {
+impl PendingRequests {
     /// Whether the process has ended, so that nothing more comes.
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::SeqCst)
@@ -98,17 +98,17 @@ impl Desk {
         body: Bytes,
         to: mpsc::Sender<Message>,
         lines: mpsc::Sender<Bytes>,
-    ) -> Option<(Bytes, Asked)> {
-        let (body, token) = own_token(&id, body);
+    ) -> Option<(Bytes, PendingRequest)> {
+        let (body, token) = replace_progress_token(&id, body);
         let mut waiting = self.waiting.lock();
         if self.is_closed() {
             return None;
         }
         let at = Instant::now();
         let call = caller.map(|caller| Call { caller, at });
-        waiting.insert(id.as_str().to_owned(), Waiting { to, call, token });
-        let desk = Arc::clone(self);
-        Some((body, Asked { id, lines, desk }))
+        waiting.insert(id.as_str().to_owned(), Waiter { to, call, token });
+        let pending = Arc::clone(self);
+        Some((body, PendingRequest { id, lines, pending }))
     }
 
     /// Sends a message over `lines` and returns what comes for it; `None` if the server is gone and
@@ -139,7 +139,7 @@ impl Desk {
                 outcome,
             } => {
                 let waiting = self.waiting.lock().remove(id.as_str());
-                if let Some(Waiting { to, .. }) = waiting {
+                if let Some(Waiter { to, .. }) = waiting {
                     answer(to, Some(id), outcome);
                 }
             }
@@ -155,16 +155,16 @@ impl Desk {
                 };
                 let _ = lines.try_send(message::response(Some(&id), &outcome));
             }
-            Message::Notification { method, params } => self.tell(method, params),
+            Message::Notification { method, params } => self.route_notification(method, params),
         }
     }
 
-    /// Takes a request off the desk that the server may still work on.
-    fn give_up(&self, id: &str) -> Option<Waiting> {
+    /// Takes a request out of the table, although the server may still work on it.
+    fn abandon(&self, id: &str) -> Option<Waiter> {
         let mut waiting = self.waiting.lock();
         let ended = waiting.remove(id)?;
         if let Some(call) = &ended.call {
-            self.given_up.lock().note(&call.caller, Instant::now());
+            self.abandoned.lock().note(&call.caller, Instant::now());
         }
         Some(ended)
     }
@@ -175,7 +175,7 @@ impl Desk {
         let calls = waiting
             .values()
             .filter_map(|one| Some((one.call.as_ref()?, &one.to)));
-        let asker = self.given_up.lock().asker(calls, Instant::now());
+        let asker = self.abandoned.lock().asker(calls, Instant::now());
         let refusal = message::response(Some(&id), &Err(elicitation_routing::unclear()));
         let method = ELICIT.to_owned();
         if asker.is_none_or(|to| {
@@ -188,7 +188,7 @@ impl Desk {
 
     /// An answer came that cannot be read: to this request, else to the only one that waits.
     /// Where several do, it may be anybody's, and nobody is told.
-    pub fn spoil(&self, id: Option<&Id>) {
+    pub fn fail_unparsable(&self, id: Option<&Id>) {
         let id = id.map(|id| id.as_str().to_owned()).or_else(|| {
             let waiting = self.waiting.lock();
             waiting
@@ -197,13 +197,13 @@ impl Desk {
                 .filter(|_| waiting.len() == 1)
                 .cloned()
         });
-        if let Some(Waiting { to, .. }) = id.and_then(|id| self.give_up(&id)) {
+        if let Some(Waiter { to, .. }) = id.and_then(|id| self.abandon(&id)) {
             let message = "the server's response is not a JSON-RPC message, or is too large";
             answer(to, None, Err(Fault::new(fault::INTERNAL, message)));
         }
     }
 
-    fn tell(&self, method: String, mut params: Object) {
+    fn route_notification(&self, method: String, mut params: Object) {
         let subscription = params
             .object("_meta")
             .remove(kgents_mcp::ask::SUBSCRIPTION_ID);
@@ -246,7 +246,7 @@ fn answer(to: mpsc::Sender<Message>, id: Option<Id>, outcome: Result<Object, Fau
 }
 
 /// What comes to a caller, for as long as it wants that.
-pub(super) fn received(from: mpsc::Receiver<Message>, asked: Option<Asked>) -> Received {
+pub(super) fn received(from: mpsc::Receiver<Message>, asked: Option<PendingRequest>) -> Received {
     let messages = stream::unfold((from, asked), |(mut from, asked)| async move {
         Some((Ok(from.recv().await?), (from, asked)))
     });
@@ -259,7 +259,7 @@ pub(super) fn received(from: mpsc::Receiver<Message>, asked: Option<Asked>) -> R
 }
 
 /// The request with a token for progress that no other has.
-fn own_token(id: &Id, body: Bytes) -> (Bytes, Option<Raw>) {
+fn replace_progress_token(id: &Id, body: Bytes) -> (Bytes, Option<Raw>) {
     let Ok(Message::Request {
         method, mut params, ..
     }) = Message::read(&body)
@@ -277,7 +277,7 @@ fn own_token(id: &Id, body: Bytes) -> (Bytes, Option<Raw>) {
 }
 
 /// Whether a message is one that a server is begun with.
-pub(super) fn begins(body: &[u8]) -> bool {
+pub(super) fn is_handshake(body: &[u8]) -> bool {
     let method = match Message::read(body) {
         Ok(Message::Request { method, .. }) => method,
         _ => return false,
@@ -298,7 +298,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_caller_hears_what_is_its_own_under_its_own_name() {
-        let (desk, (lines, _written)) = (Arc::<Desk>::default(), mpsc::channel(1));
+        let (pending, (lines, _written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
         let mut callers = Vec::new();
         for number in [1, 2] {
             let (to, from) = mpsc::channel(AHEAD);
@@ -307,12 +307,12 @@ mod tests {
             params.set("_meta", &serde_json::json!({ "progressToken": "t" }));
             let body = message::request(Some(&id), "tools/call", &params);
             callers.push((
-                desk.wait((id, None), body, to, lines.clone()).unwrap(),
+                pending.wait((id, None), body, to, lines.clone()).unwrap(),
                 from,
             ));
         }
-        desk.take(progress("2"), &lines);
-        desk.take(progress("\"t\""), &lines);
+        pending.take(progress("2"), &lines);
+        pending.take(progress("\"t\""), &lines);
         let (_, second) = callers.last_mut().unwrap();
         let Some(Message::Notification { params, .. }) = second.recv().await else {
             panic!("no notification");
@@ -323,15 +323,15 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_waits_for_a_process_that_has_ended() {
-        let (desk, (lines, _written)) = (Arc::<Desk>::default(), mpsc::channel(1));
+        let (pending, (lines, _written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
         let wait = |number| {
             let (to, from) = mpsc::channel(AHEAD);
             let id = Id::number(number)?;
             let body = message::request(Some(&id), "ping", &Object::default());
-            Some((desk.wait((id, None), body, to, lines.clone())?, from))
+            Some((pending.wait((id, None), body, to, lines.clone())?, from))
         };
         let (_asked, mut from) = wait(1).unwrap();
-        desk.close();
+        pending.close();
         assert!(from.recv().await.is_none());
         assert!(wait(2).is_none());
     }
@@ -340,14 +340,15 @@ mod tests {
     async fn a_question_reaches_nobody_while_it_may_be_anothers() {
         // Ada's call is answered, or she gives it up: then the next may still be about it.
         for is_answered in [true, false] {
-            let (desk, (lines, mut written)) = (Arc::<Desk>::default(), mpsc::channel(4));
+            let (pending, (lines, mut written)) =
+                (Arc::<PendingRequests>::default(), mpsc::channel(4));
             let [(adas, mut ada), (_eves, mut eve)] = [(1, "ada"), (2, "eve")].map(|(id, who)| {
                 let ((to, from), id) = (mpsc::channel(AHEAD), Id::number(id).unwrap());
                 let body = message::request(Some(&id), "tools/call", &Object::default());
-                let waiting = desk.wait((id, Some(who.to_owned())), body, to, lines.clone());
+                let waiting = pending.wait((id, Some(who.to_owned())), body, to, lines.clone());
                 (waiting.unwrap(), from)
             });
-            let say = |text: &str| desk.take(Message::read(text.as_bytes()).unwrap(), &lines);
+            let say = |text: &str| pending.take(Message::read(text.as_bytes()).unwrap(), &lines);
             let question = r#"{"jsonrpc":"2.0","id":"q","method":"elicitation/create"}"#;
             say(question);
             assert!(ada.try_recv().is_err() && written.try_recv().is_ok());
@@ -363,9 +364,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_can_ask_nobody_for_roots() {
-        let (desk, (lines, mut written)) = (Arc::<Desk>::default(), mpsc::channel(1));
+        let (pending, (lines, mut written)) = (Arc::<PendingRequests>::default(), mpsc::channel(1));
         let asks = r#"{"jsonrpc":"2.0","id":"q","method":"roots/list"}"#;
-        desk.take(Message::read(asks.as_bytes()).unwrap(), &lines);
+        pending.take(Message::read(asks.as_bytes()).unwrap(), &lines);
         let told = Message::read(&written.recv().await.unwrap()).unwrap();
         let Message::Response {
             outcome: Err(refused),

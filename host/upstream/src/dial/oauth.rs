@@ -23,7 +23,7 @@ const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlen
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// Gets tokens, and uses each for most of its life.
-pub(super) struct Tokens {
+pub(super) struct TokenCache {
     pool: Arc<Pool>,
     /// By agent. Who comes while one is fetched waits for it, and for no other.
     kept: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Token>>>>>,
@@ -39,7 +39,7 @@ struct Token {
 
 /// What the server answers; the rest is not needed.
 #[derive(Deserialize)]
-struct Given {
+struct TokenResponse {
     access_token: String,
     #[serde(default)]
     token_type: String,
@@ -47,7 +47,7 @@ struct Given {
     expires_in: serde_json::Value,
 }
 
-impl Tokens {
+impl TokenCache {
     pub fn new(pool: Arc<Pool>) -> Self {
         Self {
             pool,
@@ -125,7 +125,7 @@ impl Tokens {
             let said: String = String::from_utf8_lossy(&body).chars().take(256).collect();
             return Err(failed(&format!("{status}: {said}")));
         }
-        let given: Given = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
+        let given: TokenResponse = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
         let is_bearer =
             given.token_type.is_empty() || given.token_type.eq_ignore_ascii_case("bearer");
         if !is_bearer {

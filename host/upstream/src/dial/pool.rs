@@ -2,8 +2,8 @@
 //! once, for all of its URLs.
 
 use super::connect::{self, Connector};
-use super::egress_allowlist::{Allow, Unfit};
-use super::http1_conn::{Asked, Line, Lost};
+use super::egress_allowlist::{Allow, EgressError};
+use super::http1_conn::{FullRequest, Http1Connection, SendError};
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
@@ -27,14 +27,14 @@ const FRAMES_LEFT_MAX: usize = 16;
 
 /// Which connections are kept.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Keep {
+pub(super) struct PoolLimits {
     /// Idle connections to one origin, at most.
     pub idle_max: usize,
     /// How long an idle one is kept.
     pub idle: Duration,
 }
 
-impl Default for Keep {
+impl Default for PoolLimits {
     fn default() -> Self {
         Self {
             // As many as callers come at once.
@@ -49,7 +49,7 @@ impl Default for Keep {
 pub(super) enum Error {
     /// The mesh does not call that.
     #[error(transparent)]
-    Unfit(#[from] Unfit),
+    Egress(#[from] EgressError),
     /// What follows the host is not fit for a request.
     #[error("invalid URL path")]
     Path,
@@ -66,13 +66,13 @@ struct Origin {
     /// Scheme and authority, with the path `/`.
     uri: Uri,
     host: HeaderValue,
-    keep: Keep,
+    keep: PoolLimits,
     /// The one used last is at the end, and is used next.
     idle: Mutex<Vec<Idle>>,
 }
 
 struct Idle {
-    line: Box<Line>,
+    connection: Box<Http1Connection>,
     since: Instant,
 }
 
@@ -91,7 +91,7 @@ pub(super) struct Outgoing {
 pub(super) struct Pool {
     connector: Connector,
     allow: Arc<Allow>,
-    keep: Keep,
+    keep: PoolLimits,
     origins: Arc<Origins>,
     /// Whether the sweeper has been started.
     sweeping: AtomicBool,
@@ -103,7 +103,7 @@ struct Origins(RwLock<HashMap<Box<str>, Arc<Origin>>>);
 
 impl Pool {
     /// An empty pool.
-    pub fn new(connector: Connector, allow: Arc<Allow>, keep: Keep) -> Self {
+    pub fn new(connector: Connector, allow: Arc<Allow>, keep: PoolLimits) -> Self {
         Self {
             connector,
             allow,
@@ -124,13 +124,13 @@ impl Pool {
         let (origin, path) = self.origin(&url)?;
         let mut request = request(&origin, target(url, path).ok_or(Error::Path)?, outgoing);
         loop {
-            let (mut line, is_new) = match origin.take() {
-                Some(line) => (line, false),
+            let (mut connection, is_new) = match origin.take() {
+                Some(connection) => (connection, false),
                 None => (Box::new(self.connect(&origin).await?), true),
             };
-            match line.send(request).await {
-                Ok(response) => return Ok(Reply::new(response, line, origin)),
-                Err(Lost {
+            match connection.send(request).await {
+                Ok(response) => return Ok(Reply::new(response, connection, origin)),
+                Err(SendError {
                     unsent: Some(unsent),
                     ..
                 }) if !is_new => request = *unsent,
@@ -139,7 +139,7 @@ impl Pool {
         }
     }
 
-    async fn connect(&self, origin: &Origin) -> Result<Line, Error> {
+    async fn connect(&self, origin: &Origin) -> Result<Http1Connection, Error> {
         let mut connector = self.connector.clone();
         poll_fn(|cx| connector.poll_ready(cx))
             .await
@@ -147,18 +147,18 @@ impl Pool {
         let socket = connector.call(origin.uri.clone());
         let socket = socket.await.map_err(Error::Connect)?;
         connect::check(&socket, &self.allow)?;
-        Line::open(socket).await.map_err(Error::Broken)
+        Http1Connection::open(socket).await.map_err(Error::Broken)
     }
 
     /// The origin of a URL, and where in it the path begins.
-    fn origin(&self, url: &str) -> Result<(Arc<Origin>, usize), Unfit> {
+    fn origin(&self, url: &str) -> Result<(Arc<Origin>, usize), EgressError> {
         let path = path_of(url);
         let key = url.get(..path).unwrap_or(url);
         if let Some(origin) = self.origins.0.read().get(key) {
             return Ok((Arc::clone(origin), path));
         }
         self.allow.check_url(url)?;
-        let origin = Origin::of(url, self.keep).ok_or_else(|| Unfit::Url(url.to_owned()))?;
+        let origin = Origin::of(url, self.keep).ok_or_else(|| EgressError::Url(url.to_owned()))?;
         let mut origins = self.origins.0.write();
         let origin = origins
             .entry(key.into())
@@ -194,10 +194,10 @@ impl Origins {
         let origins: Vec<_> = self.0.read().values().cloned().collect();
         for origin in &origins {
             let mut idle = origin.idle.lock();
-            let is_old = |idle: &mut Idle| origin.is_old(idle, now) || idle.line.is_over();
+            let is_old = |idle: &mut Idle| origin.is_old(idle, now) || idle.connection.is_over();
             let old: Vec<_> = idle.extract_if(.., is_old).collect();
             drop(idle);
-            old.into_iter().for_each(|idle| idle.line.end());
+            old.into_iter().for_each(|idle| idle.connection.end());
         }
         drop(origins);
         // Who is being called is held by the call.
@@ -209,7 +209,7 @@ impl Origins {
 
 impl Origin {
     /// `None` for what is no URL with scheme and host.
-    fn of(url: &str, keep: Keep) -> Option<Self> {
+    fn of(url: &str, keep: PoolLimits) -> Option<Self> {
         let parsed = url.parse::<Uri>().ok()?;
         let (scheme, authority) = (parsed.scheme()?, parsed.authority()?);
         // As browsers and other clients write it: without a usual port.
@@ -234,32 +234,32 @@ impl Origin {
         })
     }
 
-    fn take(&self) -> Option<Box<Line>> {
+    fn take(&self) -> Option<Box<Http1Connection>> {
         let mut idle = self.idle.lock();
         let last = idle.pop()?;
         if !self.is_old(&last, Instant::now()) {
-            return Some(last.line);
+            return Some(last.connection);
         }
         // Those before it are older still.
         let mut old = std::mem::take(&mut *idle);
         drop(idle);
         old.push(last);
-        old.into_iter().for_each(|idle| idle.line.end());
+        old.into_iter().for_each(|idle| idle.connection.end());
         None
     }
 
-    fn give_back(&self, mut line: Box<Line>) {
-        if !line.is_idle() {
+    fn give_back(&self, mut connection: Box<Http1Connection>) {
+        if !connection.is_idle() {
             return;
         }
         let since = Instant::now();
         let mut idle = self.idle.lock();
         if idle.len() < self.keep.idle_max {
-            idle.push(Idle { line, since });
+            idle.push(Idle { connection, since });
             return;
         }
         drop(idle);
-        line.end();
+        connection.end();
     }
 
     fn is_old(&self, idle: &Idle, now: Instant) -> bool {
@@ -287,7 +287,7 @@ fn target(url: String, path: usize) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-fn request(origin: &Origin, target: Uri, outgoing: Outgoing) -> Asked {
+fn request(origin: &Origin, target: Uri, outgoing: Outgoing) -> FullRequest {
     let mut request = Request::new(Full::new(outgoing.body));
     *request.method_mut() = outgoing.method;
     *request.uri_mut() = target;
@@ -306,18 +306,22 @@ pub(super) struct Reply {
     pub headers: HeaderMap,
     body: Incoming,
     /// `None` once the body has ended, well or not.
-    line: Option<Box<Line>>,
+    connection: Option<Box<Http1Connection>>,
     origin: Arc<Origin>,
 }
 
 impl Reply {
-    fn new(response: http::Response<Incoming>, line: Box<Line>, origin: Arc<Origin>) -> Self {
+    fn new(
+        response: http::Response<Incoming>,
+        connection: Box<Http1Connection>,
+        origin: Arc<Origin>,
+    ) -> Self {
         let (head, body) = response.into_parts();
         let mut reply = Self {
             status: head.status,
             headers: head.headers,
             body,
-            line: Some(line),
+            connection: Some(connection),
             origin,
         };
         reply.end_if_read();
@@ -327,8 +331,8 @@ impl Reply {
     /// The next bytes of the body; `None` at its end.
     pub async fn data(&mut self) -> Option<Result<Bytes, hyper::Error>> {
         loop {
-            let line = self.line.as_mut()?;
-            match line.frame(&mut self.body).await {
+            let connection = self.connection.as_mut()?;
+            match connection.frame(&mut self.body).await {
                 Some(Ok(frame)) => {
                     self.end_if_read();
                     // Trailers say nothing to us.
@@ -337,7 +341,7 @@ impl Reply {
                     }
                 }
                 Some(Err(error)) => {
-                    self.line = None;
+                    self.connection = None;
                     return Some(Err(error));
                 }
                 None => {
@@ -350,7 +354,7 @@ impl Reply {
 
     /// For who does not want the body: one that has come already is read, so
     /// that the connection can be used again.
-    pub fn let_go(mut self) {
+    pub fn discard(mut self) {
         for _ in 0..FRAMES_LEFT_MAX {
             if !matches!(self.data().now_or_never(), Some(Some(Ok(_)))) {
                 return;
@@ -365,8 +369,8 @@ impl Reply {
     }
 
     fn end(&mut self) {
-        if let Some(line) = self.line.take() {
-            self.origin.give_back(line);
+        if let Some(connection) = self.connection.take() {
+            self.origin.give_back(connection);
         }
     }
 }
@@ -464,10 +468,10 @@ mod tests {
         }
     }
 
-    fn pool(keep: Keep) -> Pool {
+    fn pool(keep: PoolLimits) -> Pool {
         let allow = Arc::new(Allow::new(vec![Rule::Loopback]));
         let connector =
-            connect::connector(Arc::clone(&allow), PATIENCE, connect::Speaks::Http1).unwrap();
+            connect::connector(Arc::clone(&allow), PATIENCE, connect::HttpVersion::Http1).unwrap();
         Pool::new(connector, allow, keep)
     }
 
@@ -507,7 +511,7 @@ mod tests {
     #[tokio::test]
     async fn one_connection_takes_one_request_after_another() {
         let server = server(&[Does::Says(HI)]).await;
-        let pool = pool(Keep::default());
+        let pool = pool(PoolLimits::default());
         for _ in 0..3 {
             assert_eq!(pool.read(&server.url).await, "hi");
             assert_eq!(pool.idle(&server.url), 1);
@@ -520,7 +524,7 @@ mod tests {
         const CHUNKS: &str = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nhi\r\n4\r\n you\r\n0\r\n\r\n";
         const EMPTY: &str = "HTTP/1.1 204 No Content\r\n\r\n";
         let server = server(&[Does::Says(CHUNKS), Does::Says(EMPTY), Does::Says(HI)]).await;
-        let pool = pool(Keep::default());
+        let pool = pool(PoolLimits::default());
         for said in ["hi you", "", "hi"] {
             assert_eq!(pool.read(&server.url).await, said);
         }
@@ -530,7 +534,7 @@ mod tests {
     #[tokio::test]
     async fn calls_at_the_same_time_have_a_connection_each() {
         let server = server(&[Does::Says(HI)]).await;
-        let pool = pool(Keep::default());
+        let pool = pool(PoolLimits::default());
         let (one, other) = tokio::join!(pool.get(&server.url), pool.get(&server.url));
         assert_eq!(whole(one.unwrap()).await, "hi");
         assert_eq!(whole(other.unwrap()).await, "hi");
@@ -543,7 +547,7 @@ mod tests {
         const UNTIL_CLOSED: &str = "HTTP/1.1 200 OK\r\n\r\nhi";
         for says in [LAST, UNTIL_CLOSED] {
             let server = server(Vec::leak(vec![Does::SaysLast(says)])).await;
-            let pool = pool(Keep::default());
+            let pool = pool(PoolLimits::default());
             for calls in 1..4 {
                 assert_eq!(pool.read(&server.url).await, "hi");
                 assert_eq!(pool.idle(&server.url), 0, "{says:?}");
@@ -555,11 +559,18 @@ mod tests {
     #[tokio::test]
     async fn a_request_on_a_connection_that_was_closed_meanwhile_is_sent_on_a_new_one() {
         let server = server(&[Does::Says(HI)]).await;
-        let pool = pool(Keep::default());
+        let pool = pool(PoolLimits::default());
         assert_eq!(pool.read(&server.url).await, "hi");
         server.hang_up.notify_one();
         let (origin, _) = pool.origin(&server.url).unwrap();
-        until(|| origin.idle.lock().iter_mut().all(|i| i.line.is_over())).await;
+        until(|| {
+            origin
+                .idle
+                .lock()
+                .iter_mut()
+                .all(|i| i.connection.is_over())
+        })
+        .await;
         assert_eq!(pool.idle(&server.url), 1);
         assert_eq!(pool.read(&server.url).await, "hi");
         assert_eq!((server.opened(), server.requests()), (2, 2));
@@ -568,7 +579,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_that_was_sent_is_not_sent_again() {
         let server = server(&[Does::Says(HI), Does::SaysLast("")]).await;
-        let pool = pool(Keep::default());
+        let pool = pool(PoolLimits::default());
         assert_eq!(pool.read(&server.url).await, "hi");
         let failed = pool.get(&server.url).await;
         assert!(matches!(failed, Err(Error::Broken(_))));
@@ -579,10 +590,10 @@ mod tests {
     async fn an_answer_that_is_not_read_to_its_end_takes_its_connection_along() {
         const PART: &str = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhi";
         let server = server(&[Does::Says(PART), Does::Says(HI)]).await;
-        let pool = pool(Keep::default());
+        let pool = pool(PoolLimits::default());
         let mut reply = pool.get(&server.url).await.unwrap();
         assert_eq!(reply.data().await.unwrap().unwrap(), "hi");
-        reply.let_go();
+        reply.discard();
         assert_eq!(pool.idle(&server.url), 0);
         until(|| server.closed() == 1).await;
         assert_eq!(pool.read(&server.url).await, "hi");
@@ -592,15 +603,15 @@ mod tests {
     #[tokio::test]
     async fn an_answer_that_nobody_reads_leaves_its_connection_if_it_is_there() {
         let server = server(&[Does::Says(HI)]).await;
-        let pool = pool(Keep::default());
-        pool.get(&server.url).await.unwrap().let_go();
+        let pool = pool(PoolLimits::default());
+        pool.get(&server.url).await.unwrap().discard();
         assert_eq!(pool.idle(&server.url), 1);
     }
 
     #[tokio::test]
     async fn a_call_that_is_given_up_closes_its_connection() {
         let server = server(&[Does::Says(HI), Does::Says("")]).await;
-        let pool = pool(Keep::default());
+        let pool = pool(PoolLimits::default());
         assert_eq!(pool.read(&server.url).await, "hi");
         let mut call = Box::pin(pool.get(&server.url));
         assert!((&mut call).now_or_never().is_none());
@@ -613,9 +624,9 @@ mod tests {
     #[tokio::test]
     async fn no_more_connections_are_kept_than_is_said() {
         let server = server(&[Does::Says(HI)]).await;
-        let pool = pool(Keep {
+        let pool = pool(PoolLimits {
             idle_max: 1,
-            ..Keep::default()
+            ..PoolLimits::default()
         });
         let mut replies = Vec::new();
         for _ in 0..3 {
@@ -631,9 +642,9 @@ mod tests {
     #[tokio::test]
     async fn a_connection_that_was_kept_too_long_is_not_used() {
         let server = server(&[Does::Says(HI)]).await;
-        let pool = pool(Keep {
+        let pool = pool(PoolLimits {
             idle: Duration::ZERO,
-            ..Keep::default()
+            ..PoolLimits::default()
         });
         for _ in 0..2 {
             assert_eq!(pool.read(&server.url).await, "hi");
@@ -647,7 +658,7 @@ mod tests {
         let used = server(&[Does::Says("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nh")]).await;
         let unused = server(&[Does::Says(HI)]).await;
         let gone = server(&[Does::Says(HI)]).await;
-        let pool = pool(Keep::default());
+        let pool = pool(PoolLimits::default());
         let reply = pool.get(&used.url).await.unwrap();
         for server in [&unused, &gone] {
             assert_eq!(pool.read(&server.url).await, "hi");
@@ -661,7 +672,8 @@ mod tests {
         })
         .await;
         assert_eq!(pool.idle(&unused.url), 1);
-        pool.origins.sweep(Instant::now() + Keep::default().idle);
+        pool.origins
+            .sweep(Instant::now() + PoolLimits::default().idle);
         assert_eq!(pool.origins.0.read().len(), 1);
         until(|| unused.closed() == 1).await;
         assert_eq!(used.closed(), 0);
@@ -673,15 +685,21 @@ mod tests {
     async fn an_origin_that_may_not_be_called_is_judged_each_time() {
         let allow = Arc::new(Allow::default());
         let connector =
-            connect::connector(Arc::clone(&allow), PATIENCE, connect::Speaks::Http1).unwrap();
-        let pool = Pool::new(connector, allow, Keep::default());
+            connect::connector(Arc::clone(&allow), PATIENCE, connect::HttpVersion::Http1).unwrap();
+        let pool = Pool::new(connector, allow, PoolLimits::default());
         for _ in 0..2 {
             let failed = pool.get("http://127.0.0.1:9/x").await;
-            assert!(matches!(failed, Err(Error::Unfit(Unfit::Address(_)))));
+            assert!(matches!(
+                failed,
+                Err(Error::Egress(EgressError::Address(_)))
+            ));
         }
         for url in ["ftp://agent.example/", "agent.example", "/x", ""] {
             let failed = pool.get(url).await;
-            assert!(matches!(failed, Err(Error::Unfit(Unfit::Url(_)))), "{url}");
+            assert!(
+                matches!(failed, Err(Error::Egress(EgressError::Url(_)))),
+                "{url}"
+            );
         }
         assert!(pool.origins.0.read().is_empty());
     }
@@ -696,7 +714,7 @@ mod tests {
             ("http://h:8080?x=http://y", "h:8080", "/?x=http://y"),
             ("http://[::1]:81/a#f", "[::1]:81", "/a"),
         ] {
-            let origin = Origin::of(url, Keep::default()).unwrap();
+            let origin = Origin::of(url, PoolLimits::default()).unwrap();
             assert_eq!(origin.host, host, "{url}");
             let target = target(url.to_owned(), path_of(url)).unwrap();
             assert_eq!(target.to_string(), path, "{url}");

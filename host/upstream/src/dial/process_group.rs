@@ -12,13 +12,13 @@ use rustix::process::{Pid, Signal, kill_process_group};
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Whatever of it still runs is killed when this is dropped.
-pub(super) struct Group {
+pub(super) struct ProcessGroup {
     child: Child,
     #[cfg(unix)]
     id: Option<Pid>,
 }
 
-impl Group {
+impl ProcessGroup {
     /// Starts the first of them.
     pub fn start(command: &mut Command) -> io::Result<Self> {
         #[cfg(unix)]
@@ -57,7 +57,7 @@ impl Group {
 }
 
 #[cfg(unix)]
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         // INVARIANT: the first is waited for right before this or never, so that its number is
         // nobody else's yet.

@@ -25,7 +25,7 @@ impl Pool {
             let Some(next) = location.and_then(|location| within_origin(&url, location)) else {
                 return Ok(reply);
             };
-            reply.let_go();
+            reply.discard();
             url = next;
         }
         self.ask(url, outgoing).await

@@ -1,11 +1,11 @@
 //! Clients for the registered MCP servers. The egress allowlist and configured credentials
 //! apply as they do for agents. `kgents_mcp` implements the protocol.
 
-use super::child::ChildWire;
-use super::credentials::Secrets;
+use super::child::StdioTransport;
+use super::credentials::CredentialProvider;
 use super::launch::LastOutput;
 use super::mcp_http::ServerClient;
-use super::mcp_sse::RemoteWire;
+use super::mcp_sse::HttpTransport;
 use super::pool::Pool;
 use super::{UpstreamClient, timed_out};
 use futures_util::future::join_all;
@@ -36,21 +36,21 @@ const READ_AGAIN_WITHIN: Duration = Duration::from_secs(3);
 /// Servers that were called, by the name of their agent.
 pub(super) struct Servers {
     pool: Arc<Pool>,
-    secrets: Arc<Secrets>,
+    secrets: Arc<CredentialProvider>,
     clock: Arc<dyn Clock>,
-    known: Mutex<HashMap<String, Known>>,
+    known: Mutex<HashMap<String, ServerState>>,
     /// How often one was found to offer something else.
     offers: AtomicU64,
 }
 
-struct Known {
-    place: Place,
+struct ServerState {
+    place: ServerTarget,
     remote: Remote,
     /// What it offered when it was last read.
     offer: Option<Payload>,
     /// The names of its tools there.
     tools: HashSet<String>,
-    read_again: Arc<ReadAgain>,
+    read_again: Arc<LastRefresh>,
     /// Told each time that the mesh starts it.
     started: watch::Sender<()>,
     /// Without `output`.
@@ -59,11 +59,11 @@ struct Known {
 }
 
 /// When a server was last read again for a tool that it was not found to have. Held meanwhile.
-type ReadAgain = tokio::sync::Mutex<Option<Instant>>;
+type LastRefresh = tokio::sync::Mutex<Option<Instant>>;
 
 /// Where a server is, and as whom it is called.
 #[derive(Clone, PartialEq)]
-struct Place {
+struct ServerTarget {
     name: String,
     url: String,
     credentials: Vec<Credentials>,
@@ -72,7 +72,7 @@ struct Place {
 }
 
 impl Servers {
-    pub fn new(pool: Arc<Pool>, secrets: Arc<Secrets>, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(pool: Arc<Pool>, secrets: Arc<CredentialProvider>, clock: Arc<dyn Clock>) -> Self {
         Self {
             pool,
             secrets,
@@ -91,7 +91,7 @@ impl Servers {
         }
         let (started, output) = (watch::Sender::default(), Arc::default());
         let remote = self.at(place.clone(), &started, &output);
-        let new = Known {
+        let new = ServerState {
             place,
             remote: remote.clone(),
             offer: None,
@@ -118,7 +118,7 @@ impl Servers {
         let known = known
             .get(&agent.name)
             .filter(|known| known.place == place(agent));
-        let status = |known: &Known| ServerStatus {
+        let status = |known: &ServerState| ServerStatus {
             output: known.output.lines(),
             ..known.status.clone()
         };
@@ -184,7 +184,7 @@ impl Servers {
     }
 
     /// By what to read it again, where it was read and has not the tool that is called.
-    fn lacks(&self, agent: &Agent, ask: &Ask) -> Option<Arc<ReadAgain>> {
+    fn lacks(&self, agent: &Agent, ask: &Ask) -> Option<Arc<LastRefresh>> {
         let tool = ask.name().filter(|_| ask.method == "tools/call")?;
         let known = self.known.lock();
         let known = known.get(&agent.name)?;
@@ -241,7 +241,7 @@ impl Servers {
 
     /// The card of a server that is no agent yet.
     pub async fn card(&self, url: &str) -> Result<Payload, Failure> {
-        let place = Place {
+        let place = ServerTarget {
             name: url.to_owned(),
             url: url.to_owned(),
             credentials: Vec::new(),
@@ -254,7 +254,7 @@ impl Servers {
 
     /// Whether a server answers at all: to this each version has an answer, if only that it
     /// does not know it.
-    pub async fn is_there(&self, agent: &Agent) -> bool {
+    pub async fn is_responsive(&self, agent: &Agent) -> bool {
         let mut events = self.of(agent).answer(Ask {
             method: "ping".to_owned(),
             ..Ask::default()
@@ -285,12 +285,18 @@ impl Servers {
         join_all(known.values().map(|known| known.remote.close())).await;
     }
 
-    fn at(&self, place: Place, started: &watch::Sender<()>, output: &Arc<LastOutput>) -> Remote {
+    fn at(
+        &self,
+        place: ServerTarget,
+        started: &watch::Sender<()>,
+        output: &Arc<LastOutput>,
+    ) -> Remote {
         if let Some(program) = place.program {
-            let wire = ChildWire::new(place.name, program, started.clone(), Arc::clone(output));
+            let wire =
+                StdioTransport::new(place.name, program, started.clone(), Arc::clone(output));
             return Remote::new(Arc::new(wire));
         }
-        Remote::new(Arc::new(RemoteWire::new(ServerClient {
+        Remote::new(Arc::new(HttpTransport::new(ServerClient {
             pool: Arc::clone(&self.pool),
             secrets: Arc::clone(&self.secrets),
             clock: Arc::clone(&self.clock),
@@ -365,12 +371,12 @@ impl UpstreamClient {
     }
 }
 
-fn place(agent: &Agent) -> Place {
+fn place(agent: &Agent) -> ServerTarget {
     let url = agent
         .card
         .interface()
         .map(|interface| interface.url.clone());
-    Place {
+    ServerTarget {
         name: agent.name.clone(),
         url: url.unwrap_or_default(),
         credentials: agent.card.credentials.clone(),

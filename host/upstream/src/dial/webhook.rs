@@ -1,8 +1,8 @@
 //! Posts push notifications to URLs that callers supply. To prevent SSRF, webhooks have their
 //! own allowlist, checked after DNS resolution, and redirects are not followed.
 
-use super::connect::Speaks;
-use super::pool::{Error, Keep, Outgoing, Pool, Reply};
+use super::connect::HttpVersion;
+use super::pool::{Error, Outgoing, Pool, PoolLimits, Reply};
 use super::{Allow, connect};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
@@ -32,10 +32,10 @@ impl WebhookClient {
     /// When TLS cannot be set up at all.
     pub fn new(allow: Allow, connect: Duration) -> io::Result<Self> {
         let allow = Arc::new(allow);
-        let connector = connect::connector(Arc::clone(&allow), connect, Speaks::Http1)?;
-        let keep = Keep {
+        let connector = connect::connector(Arc::clone(&allow), connect, HttpVersion::Http1)?;
+        let keep = PoolLimits {
             idle_max: IDLE_MAX,
-            ..Keep::default()
+            ..PoolLimits::default()
         };
         Ok(Self {
             pool: Pool::new(connector, Arc::clone(&allow), keep),
@@ -57,7 +57,7 @@ impl WebhookClient {
         };
         let status = reply.status;
         // Nobody reads what is answered: it may have no end.
-        Reply::let_go(reply);
+        Reply::discard(reply);
         match status {
             status if status.is_success() => Ok(()),
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_EARLY | StatusCode::TOO_MANY_REQUESTS => {
@@ -73,14 +73,14 @@ impl WebhookSender for WebhookClient {
     fn admits(&self, url: &str) -> Result<(), Failure> {
         let refused =
             |why: String| Failure::new(FailureKind::InvalidParams, format!("`url`: {why}"));
-        if super::names_user(url) {
+        if super::has_userinfo(url) {
             return Err(
                 refused("must not contain a username or password".to_owned())
                     .hint("put credentials under `authentication`"),
             );
         }
-        self.allow.check_url(url).map_err(|unfit| {
-            refused(unfit.to_string())
+        self.allow.check_url(url).map_err(|denied| {
+            refused(denied.to_string())
                 .hint("the operator can allow the range under `notifications.allow` in mesh.yaml")
         })
     }
@@ -126,5 +126,5 @@ fn is_forbidden(error: &Error) -> bool {
         }
         cause = error.source();
     }
-    matches!(error, Error::Unfit(_))
+    matches!(error, Error::Egress(_))
 }

@@ -138,7 +138,7 @@ impl Operation {
         let mut responses = Map::new();
         let done = json!({ "description": "Success", "content": content });
         responses.insert("200".to_owned(), done);
-        if self.is_kept {
+        if self.is_cacheable {
             let same = json!({ "description": "Not modified: the ETag matches `If-None-Match`" });
             responses.insert("304".to_owned(), same);
         }
@@ -149,7 +149,7 @@ impl Operation {
         }
         let error = match self.answers {
             Body::Text => content,
-            _ => Body::Ours(SchemaGenerator::subschema_for::<ErrorBody<'static>>).content(answers),
+            _ => Body::Typed(SchemaGenerator::subschema_for::<ErrorBody<'static>>).content(answers),
         };
         for (status, reasons) in failures {
             let failed = json!({ "description": reasons.join(", "), "content": error });
@@ -162,8 +162,8 @@ impl Operation {
 impl Body {
     fn content(&self, generator: &mut SchemaGenerator) -> Value {
         let (media, schema) = match self {
-            Self::Ours(schema) => (JSON, schema(generator).to_value()),
-            Self::Theirs(what) => (JSON, json!({ "type": "object", "description": what })),
+            Self::Typed(schema) => (JSON, schema(generator).to_value()),
+            Self::External(what) => (JSON, json!({ "type": "object", "description": what })),
             Self::Text => ("text/plain", json!({ "type": "string" })),
         };
         json!({ media: { "schema": schema } })

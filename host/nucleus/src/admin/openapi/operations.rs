@@ -40,7 +40,7 @@ pub(super) struct Operation {
     /// What it answers.
     pub answers: Body,
     /// Whether callers may keep the answer and ask whether it changed.
-    pub is_kept: bool,
+    pub is_cacheable: bool,
     /// How it may fail.
     pub failures: Vec<FailureKind>,
     /// Who may ask.
@@ -50,9 +50,9 @@ pub(super) struct Operation {
 /// What a body is.
 pub(super) enum Body {
     /// JSON of a type of ours.
-    Ours(fn(&mut SchemaGenerator) -> Schema),
+    Typed(fn(&mut SchemaGenerator) -> Schema),
     /// A JSON object that others define: in words.
-    Theirs(&'static str),
+    External(&'static str),
     /// Words.
     Text,
 }
@@ -70,45 +70,45 @@ pub(super) enum Access {
 
 /// All of them, in the order of docs/api.md.
 pub(super) fn all() -> impl Iterator<Item = Operation> {
-    let rooms = [cards(), agents(), signals(), reflexes(), processes()];
-    rooms.into_iter().flatten()
+    let groups = [cards(), agents(), signals(), reflexes(), processes()];
+    groups.into_iter().flatten()
 }
 
 fn cards() -> Vec<Operation> {
     vec![
         get("/.well-known/agent-card.json", "GetMeshCard")
             .is("Get the mesh's agent card")
-            .answers(Body::Theirs(CARD))
-            .kept()
+            .answers(Body::External(CARD))
+            .cacheable()
             .public(),
         get("/.well-known/jwks.json", "GetCardKeys")
             .is("Get the public keys that verify cards signed by the mesh")
-            .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
-            .kept()
+            .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+            .cacheable()
             .public(),
         get(
             "/.well-known/notifications-jwks.json",
             "GetNotificationKeys",
         )
         .is("Get the public keys that verify push notifications")
-        .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
-        .kept()
+        .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+        .cacheable()
         .public(),
         get("/.well-known/svid-jwks.json", "GetSvidKeys")
             .is("Get the public key that verifies tokens issued by the mesh")
-            .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
-            .kept()
+            .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+            .cacheable()
             .public(),
         get("/agents/{name}/.well-known/agent-card.json", "GetAgentCard")
             .is("Get an agent's card, with the mesh's URLs for it")
             .by(AGENT)
-            .answers(Body::Theirs(CARD))
-            .kept()
+            .answers(Body::External(CARD))
+            .cacheable()
             .fails(&[UnknownAgent]),
         get("/v1/openapi.json", "GetOpenApi")
             .is("Get this OpenAPI document")
-            .answers(Body::Theirs("An OpenAPI document"))
-            .kept()
+            .answers(Body::External("An OpenAPI document"))
+            .cacheable()
             .public(),
     ]
 }
@@ -117,31 +117,31 @@ fn agents() -> Vec<Operation> {
     vec![
         post("/v1/route", "Route")
             .is("Route a question without calling the agent")
-            .takes(ours::<Question>())
-            .answers(ours::<ShownDecision<'static>>())
+            .takes(typed::<Question>())
+            .answers(typed::<ShownDecision<'static>>())
             .fails(&[Denied]),
         get("/v1/agents", "ListAgents")
             .is("List the agents visible to the caller")
-            .answers(ours::<AgentList<'static>>()),
+            .answers(typed::<AgentList<'static>>()),
         post("/v1/agents", "RegisterAgent")
             .is("Register an agent, or replace its card")
-            .takes(ours::<Registration>())
-            .answers(ours::<RegisteredAgent<'static>>())
+            .takes(typed::<Registration>())
+            .answers(typed::<RegisteredAgent<'static>>())
             .fails(&[Denied, Refused, Unreachable]),
         get("/v1/agents/{name}", "DescribeAgent")
             .is("Get an agent")
             .by(AGENT)
-            .answers(ours::<ShownAgent<'static>>())
+            .answers(typed::<ShownAgent<'static>>())
             .fails(&[UnknownAgent]),
         delete("/v1/agents/{name}", "RemoveAgent")
             .is("Remove an agent")
             .by(AGENT)
-            .answers(ours::<RemovedAgent<'static>>())
+            .answers(typed::<RemovedAgent<'static>>())
             .fails(&[UnknownAgent, Denied, Refused]),
         get("/v1/agents/{name}/card", "GetOriginalCard")
             .is("Get an agent's original card, with its signatures")
             .by(AGENT)
-            .answers(Body::Theirs("The card, in its original A2A version"))
+            .answers(Body::External("The card, in its original A2A version"))
             .fails(&[UnknownAgent, UnknownMethod]),
     ]
 }
@@ -151,26 +151,26 @@ fn signals() -> Vec<Operation> {
         get("/v1/pheromones", "SensePheromones")
             .is("List the active pheromones visible to the caller")
             .filtered(sense())
-            .answers(ours::<PheromoneList<'static>>())
+            .answers(typed::<PheromoneList<'static>>())
             .fails(&[InvalidParams, Denied]),
         post("/v1/pheromones", "EmitPheromone")
             .is("Emit a pheromone: a decaying signal to other agents")
-            .takes(ours::<PheromoneDraft>())
-            .answers(ours::<ShownPheromone<'static>>())
+            .takes(typed::<PheromoneDraft>())
+            .answers(typed::<ShownPheromone<'static>>())
             .fails(&[Denied]),
         get("/v1/router/feedback", "ListFeedback")
             .is("List routing feedback about agents visible to the caller")
-            .answers(ours::<FeedbackList>())
+            .answers(typed::<FeedbackList>())
             .fails(&[Denied]),
         post("/v1/router/feedback", "GiveFeedback")
             .is("Mark a routing decision as right or wrong, and name the correct agent")
-            .takes(ours::<FeedbackDraft>())
-            .answers(ours::<Given>())
+            .takes(typed::<FeedbackDraft>())
+            .answers(typed::<Given>())
             .fails(&[Denied, UnknownAgent, Refused]),
         delete("/v1/router/feedback/{id}", "UndoFeedback")
             .is("Delete routing feedback")
             .by("The `id` of the feedback")
-            .answers(ours::<Given>())
+            .answers(typed::<Given>())
             .fails(&[InvalidParams, Denied]),
     ]
 }
@@ -179,17 +179,17 @@ fn reflexes() -> Vec<Operation> {
     vec![
         get("/v1/reflexes", "ListReflexes")
             .is("List reflexes and their status")
-            .answers(ours::<ReflexList>())
+            .answers(typed::<ReflexList>())
             .fails(&[Denied]),
         get("/v1/reflexes/{name}", "DescribeReflex")
             .is("Get a reflex, with its recent runs and why it is idle")
             .by("The reflex's name")
-            .answers(ours::<ReflexDetail>())
+            .answers(typed::<ReflexDetail>())
             .fails(&[InvalidParams, Denied]),
         delete("/v1/reflexes/{name}/memory", "ForgetReflex")
             .is("Clear a reflex's stored state")
             .by("The reflex's name; the reflex may already have been removed")
-            .answers(ours::<ForgottenReflex>())
+            .answers(typed::<ForgottenReflex>())
             .fails(&[InvalidParams, Denied]),
     ]
 }
@@ -203,8 +203,8 @@ fn processes() -> Vec<Operation> {
                  config",
             )
             .by("The secret that the mesh gave the agent for this task")
-            .takes(Body::Theirs("An A2A 1.0 `StreamResponse`, or a `Task`"))
-            .answers(Body::Theirs("An empty object"))
+            .takes(Body::External("An A2A 1.0 `StreamResponse`, or a `Task`"))
+            .answers(Body::External("An empty object"))
             .fails(&[Denied, UnknownAgent])
             .secret(),
         get(ingress::HEALTH_PATH, "GetHealth")
@@ -235,8 +235,8 @@ fn sense() -> Vec<Value> {
 }
 
 /// JSON of a type of ours.
-fn ours<T: JsonSchema>() -> Body {
-    Body::Ours(SchemaGenerator::subschema_for::<T>)
+fn typed<T: JsonSchema>() -> Body {
+    Body::Typed(SchemaGenerator::subschema_for::<T>)
 }
 
 fn get(path: &'static str, id: &'static str) -> Operation {
@@ -249,7 +249,7 @@ fn get(path: &'static str, id: &'static str) -> Operation {
         query: Vec::new(),
         takes: None,
         answers: Body::Text,
-        is_kept: false,
+        is_cacheable: false,
         failures: vec![Unauthenticated, TimedOut, Unavailable, Internal],
         access: Access::Token,
     }
@@ -295,8 +295,8 @@ impl Operation {
         self
     }
 
-    fn kept(mut self) -> Self {
-        self.is_kept = true;
+    fn cacheable(mut self) -> Self {
+        self.is_cacheable = true;
         self
     }
 

@@ -7,7 +7,7 @@ use kgents_encoder::Embedding;
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize)]
-struct Asked<'a> {
+struct EmbeddingsRequest<'a> {
     model: &'a str,
     input: &'a [&'a str],
     /// Numbers, not base64: what every server can.
@@ -18,7 +18,7 @@ struct Asked<'a> {
 
 /// What of an answer is read.
 #[derive(Deserialize)]
-struct Answered {
+struct EmbeddingsResponse {
     data: Vec<Row>,
 }
 
@@ -40,7 +40,7 @@ pub struct Vectors {
 
 /// The body of a request.
 pub(super) fn ask(model: &str, dimensions: Option<usize>, texts: &[&str]) -> Vec<u8> {
-    let asked = Asked {
+    let asked = EmbeddingsRequest {
         model,
         input: texts,
         encoding_format: "float",
@@ -56,7 +56,7 @@ pub(super) fn ask(model: &str, dimensions: Option<usize>, texts: &[&str]) -> Vec
 /// [`EncodeError::Answer`] with what is wrong.
 pub fn read(body: &[u8], texts: usize) -> Result<Vectors, EncodeError> {
     let wrong = EncodeError::Answer;
-    let answered: Answered = serde_json::from_slice(body)
+    let answered: EmbeddingsResponse = serde_json::from_slice(body)
         .map_err(|_| wrong("a response that is not a list of embeddings"))?;
     if answered.data.len() != texts {
         return Err(wrong("a different number of vectors than texts"));

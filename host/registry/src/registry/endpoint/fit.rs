@@ -45,16 +45,16 @@ fn projected(values: &[f32]) -> Option<[f32; DIMENSIONS]> {
     if largest == 0.0 || values.iter().any(|value| !value.is_finite()) {
         return None;
     }
-    let mut lots = Lots(SEED);
+    let mut rng = SplitMix64(SEED);
     // Divided by the largest, so that no sum overflows.
     let mut spread: Vec<f32> = values
         .iter()
-        .map(|value| value / largest * lots.sign())
+        .map(|value| value / largest * rng.sign())
         .collect();
     spread.resize(values.len().next_power_of_two(), 0.0);
     hadamard(&mut spread);
     // A lot for the places of its own, so that it depends on their number alone.
-    keep(&mut spread, &mut Lots(!SEED));
+    keep(&mut spread, &mut SplitMix64(!SEED));
     spread.first_chunk().copied()
 }
 
@@ -74,17 +74,17 @@ fn hadamard(values: &mut [f32]) {
 
 /// Brings as many places to the front as are kept: a shuffle of Fisher and Yates
 /// that ends early.
-fn keep(values: &mut [f32], lots: &mut Lots) {
+fn keep(values: &mut [f32], rng: &mut SplitMix64) {
     for place in 0..DIMENSIONS.min(values.len()) {
         let rest = values.len() - place;
-        values.swap(place, place + lots.below(rest));
+        values.swap(place, place + rng.below(rest));
     }
 }
 
 /// A fixed row of random numbers. Source: Steele, Lea and Flood, SplitMix64, 2014.
-struct Lots(u64);
+struct SplitMix64(u64);
 
-impl Lots {
+impl SplitMix64 {
     fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -116,16 +116,16 @@ mod tests {
     }
 
     /// Numbers around 0, near enough to normal.
-    fn noise(lots: &mut Lots, length: usize) -> Vec<f32> {
-        let mut one = || (lots.draw() >> 40) as f32 / (1 << 24) as f32 - 0.5;
+    fn noise(rng: &mut SplitMix64, length: usize) -> Vec<f32> {
+        let mut one = || (rng.draw() >> 40) as f32 / (1 << 24) as f32 - 0.5;
         (0..length).map(|_| one() + one() + one() + one()).collect()
     }
 
     #[test]
     fn shorter_vectors_keep_their_cosines() {
-        let mut lots = Lots(1);
+        let mut rng = SplitMix64(1);
         for length in [1, 2, 100, 383, 384] {
-            let (a, b) = (noise(&mut lots, length), noise(&mut lots, length));
+            let (a, b) = (noise(&mut rng, length), noise(&mut rng, length));
             let found = fit(&a).unwrap().cosine(&fit(&b).unwrap());
             assert!((f64::from(found) - cosine(&a, &b)).abs() < 1e-5, "{length}");
         }
@@ -133,14 +133,14 @@ mod tests {
 
     #[test]
     fn longer_vectors_keep_their_cosines_within_the_stated_error() {
-        let mut lots = Lots(2);
+        let mut rng = SplitMix64(2);
         for length in [385, 512, 768, 1_024, 1_536, 3_072, 4_096] {
             for share in [0.0f32, 0.5, 0.9, 1.0] {
                 let (mut squares, pairs) = (0.0, 200);
                 let mut stated = 0.0;
                 for _ in 0..pairs {
-                    let a = noise(&mut lots, length);
-                    let other = noise(&mut lots, length);
+                    let a = noise(&mut rng, length);
+                    let other = noise(&mut rng, length);
                     let mix = |(a, b): (&f32, &f32)| a * share + b * (1.0 - share);
                     let b: Vec<f32> = a.iter().zip(&other).map(mix).collect();
                     let exact = cosine(&a, &b);

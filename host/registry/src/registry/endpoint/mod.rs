@@ -90,11 +90,11 @@ pub struct Endpoint {
     host: String,
     jobs: UnboundedSender<Job>,
     breaker: Mutex<CircuitBreaker>,
-    known: OnceLock<Known>,
+    known: OnceLock<ModelInfo>,
 }
 
 /// What the first answer told, or the configuration.
-struct Known {
+struct ModelInfo {
     name: String,
     /// Numbers in a vector before it is fitted.
     dimensions: usize,
@@ -144,8 +144,8 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    fn known(&self, dimensions: usize) -> Known {
-        Known {
+    fn known(&self, dimensions: usize) -> ModelInfo {
+        ModelInfo {
             name: format!("openai:{}/{}/{dimensions}", self.host, self.settings.model),
             dimensions,
         }
@@ -231,7 +231,11 @@ impl Endpoint {
     }
 
     /// One request, if the endpoint is not left alone just now.
-    fn ask_if_well(&self, texts: &[&str], limit: Duration) -> Result<Vec<Embedding>, EncodeError> {
+    fn ask_through_breaker(
+        &self,
+        texts: &[&str],
+        limit: Duration,
+    ) -> Result<Vec<Embedding>, EncodeError> {
         if !self.breaker.lock().try_call(Instant::now()) {
             return Err(EncodeError::Resting);
         }
@@ -282,7 +286,7 @@ impl Encode for Endpoint {
             let left = limit.saturating_sub(begun.elapsed());
             // The first has all of it, to the nanosecond: see `counts`.
             let left = if vectors.is_empty() { limit } else { left };
-            vectors.extend(self.ask_if_well(texts, left)?);
+            vectors.extend(self.ask_through_breaker(texts, left)?);
         }
         Ok(vectors)
     }
