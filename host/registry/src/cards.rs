@@ -175,7 +175,10 @@ impl Cards {
                 Err(error) => tracing::error!(%error, "signed cards"),
             }
             if let Err(error) = self.keys.renew(clock.now_ms()) {
-                tracing::error!(%error, "failed to rotate the card signing key; keeping the current one");
+                tracing::error!(
+                    %error,
+                    "failed to rotate the card signing key; keeping the current one"
+                );
             }
             tokio::time::sleep(if is_complete { EVERY } else { RETRY }).await;
         }

@@ -379,9 +379,15 @@ impl Push {
             .store
             .change_push(&name, row.as_ref().map(|row| row.as_bytes().as_ref()));
         written.map_err(|error| {
-            tracing::error!(code = error.code(), %error, "failed to store push notification configs");
-            Failure::new(FailureKind::Unavailable, "cannot store the push notification config")
-                .hint("check the disk of the data folder: kgents check")
+            tracing::error!(
+                code = error.code(), %error,
+                "failed to store push notification configs"
+            );
+            Failure::new(
+                FailureKind::Unavailable,
+                "cannot store the push notification config",
+            )
+            .hint("check the disk of the data folder: kgents check")
         })
     }
 }

@@ -57,7 +57,10 @@ impl Signer {
     /// Changes keys when it is time to. Blocks.
     pub(super) fn renew(&self) {
         if let Err(error) = self.keys.renew(self.clock.now_ms()) {
-            tracing::error!(%error, "failed to rotate the notification signing key; keeping the current one");
+            tracing::error!(
+                %error,
+                "failed to rotate the notification signing key; keeping the current one"
+            );
         }
     }
 

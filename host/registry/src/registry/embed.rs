@@ -251,7 +251,10 @@ impl Embedder {
         if let Err(error) = &vector
             && !self.state.is_damaged.swap(true, Ordering::Relaxed)
         {
-            tracing::warn!(%error, "cached embeddings are corrupt; recomputing them from the cards");
+            tracing::warn!(
+                %error,
+                "cached embeddings are corrupt; recomputing them from the cards"
+            );
         }
         vector.ok()
     }

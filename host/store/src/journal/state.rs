@@ -51,7 +51,10 @@ impl JournalState {
         let reserved = self.open.remove(event)?;
         self.ledger
             .apply(Entry::Settle { reserved, used }, at_ms)
-            .inspect_err(|error| tracing::error!(code = error.code(), %error, event, "failed to settle a reservation"))
+            .inspect_err(|error| {
+                let code = error.code();
+                tracing::error!(code, %error, event, "failed to settle a reservation");
+            })
             .ok()
     }
 

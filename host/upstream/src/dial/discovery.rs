@@ -1,8 +1,9 @@
 //! Fetches agent cards and key sets, and finds a card from its agent's base URL.
 
+use super::failures::{timed_out, unreachable};
 use super::json::{invalid_response, read_body};
 use super::pool::{Error, Reply};
-use super::{UpstreamClient, get, redirect, timed_out, unreachable};
+use super::{UpstreamClient, get, redirect};
 use crate::endpoint::{card_urls, is_card};
 use http::StatusCode;
 use kgents_directory::{Freshness, Newer};

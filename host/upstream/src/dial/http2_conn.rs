@@ -158,7 +158,10 @@ impl Http2Pool {
                 tokio::select! {
                     ended = &mut connection => {
                         if let Err(error) = ended {
-                            tracing::debug!(%error, %origin, "gRPC connection closed with an error");
+                            tracing::debug!(
+                                %error, %origin,
+                                "gRPC connection closed with an error"
+                            );
                         }
                         return forget(&open, &origin, |channel| channel.sender.is_closed());
                     }

@@ -1,11 +1,9 @@
 //! Calls agents over JSON-RPC and HTTP+JSON.
 
 use super::credentials::Callee;
+use super::failures::{request_failed, timed_out};
 use super::pool::{Outgoing, Reply};
-use super::{
-    ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, record_extensions, redirect, request_failed,
-    timed_out,
-};
+use super::{ANSWER_BYTES_MAX, EXTENSIONS, UpstreamClient, record_extensions, redirect};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, header};

@@ -8,6 +8,7 @@ mod credentials;
 mod discovery;
 mod egress_allowlist;
 mod elicitation_routing;
+mod failures;
 mod grpc;
 mod http1_conn;
 mod http2_conn;
@@ -33,6 +34,7 @@ pub use webhook::WebhookClient;
 use crate::probe::Probe;
 use connect::HttpVersion;
 use credentials::{Callee, CredentialProvider};
+use failures::{named, timed_out};
 use futures_util::future::BoxFuture;
 use futures_util::stream::StreamExt;
 use http::header::InvalidHeaderValue;
@@ -45,7 +47,7 @@ use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::SvidIssuer;
 use kgents_exchange::ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
-use pool::{Error, Outgoing, Pool, PoolLimits};
+use pool::{Outgoing, Pool, PoolLimits};
 use servers::Servers;
 use std::sync::Arc;
 use std::time::Duration;
@@ -201,8 +203,8 @@ impl Upstream for UpstreamClient {
     fn admits(&self, url: &str) -> Result<(), Failure> {
         // Cards and their sources are shown to whoever may see the agent.
         if has_userinfo(url) {
-            let message = "`url`: must not contain a username or password, because the URL is shown to \
-                 callers";
+            let message = "`url`: must not contain a username or password, because the URL is \
+                 shown to callers";
             return Err(Failure::new(FailureKind::Refused, message).hint(
                 "remove it and configure the secret under `credentials` in a card file in agents/",
             ));
@@ -230,8 +232,8 @@ impl Upstream for UpstreamClient {
     fn fetch_server<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
         Box::pin(async move {
             if url.starts_with(STDIO_SCHEME) {
-                let message = "`mcp`: a stdio server is a program that the mesh starts, and cannot be \
-                     added by URL";
+                let message = "`mcp`: a stdio server is a program that the mesh starts, and \
+                     cannot be added by URL";
                 return Err(Failure::new(FailureKind::Refused, message)
                     .hint("configure it under `mcp` in mesh.yaml"));
             }
@@ -367,42 +369,6 @@ fn get() -> Outgoing {
         headers: HeaderMap::from_iter([(header::ACCEPT, json)]),
         ..Outgoing::default()
     }
-}
-
-/// Why an agent got no request, or gave no answer to it.
-fn request_failed(agent: &Agent, error: &Error) -> Failure {
-    match error {
-        Error::Egress(reason) => {
-            let message = format!("agent `{}`: {reason}", agent.name);
-            Failure::new(FailureKind::Unreachable, message).hint(reason.hint())
-        }
-        error => unreachable(&agent.name, error),
-    }
-}
-
-fn unreachable(agent: &str, error: &Error) -> Failure {
-    tracing::debug!(agent, ?error, "unreachable");
-    let why = match error {
-        Error::Broken(_) => "dropped the connection",
-        _ => "cannot be reached",
-    };
-    Failure::new(FailureKind::Unreachable, format!("`{agent}` {why}"))
-        .hint("check that it is running at the URL in its card: kgents agents show NAME")
-}
-
-fn timed_out(agent: &str) -> Failure {
-    Failure::new(FailureKind::TimedOut, format!("`{agent}` timed out"))
-        .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
-}
-
-/// Says which agent failed where a codec, which knows no names, could not. What an agent
-/// said itself stays as it is.
-fn named(agent: &str, mut failure: Failure) -> Failure {
-    if failure.kind != FailureKind::Agent {
-        let name = format!("`{agent}`");
-        failure.message = failure.message.replacen("the agent", &name, 1);
-    }
-    failure
 }
 
 #[cfg(test)]

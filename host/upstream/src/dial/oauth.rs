@@ -113,7 +113,10 @@ impl TokenCache {
         };
         let failed = |why: &dyn std::fmt::Display| {
             // Where it is and what it says is for the operator's log, not for callers.
-            tracing::error!(url = client.token_url, %why, "failed to get a token from the authorization server");
+            tracing::error!(
+                url = client.token_url, %why,
+                "failed to get a token from the authorization server"
+            );
             "cannot get a token from its authorization server".to_owned()
         };
         let asked = self.pool.ask(client.token_url.clone(), outgoing).await;

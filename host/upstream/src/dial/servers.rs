@@ -1,13 +1,14 @@
 //! Clients for the registered MCP servers. The egress allowlist and configured credentials
 //! apply as they do for agents. `kgents_mcp` implements the protocol.
 
+use super::UpstreamClient;
 use super::child::StdioTransport;
 use super::credentials::CredentialProvider;
+use super::failures::timed_out;
 use super::launch::LastOutput;
 use super::mcp_http::ServerClient;
 use super::mcp_sse::HttpTransport;
 use super::pool::Pool;
-use super::{UpstreamClient, timed_out};
 use futures_util::future::join_all;
 use futures_util::stream::StreamExt;
 use kgents_directory::Agent;
