@@ -1,5 +1,5 @@
-//! Access tokens of an OAuth 2.1 authorization server that the operator trusts: JWTs that are
-//! meant for this mesh and name one of its users. Its keys are fetched by the dialler's rules.
+//! Verifies the JWT access tokens of a trusted OAuth 2.1 authorization server and maps them to
+//! users. Its keys are fetched through the upstream client, subject to the egress allowlist.
 //! Source: RFC 9068; MCP 2026-07-28, "Authorization".
 
 use super::groups::{self, texts};
@@ -32,11 +32,11 @@ const RETRY: Duration = Duration::from_secs(10);
 const AGAIN: Duration = Duration::from_secs(60);
 /// Longest name of a stranger that is repeated.
 const SHOWN_BYTES_MAX: usize = 128;
-const NOT_ITS: &str = "the token is of another issuer";
-const LACKING: &str = "the token lacks iss, aud or exp";
-const UNKNOWN_KEY: &str = "the token's key is none that its issuer has published";
+const WRONG_ISSUER: &str = "the token is from another issuer";
+const MISSING_CLAIMS: &str = "the token lacks iss, aud or exp";
+const UNKNOWN_KEY: &str = "the token's key is not among its issuer's published keys";
 const NOT_SIGNED: &str = "the token was not signed by its issuer";
-const OTHER_KIND: &str = "the token is no access token";
+const NOT_ACCESS_TOKEN: &str = "the token is not an access token";
 /// What an access token may say that it is; one that says nothing may be one too.
 /// Source: RFC 9068 §2.1, and issuers that are older.
 const KINDS: [&str; 3] = ["at+jwt", "application/at+jwt", "JWT"];
@@ -78,7 +78,7 @@ pub enum IssuerKeys {
 /// Why it is none, as a phrase.
 pub fn key_set(bytes: &[u8]) -> Result<JwkSet, String> {
     let keys: JwkSet =
-        serde_json::from_slice(bytes).map_err(|error| format!("no JWKS: {error}"))?;
+        serde_json::from_slice(bytes).map_err(|error| format!("invalid JWKS: {error}"))?;
     if keys.keys.is_empty() {
         return Err("a JWKS without a key".to_owned());
     }
@@ -148,7 +148,10 @@ impl Issuer {
         }
         let claims = self.claims(token)?;
         let audiences = texts(claims.get("aud"));
-        if !audiences.iter().any(|audience| self.means_us(audience)) {
+        if !audiences
+            .iter()
+            .any(|audience| self.is_our_audience(audience))
+        {
             return Err(refuse("the token is meant for another audience"));
         }
         let time = |name: &str| {
@@ -181,7 +184,7 @@ impl Issuer {
             return self.es512_claims(token, &header);
         }
         let header =
-            jsonwebtoken::decode_header(token).map_err(|_| refuse("the token is no JWT"))?;
+            jsonwebtoken::decode_header(token).map_err(|_| refuse("the token is not a JWT"))?;
         check_header(header.crit.is_some(), header.typ.as_deref())?;
         let mut rules = Validation::new(header.alg);
         // Time and audience are checked against what we are given.
@@ -197,7 +200,7 @@ impl Issuer {
                 Err(error) => wrong = reason(error.kind()),
             }
             // These are found where the signature is good: it was the right key.
-            if [NOT_ITS, LACKING].contains(&wrong) {
+            if [WRONG_ISSUER, MISSING_CLAIMS].contains(&wrong) {
                 break;
             }
         }
@@ -225,7 +228,7 @@ impl Issuer {
             .find_map(|key| es512::verified_claims(token, key));
         let claims = claims.ok_or_else(|| refuse(NOT_SIGNED))?;
         if claims.get("iss").and_then(Value::as_str) != Some(&self.settings.issuer) {
-            return Err(refuse(NOT_ITS));
+            return Err(refuse(WRONG_ISSUER));
         }
         Ok(claims)
     }
@@ -233,9 +236,9 @@ impl Issuer {
     fn known_keys(&self) -> Result<Arc<JwkSet>, Failure> {
         let keys = self.keys.load_full();
         if keys.keys.is_empty() {
-            let message = "the keys of the token's issuer are not known yet";
+            let message = "the keys of the token's issuer have not been fetched yet";
             return Err(Failure::new(FailureKind::Unavailable, message)
-                .hint("keep the token and try again soon; the mesh's log says what is wrong"));
+                .hint("retry shortly with the same token; the mesh's log has the cause"));
         }
         Ok(keys)
     }
@@ -262,7 +265,7 @@ impl Issuer {
         Ok(fitting)
     }
 
-    fn means_us(&self, audience: &str) -> bool {
+    fn is_our_audience(&self, audience: &str) -> bool {
         let is_below = |address: &String| {
             let path = audience.strip_prefix(address.as_str());
             path.is_some_and(|path| matches!(path, "" | "/") || passthrough::server(path).is_some())
@@ -280,13 +283,15 @@ impl Issuer {
         } = &self.settings;
         let subject = subject.and_then(Value::as_str).unwrap_or_default();
         if subject.is_empty() {
-            return Err(refuse(&format!("the token has no text in `{claim}`")));
+            return Err(refuse(&format!(
+                "the token's `{claim}` claim is missing or not a string"
+            )));
         }
         let name = format!("{prefix}{}", segment(subject));
         let svid = format!("spiffe://{}/users/{name}", self.trust_domain);
         Principal::parse(&svid, &self.trust_domain).map_err(|_| {
             refuse(&format!(
-                "what the token has in `{claim}` is no name for a user"
+                "the token's `{claim}` claim is not a valid user name"
             ))
         })
     }
@@ -310,7 +315,11 @@ impl Issuer {
             match fetched.and_then(|body| key_set(&body)) {
                 Ok(keys) => self.learn(keys),
                 Err(why) => {
-                    tracing::warn!(url, why, "no keys to verify the tokens of `oauth` with");
+                    tracing::warn!(
+                        url,
+                        why,
+                        "failed to load the keys for verifying `oauth` tokens"
+                    );
                     tokio::time::sleep(RETRY).await;
                     continue;
                 }
@@ -335,7 +344,7 @@ fn check_header(has_crit: bool, kind: Option<&str>) -> Result<(), Failure> {
         return Err(refuse(CRITICAL));
     }
     if kind.is_some_and(|kind| !is_for_access(kind)) {
-        return Err(refuse(OTHER_KIND));
+        return Err(refuse(NOT_ACCESS_TOKEN));
     }
     Ok(())
 }
@@ -370,15 +379,15 @@ fn segment(subject: &str) -> String {
 fn reason(kind: &ErrorKind) -> &'static str {
     match kind {
         ErrorKind::InvalidSignature => NOT_SIGNED,
-        ErrorKind::InvalidIssuer => NOT_ITS,
-        ErrorKind::MissingRequiredClaim(_) => LACKING,
-        _ => OTHER_KIND,
+        ErrorKind::InvalidIssuer => WRONG_ISSUER,
+        ErrorKind::MissingRequiredClaim(_) => MISSING_CLAIMS,
+        _ => NOT_ACCESS_TOKEN,
     }
 }
 
 fn refuse(message: &str) -> Failure {
     Failure::new(FailureKind::Unauthenticated, message)
-        .hint("ask the authorization server for a token that is meant for this mesh")
+        .hint("request a token for this mesh from the authorization server")
 }
 
 #[cfg(test)]
@@ -503,7 +512,7 @@ mod tests {
             ),
             (
                 server.token(json!({ "iss": "https://evil.example" })),
-                "the token is of another issuer",
+                "the token is from another issuer",
             ),
             (
                 server.token(json!({ "exp": null })),
@@ -515,15 +524,18 @@ mod tests {
             ),
             (
                 server.token(json!({ "sub": "" })),
-                "the token has no text in `sub`",
+                "the token's `sub` claim is missing or not a string",
             ),
             (
                 server.signed("k2", json!({})),
-                "the token's key is none that its issuer has published",
+                "the token's key is not among its issuer's published keys",
             ),
             (server.headed(&critical, json!({})), CRITICAL),
-            (server.headed(&of_kind("logout+jwt"), json!({})), OTHER_KIND),
-            ("a.b.c".to_owned(), "the token is no JWT"),
+            (
+                server.headed(&of_kind("logout+jwt"), json!({})),
+                NOT_ACCESS_TOKEN,
+            ),
+            ("a.b.c".to_owned(), "the token is not a JWT"),
         ] {
             let failure = server.issuer.verify(&token, NOW_MS).unwrap_err();
             assert_eq!(failure.message, message);
@@ -543,7 +555,7 @@ mod tests {
             assert!(one.issuer.verify(&token, NOW_MS).is_ok());
             let lacking = server.signed_by(None, json!({ "exp": null }));
             let failure = one.issuer.verify(&lacking, NOW_MS).unwrap_err();
-            assert_eq!(failure.message, LACKING);
+            assert_eq!(failure.message, MISSING_CLAIMS);
         }
         let forged = self::server().signed_by(None, json!({}));
         let failure = one.issuer.verify(&forged, NOW_MS).unwrap_err();

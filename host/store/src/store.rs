@@ -1,10 +1,10 @@
-//! The nucleus's state on disk (redb): cards, task owners, the ledger as of a
-//! position of the audit log, pheromones, feedback, what reflexes remember, and who is
-//! notified of tasks; in a file beside it, embeddings by content.
+//! The redb database of the nucleus: cards, task owners, a ledger checkpoint, pheromones,
+//! feedback, reflex state and push notification configs. Embeddings are cached in a separate
+//! file.
 //!
-//! Cards, pheromones and feedback are committed when they change. Task owners and the
-//! ledger are views of the audit log: they are brought here in batches, and
-//! what is missing is replayed from the log at start.
+//! Cards, pheromones and feedback are committed when they change. Task owners and the ledger
+//! are derived from the audit log: they are checkpointed in batches, and later records are
+//! replayed at startup.
 
 mod file;
 mod owners;
@@ -54,7 +54,7 @@ pub enum Error {
         why: String,
     },
     /// What is stored is not what was written.
-    #[error("the state store holds something unreadable under `{key}`")]
+    #[error("the state store has an unreadable value under `{key}`")]
     Unreadable {
         /// Where.
         key: String,
@@ -89,9 +89,10 @@ impl Error {
         };
         let shown = path.display();
         Some(format!(
-            "put back a copy of it, or begin a new one: mv {shown} {shown}.damaged (the ledger and \
-             the owners of tasks come back from the audit trail; lost are agents added at run time, \
-             feedback on routing, what reflexes remember, who is notified of tasks, and pheromones)"
+            "restore it from a backup, or start a new one: mv {shown} {shown}.damaged (the \
+             ledger and task owners are rebuilt from the audit trail; you lose agents added at \
+             run time, routing feedback, reflex state, push notification configs and \
+             pheromones)"
         ))
     }
 }

@@ -1,5 +1,5 @@
-//! Messages to the mesh's own agents: planned, judged as the operation they ask
-//! for, done, worded.
+//! Handles a message to a built-in agent: parses it into an operation, authorizes and runs
+//! that, and formats the reply.
 
 use super::Admin;
 use crate::builtin_agents::{Address, Performed, ask, subject};
@@ -60,7 +60,7 @@ impl Admin {
                 it.recorded();
                 self.services.own.keep(changed).await?;
                 let said = self.services.own.phrase(&told, to).map_err(|failure| {
-                    failure.hint("it is done and recorded; do not ask for it again")
+                    failure.hint("the operation succeeded and was recorded; do not repeat it")
                 })?;
                 Ok(Done::Recorded(said))
             }

@@ -1,5 +1,5 @@
-//! Cards for callers who show who they are: the mesh's tells of the agents that they may
-//! see, an agent's is its own.
+//! Extended agent cards, for authenticated callers. The mesh's card lists the agents visible to
+//! the caller; an agent's card is fetched from the agent.
 
 use super::Admin;
 use super::operation::mesh_card;
@@ -26,7 +26,7 @@ impl Admin {
             let message = format!("`{}` has no extended card", agent.name);
             // Not `NoExtendedCard`: that is for who says to have one. Source: A2A 1.0.1 §3.3.4.
             return Err(Failure::new(FailureKind::Unsupported, message)
-                .hint("its card is at /.well-known/agent-card.json below its address"));
+                .hint("its card is at /.well-known/agent-card.json under its URL"));
         }
         self.intend(it).await?;
         let about = CallContext {

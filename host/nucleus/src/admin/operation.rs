@@ -1,5 +1,5 @@
-//! What is asked of the mesh itself: cards, routing without calling, the
-//! registry, pheromones.
+//! Dispatches admin operations, and implements those on cards, routing without a call, the
+//! agent list and pheromones.
 
 use super::Admin;
 use super::Services;
@@ -187,7 +187,7 @@ impl Admin {
             .map(|card| masked(card).unwrap_or_else(|| card.clone()))
             .ok_or_else(|| {
                 let message = format!(
-                    "`{}` has no card but the one that the mesh serves",
+                    "`{}` has no original card, only the one that the mesh serves",
                     agent.name
                 );
                 Failure::new(FailureKind::UnknownMethod, message)

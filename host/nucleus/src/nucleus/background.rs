@@ -1,4 +1,4 @@
-//! What goes on in the background, and how often.
+//! The periodic background tasks and their intervals.
 
 use super::Nucleus;
 use std::time::Duration;
@@ -24,12 +24,12 @@ impl Nucleus {
             self.admin.watch_tasks(),
             self.reflexes.tend(),
             self.keep_servers(),
-            self.keep_cards(),
-            self.keep_issuer(),
+            self.refresh_cards(),
+            self.refresh_issuer_keys(),
         );
     }
 
-    async fn keep_issuer(&self) {
+    async fn refresh_issuer_keys(&self) {
         if let Some(issuer) = &self.issuer {
             issuer.keep_up(self.exchange.dial.as_ref()).await;
         }
@@ -60,7 +60,7 @@ impl Nucleus {
 
     pub(super) async fn bring_up(&self) {
         if let Err(error) = self.journal.bring_up().await {
-            tracing::warn!(code = error.code(), %error, "state is not brought into the store yet");
+            tracing::warn!(code = error.code(), %error, "failed to checkpoint state to the store");
         }
     }
 }

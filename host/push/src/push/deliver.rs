@@ -1,7 +1,6 @@
-//! Telling whom callers named: each event to each of them, again and again for a while
-//! where nobody takes it.
+//! Delivers each task event to each of the task's webhooks, with retries for a limited time.
 
-use super::share::{Share, Waiting};
+use super::share::{Quota, Waiting};
 use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
 use kgents_a2a::push::task_of_old;
@@ -187,7 +186,14 @@ impl Push {
                     let hint = "see `notifications.allow` in mesh.yaml";
                     let hint = (why == DeliveryError::Forbidden).then_some(hint);
                     let (agent, task, why) = (&key.agent, &key.task, why.name());
-                    tracing::warn!(agent, task, why, tries, hint, "nobody took a notification");
+                    tracing::warn!(
+                        agent,
+                        task,
+                        why,
+                        tries,
+                        hint,
+                        "failed to deliver a push notification"
+                    );
                     return;
                 }
             }
@@ -195,7 +201,7 @@ impl Push {
     }
 
     /// Where somebody is notified, and in whose share.
-    fn target(&self, key: &Key, id: &str) -> Option<(PushTarget, Arc<Share>)> {
+    fn target(&self, key: &Key, id: &str) -> Option<(PushTarget, Arc<Quota>)> {
         let kept = self.kept.lock();
         let row = kept.rows.get(key)?;
         let target = PushTarget::of(row.watched.config(id)?).ok()?;
@@ -221,7 +227,7 @@ impl Push {
                 body: event.as_bytes(),
             });
             asked.credentials = Some(token.map_err(|error| {
-                tracing::error!(%error, "a notification cannot be signed");
+                tracing::error!(%error, "failed to sign a push notification");
                 DeliveryError::Unreachable
             })?);
         }

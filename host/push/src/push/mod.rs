@@ -1,13 +1,9 @@
-//! Push notifications: who is notified of which tasks, kept so that a restart forgets
-//! nobody. Agents tell the mesh, or are asked by it, and the mesh tells whom its callers
-//! named; no agent learns who that is.
+//! The push notification configs of all tasks, persisted across restarts. Agents notify the
+//! mesh or are polled by it, and the mesh notifies the callers' webhooks. Agents never see
+//! those webhooks.
 //!
-//! Reading order: `watched` (a task and who is notified), `share` (what one caller may take
-//! up), this file (all of them), `deliver` (telling them), `signer` (proving who tells). Agents
-//! are watched by the exchange (`exchange/watch`).
-//!
-//! INVARIANT: a row is in the store before it is in memory, and only whoever holds
-//! `changing` changes either.
+//! INVARIANT: a row is written to the store before it is put in memory, and both happen only
+//! under the `changing` lock.
 
 mod deliver;
 mod share;
@@ -30,7 +26,7 @@ use kgents_store::store::Store;
 use kgents_types::push::unmarked;
 use kgents_types::{Failure, FailureKind, Payload};
 use parking_lot::Mutex;
-use share::Share;
+use share::Quota;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
@@ -72,13 +68,13 @@ pub struct Push {
     pub metrics: PushMetrics,
     room: Semaphore,
     changing: Mutex<()>,
-    kept: Mutex<Kept>,
+    kept: Mutex<WatchedTasks>,
     begun: mpsc::UnboundedSender<Begun>,
     beginning: Mutex<Option<mpsc::UnboundedReceiver<Begun>>>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct WatchedTasks {
     rows: BTreeMap<Key, Row>,
     secrets: HashMap<String, Key>,
 }
@@ -88,10 +84,10 @@ struct Row {
     /// Whoever watches it; none when it is over.
     events: Option<mpsc::Sender<Waiting>>,
     /// Its caller's, one for all tasks.
-    share: Arc<Share>,
+    share: Arc<Quota>,
 }
 
-impl Kept {
+impl WatchedTasks {
     fn of_caller<'a>(&'a self, caller: &'a str) -> impl Iterator<Item = (&'a Key, &'a Row)> {
         let first = Key {
             caller: caller.to_owned(),
@@ -128,7 +124,7 @@ impl Push {
         };
         for (key, row) in push.store.push()? {
             match serde_json::from_slice::<Watched>(&row) {
-                Ok(watched) => push.take_in(watched),
+                Ok(watched) => push.insert_row(watched),
                 Err(error) => {
                     let source = error;
                     return Err(store::Error::Unreadable { key, source });
@@ -198,7 +194,7 @@ impl Push {
         }
         let config = watched.notify(config)?;
         self.write(key, Some(&watched))?;
-        self.take_in(watched);
+        self.insert_row(watched);
         let watched = self.watched(key).filter(|_| is_new && !is_over);
         Ok((config, watched))
     }
@@ -225,7 +221,7 @@ impl Push {
             self.forget(key);
         } else {
             self.write(key, Some(&watched))?;
-            self.take_in(watched);
+            self.insert_row(watched);
         }
         Ok(())
     }
@@ -242,7 +238,7 @@ impl Push {
         let mut watched = Watched::clone(&before);
         watched.end(now_ms);
         self.write(key, Some(&watched))?;
-        self.take_in(watched);
+        self.insert_row(watched);
         Ok(())
     }
 
@@ -295,9 +291,9 @@ impl Push {
         };
         let held = self.hold(key, event);
         match held.map(|event| events.try_send(event)) {
-            None | Some(Err(mpsc::error::TrySendError::Full(_))) => {
-                Err(too_many("earlier notifications are not delivered yet"))
-            }
+            None | Some(Err(mpsc::error::TrySendError::Full(_))) => Err(too_many(
+                "earlier notifications have not been delivered yet",
+            )),
             Some(_) => Ok(()),
         }
     }
@@ -336,7 +332,8 @@ impl Push {
             ended.min().map(|(_, key)| key.clone())
         };
         let first = first.ok_or_else(|| {
-            let message = format!("{KEPT_MAX} of your tasks are watched already");
+            let message =
+                format!("{KEPT_MAX} of your tasks already have push notification configs");
             too_many(&message)
         })?;
         self.write(&first, None)?;
@@ -345,7 +342,7 @@ impl Push {
     }
 
     /// Puts a row into memory; it is watched from then on unless it was, or is over.
-    fn take_in(&self, watched: Watched) {
+    fn insert_row(&self, watched: Watched) {
         let key = watched.key.clone();
         let is_over = watched.is_over();
         let mut kept = self.kept.lock();
@@ -382,14 +379,20 @@ impl Push {
             .store
             .change_push(&name, row.as_ref().map(|row| row.as_bytes().as_ref()));
         written.map_err(|error| {
-            tracing::error!(code = error.code(), %error, "who is notified cannot be stored");
-            Failure::new(FailureKind::Unavailable, "that cannot be stored now")
-                .hint("check the disk of the data folder: kgents check")
+            tracing::error!(
+                code = error.code(), %error,
+                "failed to store push notification configs"
+            );
+            Failure::new(
+                FailureKind::Unavailable,
+                "cannot store the push notification config",
+            )
+            .hint("check the disk of the data folder: kgents check")
         })
     }
 }
 
 fn too_many(message: &str) -> Failure {
     Failure::new(FailureKind::RateLimited, message)
-        .hint("delete configurations that nobody needs, or try again later")
+        .hint("delete unused push notification configs, or try again later")
 }

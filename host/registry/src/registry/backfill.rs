@@ -1,6 +1,6 @@
-//! Vectors that were not made when a card was registered, because the encoder failed or
-//! there were too many texts to wait for: made in the background, batch by batch, while
-//! the agents are found by words alone.
+//! Computes missing embeddings in the background, in batches. They are missing when the encoder
+//! failed at registration or there were too many texts to wait for. Until then, the agents are
+//! found by lexical search only.
 
 use super::Registry;
 use super::embed::{AT_ONCE, PATIENCE};
@@ -26,7 +26,7 @@ const RETRY_REFUSED: Duration = Duration::from_secs(600);
 
 /// Agents without vectors.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct Backlog {
     queue: Mutex<Queue>,
     news: Notify,
 }
@@ -52,7 +52,7 @@ pub enum Step {
     Failed,
 }
 
-impl Waiting {
+impl Backlog {
     /// Notes the outcome of a change: who of those changed still waits.
     pub fn changed<'a>(&self, changed: impl Iterator<Item = &'a str>, waiting: Vec<AgentKey>) {
         let mut queue = self.queue.lock();
@@ -123,7 +123,8 @@ impl Registry {
             }
             tracing::info!(
                 agents,
-                "their cards are embedded in the background; until then words alone find them"
+                "embedding agent cards in the background; these agents are found by lexical \
+                 search only until then"
             );
             let mut wait = WAIT_FIRST;
             loop {
@@ -155,7 +156,7 @@ impl Registry {
         let directory = self.directory();
         let agents = names.iter().filter_map(|name| directory.agent(name));
         let agents: Vec<Arc<Agent>> = agents.cloned().collect();
-        let is_well = self.make_some(&agents);
+        let is_well = self.embed_batch(&agents);
         let texts = |agent: &Agent| all_texts(&agent.card).collect::<Vec<_>>();
         let is_ready = |agent: &&Arc<Agent>| self.embedder.cached(&texts(agent)).is_some();
         let ready: Vec<&str> = agents
@@ -163,7 +164,7 @@ impl Registry {
             .filter(is_ready)
             .map(|agent| agent.name.as_str())
             .collect();
-        if self.derive_again(&ready, |agent, _| Arc::clone(agent)) && is_well {
+        if self.rebuild_agents(&ready, |agent, _| Arc::clone(agent)) && is_well {
             Step::More
         } else {
             Step::Failed
@@ -171,7 +172,7 @@ impl Registry {
     }
 
     /// Makes one batch of what these agents miss. False when it did not work.
-    fn make_some(&self, agents: &[Arc<Agent>]) -> bool {
+    fn embed_batch(&self, agents: &[Arc<Agent>]) -> bool {
         let most = self.embedder.remote();
         let most = most.map_or(AT_ONCE, |remote| remote.batch);
         let size = self.waiting.queue.lock().size.unwrap_or(most).min(most);
@@ -210,11 +211,12 @@ impl Registry {
         }
         queue.last = Some(whose.name.as_str().into());
         drop(queue);
-        let is_refused = is_refused && self.embedder.takes_any_text();
+        let is_refused = is_refused && self.embedder.accepts_test_text();
         if is_refused {
             tracing::warn!(
                 agent = whose.name,
-                "the encoder refuses a text of its card, which is then found by its words alone"
+                "the encoder rejected a text of the agent's card; using lexical search only for \
+                 it"
             );
             self.embedder.give_up(first);
         }
@@ -225,7 +227,7 @@ impl Registry {
     /// signatures say something else, under a new revision, since questions are answered
     /// otherwise from here on. `agent` gives each as it is to be. False when the store
     /// failed; all is as before then.
-    pub(super) fn derive_again(
+    pub(super) fn rebuild_agents(
         &self,
         names: &[&str],
         agent: impl Fn(&Arc<Agent>, u64) -> Arc<Agent>,
@@ -248,14 +250,14 @@ impl Registry {
         let changed = match old.changed(revision, &[], agents, &self.embedder) {
             Ok(changed) => changed,
             Err(error) => {
-                tracing::error!(%error, "the index takes the agents no more");
+                tracing::error!(%error, "failed to add the agents to the index");
                 return false;
             }
         };
         if let Err(error) = self.store.change_cards(revision, &[]) {
             tracing::error!(
                 code = error.code(),
-                "what is new of the agents is not in force yet: the store failed"
+                "agent updates are not applied yet: the store failed"
             );
             return false;
         }

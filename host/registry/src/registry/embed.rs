@@ -1,5 +1,5 @@
-//! Texts to vectors, by whatever encoder there is, remembered by content so that a
-//! restart does not embed them again.
+//! Embeds texts with the configured encoder. Embeddings are cached by content, so a restart
+//! does not recompute them.
 
 use super::encode::{Encode, EncodeError, Remote};
 use crate::metrics::EncoderMetrics;
@@ -20,9 +20,9 @@ pub(super) const AT_ONCE: usize = 64;
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// What a question is told before an endpoint's first answer.
-const NOT_YET: &str = "the encoder has not answered yet";
+const NOT_YET: &str = "the encoder has not responded yet";
 /// What it is told where the last answer was a failure.
-const DOWN: &str = "the encoder fails";
+const DOWN: &str = "the encoder is failing";
 
 /// The encoder, if there is one, and where its work is kept.
 #[derive(Clone)]
@@ -98,7 +98,7 @@ impl Embedder {
                 degraded: Some(NOT_YET),
             };
         }
-        match self.noted(encoder.encode_question(text)) {
+        match self.record_outcome(encoder.encode_question(text)) {
             Ok(mut vectors) => QueryEmbedding {
                 vector: vectors.pop(),
                 degraded: None,
@@ -150,7 +150,7 @@ impl Embedder {
     pub(super) fn has_name(&self, limit: Duration) -> Result<(), EncodeError> {
         match &self.encoder {
             Some(encoder) if encoder.name().is_none() => self
-                .noted(encoder.encode_within(&["name"], limit))
+                .record_outcome(encoder.encode_within(&["name"], limit))
                 .map(drop),
             _ => Ok(()),
         }
@@ -190,20 +190,20 @@ impl Embedder {
                 .iter()
                 .try_for_each(|text| self.compute(encoder, text));
         }
-        let vectors = self.noted(encoder.encode_within(texts, limit))?;
+        let vectors = self.record_outcome(encoder.encode_within(texts, limit))?;
         let vectors: Vec<Quantized> = vectors.iter().map(Embedding::quantised).collect();
         self.keep(texts, &vectors);
         Ok(())
     }
 
     /// Whether the encoder takes a harmless text. If not, it refuses the key or the settings.
-    pub(super) fn takes_any_text(&self) -> bool {
+    pub(super) fn accepts_test_text(&self) -> bool {
         let encoder = self.encoder.as_ref();
         let takes =
             encoder.is_some_and(|encoder| encoder.encode_within(&["name"], PATIENCE).is_ok());
         if !takes && !self.state.is_down.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "the encoder refuses every text; check `key_file`, `model` and `dimensions`"
+                "the encoder rejects every text; check `key_file`, `model` and `dimensions`"
             );
         }
         takes
@@ -228,7 +228,7 @@ impl Embedder {
     }
 
     /// Makes and keeps the vector of one text of a card, in turn with others: the registry
-    /// and the teacher go through the same texts, and one of them may have made it.
+    /// and the trainer go through the same texts, and one of them may have made it.
     fn compute(&self, encoder: &dyn Encode, text: &str) -> Result<(), EncodeError> {
         let turn = self.turn.lock();
         let known = self.known(&digest(self.name().unwrap_or_default(), text));
@@ -251,7 +251,10 @@ impl Embedder {
         if let Err(error) = &vector
             && !self.state.is_damaged.swap(true, Ordering::Relaxed)
         {
-            tracing::warn!(%error, "kept embeddings are damaged and are made anew from the cards");
+            tracing::warn!(
+                %error,
+                "cached embeddings are corrupt; recomputing them from the cards"
+            );
         }
         vector.ok()
     }
@@ -268,11 +271,11 @@ impl Embedder {
 
     /// Counts a failure, and says once that the encoder fails and once that it
     /// works again.
-    fn noted<T>(&self, outcome: Result<T, EncodeError>) -> Result<T, EncodeError> {
+    fn record_outcome<T>(&self, outcome: Result<T, EncodeError>) -> Result<T, EncodeError> {
         match &outcome {
             Ok(_) => {
                 if self.state.is_down.swap(false, Ordering::Relaxed) {
-                    tracing::info!("the encoder works again");
+                    tracing::info!("the encoder has recovered");
                 }
             }
             Err(error) => {
@@ -283,7 +286,7 @@ impl Embedder {
                     tracing::warn!(
                         code = error.code(),
                         %error,
-                        "questions are routed by words alone until the encoder works again"
+                        "routing by lexical search only until the encoder recovers"
                     );
                 }
             }

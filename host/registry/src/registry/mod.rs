@@ -1,10 +1,6 @@
-//! The registry: which agents there are. Cards are kept raw and revisioned;
-//! what is derived from them (names, index) is one immutable directory per
-//! revision, so that readers never wait; two of them share what did not change.
-//!
-//! Reading order: `directory` over `sorted` and `namings`; `encode` and `endpoint` (encoders),
-//! `embed`; `renewal` for when a card is read again; this file, `catch_up` for what an encoder
-//! did not do at once, and `judge` for what signatures say once other keys are known.
+//! The agent registry. Cards are stored unmodified, with a revision. Each revision publishes an
+//! immutable directory (names and search index), so readers never block. Consecutive
+//! directories share unchanged data.
 
 mod backfill;
 mod embed;
@@ -32,7 +28,7 @@ use std::time::Duration;
 
 /// A card as it is stored.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredCard {
     card: Payload,
     source: String,
     revision: u64,
@@ -60,7 +56,7 @@ pub struct Registry {
     trust: Arc<Trust>,
     own: Vec<Arc<Agent>>,
     changing: Mutex<()>,
-    waiting: backfill::Waiting,
+    waiting: backfill::Backlog,
     /// Told after each change.
     listeners: Mutex<Vec<Listener>>,
     /// URLs of cards that mesh.yaml lists.
@@ -101,7 +97,7 @@ impl Registry {
         let own = own
             .into_iter()
             .map(|(name, card)| {
-                let origin = verify_signatures::judged(&trust, Origin::Own, &card);
+                let origin = verify_signatures::with_signature_status(&trust, Origin::Own, &card);
                 Arc::new(Agent::new(name, card, origin, 0, &cluster))
             })
             .collect::<Vec<_>>();
@@ -110,11 +106,14 @@ impl Registry {
         for (name, bytes) in rows {
             match read(&bytes) {
                 Ok((card, source, at)) => {
-                    let origin =
-                        verify_signatures::judged(&trust, Origin::Registered { source }, &card);
+                    let origin = verify_signatures::with_signature_status(
+                        &trust,
+                        Origin::Registered { source },
+                        &card,
+                    );
                     agents.push(Arc::new(Agent::new(name, card, origin, at, &cluster)));
                 }
-                Err(problem) => tracing::warn!(agent = name, problem, "a stored card is left out"),
+                Err(problem) => tracing::warn!(agent = name, problem, "skipping a stored card"),
             }
         }
         // What an endpoint has made before is found by its name. Without an answer, and
@@ -125,7 +124,7 @@ impl Registry {
             prepare(agents.iter().map(|agent| &agent.card), &embedder);
         }
         let built = Directory::build(revision, agents, &embedder).map_err(unreadable)?;
-        let waiting = backfill::Waiting::default();
+        let waiting = backfill::Backlog::default();
         embedder.metrics().count_waiting(built.waiting.len());
         waiting.changed(std::iter::empty(), built.waiting);
         Ok(Self {
@@ -184,7 +183,7 @@ impl Registry {
             if BUILTIN_AGENTS.contains(&entry.name.as_str()) {
                 return Err(Failure::new(
                     FailureKind::Refused,
-                    format!("`name`: `{}` is one of the mesh's own agents", entry.name),
+                    format!("`name`: `{}` is the name of a built-in agent", entry.name),
                 )
                 .hint("register it under another name: --name NAME"));
             }
@@ -225,7 +224,7 @@ impl Registry {
         let mut agents: Vec<Arc<Agent>> = Vec::new();
         for entry in entries {
             created.push(old.agent(&entry.name).is_none());
-            let stored = Stored {
+            let stored = StoredCard {
                 card: entry.card.raw().clone(),
                 source: entry.source.clone(),
                 revision,
@@ -236,8 +235,11 @@ impl Registry {
                 serde_json::to_vec(&stored).unwrap_or_default(),
             ));
             let source = entry.source;
-            let origin =
-                verify_signatures::judged(&self.trust, Origin::Registered { source }, &entry.card);
+            let origin = verify_signatures::with_signature_status(
+                &self.trust,
+                Origin::Registered { source },
+                &entry.card,
+            );
             let agent = Agent::new(entry.name, entry.card, origin, revision, &self.cluster);
             agents.push(Arc::new(agent));
         }
@@ -268,9 +270,9 @@ impl Registry {
         let agent = directory.agent(name);
         self.check_unfiled(name)?;
         if let Some(url) = agent.and_then(|agent| self.listed_as(agent)) {
-            let message = format!("mesh.yaml lists `{url}`, so `{name}` would be back");
+            let message = format!("mesh.yaml lists `{url}`, so `{name}` would be registered again");
             return Err(Failure::new(FailureKind::Refused, message)
-                .hint("take that line out of `agents` in mesh.yaml, then remove it"));
+                .hint("delete that line from `agents` in mesh.yaml, then remove the agent"));
         }
         self.withdraw(name)
     }
@@ -284,9 +286,12 @@ impl Registry {
         let Some(file) = directory.agent(name).and_then(|agent| agent.origin.file()) else {
             return Ok(());
         };
-        let message = format!("`{name}` comes from `{file}` in the mesh folder and stays");
+        let message = format!(
+            "`{name}` is defined by `{file}` in the mesh folder and cannot be changed through \
+             the API"
+        );
         Err(Failure::new(FailureKind::Refused, message)
-            .hint("change or delete it there; after a change of mesh.yaml restart the mesh"))
+            .hint("edit or delete it there; restart the mesh after changing mesh.yaml"))
     }
 
     /// Takes an agent out whose file is gone.
@@ -295,7 +300,7 @@ impl Registry {
     /// As [`Registry::remove`], wherever the agent comes from.
     pub fn withdraw(&self, name: &str) -> Result<u64, Failure> {
         if self.own.iter().any(|agent| agent.name == name) {
-            let message = format!("`{name}` is one of the mesh's own agents and stays");
+            let message = format!("`{name}` is a built-in agent and cannot be removed");
             return Err(Failure::new(FailureKind::Refused, message));
         }
         let _one_at_a_time = self.changing.lock();
@@ -346,11 +351,8 @@ fn unavailable(error: store::Error) -> Failure {
         error = &error as &dyn std::error::Error,
         "store"
     );
-    Failure::new(
-        FailureKind::Unavailable,
-        "the registry cannot be written now",
-    )
-    .hint("check the disk of the data folder: kgents check")
+    Failure::new(FailureKind::Unavailable, "cannot write to the registry")
+        .hint("check the disk of the data folder: kgents check")
 }
 
 /// The answer for a card that is too large for the index.
@@ -372,7 +374,7 @@ fn unreadable(error: kgents_search::Error) -> store::Error {
 }
 
 fn read(bytes: &[u8]) -> Result<(Card, String, u64), String> {
-    let stored: Stored = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
+    let stored: StoredCard = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
     let mut card = Card::parse(stored.card).map_err(|failure| failure.message)?;
     card.endpoint = stored.endpoint;
     Ok((card, stored.source, stored.revision))

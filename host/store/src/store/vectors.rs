@@ -1,5 +1,5 @@
-//! Embeddings by their content, in a file of their own: all of it can be made again, so
-//! that a damaged one is replaced and holds no mesh up.
+//! The embedding cache, keyed by content, in its own file. Embeddings can be recomputed, so a
+//! corrupt file is replaced and does not block startup.
 
 use super::{Error, Store, file};
 use parking_lot::Mutex;
@@ -14,11 +14,11 @@ const WRITTEN_TOGETHER: usize = 64;
 
 pub(super) struct Vectors {
     path: PathBuf,
-    kept: Mutex<Kept>,
+    kept: Mutex<CacheState>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct CacheState {
     /// Opened when it is needed: who has no encoder needs none.
     file: Option<Database>,
     /// Those that the file has not got yet. They are of use all the same, so that no
@@ -67,7 +67,7 @@ impl Drop for Vectors {
     }
 }
 
-impl Kept {
+impl CacheState {
     /// Writes what the file has not got yet; whether that worked.
     fn write(&mut self, path: &Path) -> bool {
         if self.fresh.is_empty() {
@@ -91,7 +91,7 @@ impl Kept {
             Err(error) if !was_failing => tracing::warn!(
                 path = %path.display(),
                 error = &error as &dyn std::error::Error,
-                "embeddings are not kept for the next start"
+                "failed to cache embeddings for the next start"
             ),
             Err(_) => {}
         }
@@ -121,7 +121,7 @@ fn open(path: &Path) -> Result<Database, Error> {
         Err(error @ Error::Damaged { .. }) => {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "kept embeddings are damaged and are made anew from the cards"
+                "cached embeddings are corrupt; recomputing them from the cards"
             );
             file::make(path)?;
             file::open(path, prepare)

@@ -1,6 +1,7 @@
-//! Whom does a server ask that many callers share? Over standard streams a question does not
-//! say which call it is about. It is one of those that are under way when it comes, or that
-//! were given up. That a call ends tells nothing: its server may have tired of waiting.
+//! Decides which caller gets an elicitation from a shared MCP server. Over stdio, an
+//! elicitation does not identify its call: it may belong to any call that is in flight or was
+//! abandoned. A call that ends rules nothing out, since the server may have stopped waiting for
+//! the reply.
 
 use kgents_mcp::{Fault, fault};
 use std::collections::HashMap;
@@ -20,9 +21,9 @@ pub(super) struct Call {
 
 /// When each caller last gave up a call.
 #[derive(Default)]
-pub(super) struct GivenUp(HashMap<String, Instant>);
+pub(super) struct AbandonedCalls(HashMap<String, Instant>);
 
-impl GivenUp {
+impl AbandonedCalls {
     pub fn note(&mut self, caller: &str, now: Instant) {
         self.0.retain(|_, at| now < *at + LINGERS);
         self.0.insert(caller.to_owned(), now);
@@ -44,7 +45,8 @@ impl GivenUp {
 
 /// What the server is told of a question that is nobody's.
 pub(super) fn unclear() -> Fault {
-    let message = "the mesh cannot tell which of this server's callers is asked; try again";
+    let message =
+        "the mesh cannot tell which caller of this shared server the request is for; try again";
     Fault::new(fault::INTERNAL, message)
 }
 
@@ -56,8 +58,8 @@ mod tests {
     fn a_question_goes_to_a_caller_only_where_it_can_be_no_others() {
         let began = Instant::now();
         let after = |seconds| began + Duration::from_secs(seconds);
-        let mut given_up = GivenUp::default();
-        given_up.note("ada", began);
+        let mut abandoned = AbandonedCalls::default();
+        abandoned.note("ada", began);
         let cases: [(&[&str], u64, Option<u64>); 5] = [
             (&["ada", "ada"], 5, Some(1)),
             (&["ada", "eve"], 60, None),
@@ -71,7 +73,7 @@ mod tests {
                 at: after(place),
             };
             let calls: Vec<Call> = (0..).zip(callers).map(call).collect();
-            let asker = given_up.asker(calls.iter().zip(0..), after(seconds));
+            let asker = abandoned.asker(calls.iter().zip(0..), after(seconds));
             assert_eq!(asker, expected, "{callers:?} after {seconds} s");
         }
     }

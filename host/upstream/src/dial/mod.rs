@@ -1,12 +1,6 @@
-//! The dialler: the only place from which the mesh calls out, and only to
-//! interfaces that are registered and addresses that are allowed.
-//!
-//! Reading order: `allow` (where to), `connect`, `line` and `pool` (how),
-//! `credentials` with `oauth` (as whom), this file (what); `json` for agents that speak JSON,
-//! `channel` and `grpc` for those that speak gRPC, `servers` and their `child` processes
-//! (`desk`, `group`, `launch`) or HTTP transports (`mcp_http`, `mcp_sse`) for those of the Model
-//! Context Protocol; `discovery` fetches cards; `notify` and `post` call what is
-//! no agent.
+//! [`UpstreamClient`] calls agents and MCP servers, only at registered interfaces and allowed
+//! addresses. [`WebhookClient`] delivers push notifications, and [`InternalHttpClient`] calls
+//! services that the operator configured.
 
 mod child;
 mod connect;
@@ -14,6 +8,7 @@ mod credentials;
 mod discovery;
 mod egress_allowlist;
 mod elicitation_routing;
+mod failures;
 mod grpc;
 mod http1_conn;
 mod http2_conn;
@@ -37,13 +32,14 @@ pub use internal_http::{InternalHttpClient, PostError};
 pub use webhook::WebhookClient;
 
 use crate::probe::Probe;
-use connect::Speaks;
-use credentials::{Secrets, Whom};
+use connect::HttpVersion;
+use credentials::{Callee, CredentialProvider};
+use failures::{named, timed_out};
 use futures_util::future::BoxFuture;
 use futures_util::stream::StreamExt;
 use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use http2_conn::Channels;
+use http2_conn::Http2Pool;
 use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_a2a::{head, upstream};
 use kgents_directory::{Agent, Freshness, Newer};
@@ -51,7 +47,7 @@ use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::SvidIssuer;
 use kgents_exchange::ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
-use pool::{Error, Keep, Outgoing, Pool};
+use pool::{Outgoing, Pool, PoolLimits};
 use servers::Servers;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +60,7 @@ const HEADERS_ROOM: usize = 8;
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 static EXTENSIONS: HeaderName = HeaderName::from_static(head::EXTENSIONS_HEADER);
 
-/// How long the dialler waits.
+/// Timeouts of upstream calls.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
     /// For a connection.
@@ -78,18 +74,18 @@ pub struct Timeouts {
 /// Calls agents over HTTP.
 pub struct UpstreamClient {
     pool: Arc<Pool>,
-    channels: Channels,
+    http2_pool: Http2Pool,
     servers: Servers,
     allow: Arc<Allow>,
     timeouts: Timeouts,
     /// Headers of every request.
-    always: HeaderMap,
-    credentials: Arc<Secrets>,
+    default_headers: HeaderMap,
+    credentials: Arc<CredentialProvider>,
     clock: Arc<dyn kgents_exchange::clock::Clock>,
 }
 
 impl UpstreamClient {
-    /// A dialler that reaches what `allow` says.
+    /// A client that reaches the addresses in `allow`.
     ///
     /// # Errors
     /// When TLS cannot be set up at all.
@@ -100,18 +96,21 @@ impl UpstreamClient {
         clock: Arc<dyn kgents_exchange::clock::Clock>,
     ) -> std::io::Result<Self> {
         let allow = Arc::new(allow);
-        let connector = |speaks| connect::connector(Arc::clone(&allow), timeouts.connect, speaks);
-        let (http1, http2) = (connector(Speaks::Http1)?, connector(Speaks::Http2)?);
-        let pool = Arc::new(Pool::new(http1, Arc::clone(&allow), Keep::default()));
-        let credentials = Arc::new(Secrets::new(authority, Arc::clone(&pool)));
+        let connector = |version| connect::connector(Arc::clone(&allow), timeouts.connect, version);
+        let (http1, http2) = (
+            connector(HttpVersion::Http1)?,
+            connector(HttpVersion::Http2)?,
+        );
+        let pool = Arc::new(Pool::new(http1, Arc::clone(&allow), PoolLimits::default()));
+        let credentials = Arc::new(CredentialProvider::new(authority, Arc::clone(&pool)));
         let (calls, shows) = (Arc::clone(&pool), Arc::clone(&credentials));
         Ok(Self {
             servers: Servers::new(calls, shows, Arc::clone(&clock)),
             pool,
-            channels: Channels::new(http2, Arc::clone(&allow)),
+            http2_pool: Http2Pool::new(http2, Arc::clone(&allow)),
             allow,
             timeouts,
-            always: always(),
+            default_headers: default_headers(),
             credentials,
             clock,
         })
@@ -126,8 +125,8 @@ impl UpstreamClient {
         about: &CallContext<'_>,
     ) -> Result<HeaderMap, Failure> {
         let odd = |error: InvalidHeaderValue| {
-            tracing::error!(%error, agent = agent.name, "the upstream request cannot be built");
-            let message = format!("agent `{}` cannot be asked that", agent.name);
+            tracing::error!(%error, agent = agent.name, "failed to build the upstream request");
+            let message = format!("cannot build the request to agent `{}`", agent.name);
             Failure::new(FailureKind::Unreachable, message)
         };
         let mut headers = HeaderMap::with_capacity(HEADERS_ROOM);
@@ -143,15 +142,15 @@ impl UpstreamClient {
             let extensions = HeaderValue::try_from(extensions).map_err(odd)?;
             headers.insert(&EXTENSIONS, extensions);
         }
-        for (name, value) in &self.always {
+        for (name, value) in &self.default_headers {
             headers.insert(name, value.clone());
         }
         if let Some(content_type) = content_type {
             let content_type = HeaderValue::from_static(content_type);
             headers.insert(header::CONTENT_TYPE, content_type);
         }
-        let (whom, now_ms) = (Whom::agent(agent), self.clock.now_ms());
-        self.credentials.add(&mut headers, whom, now_ms).await?;
+        let (callee, now_ms) = (Callee::agent(agent), self.clock.now_ms());
+        self.credentials.add(&mut headers, callee, now_ms).await?;
         Ok(headers)
     }
 
@@ -203,10 +202,11 @@ impl Upstream for UpstreamClient {
 
     fn admits(&self, url: &str) -> Result<(), Failure> {
         // Cards and their sources are shown to whoever may see the agent.
-        if names_user(url) {
-            let message = "`url`: it holds a user or password, which would be shown";
+        if has_userinfo(url) {
+            let message = "`url`: must not contain a username or password, because the URL is \
+                 shown to callers";
             return Err(Failure::new(FailureKind::Refused, message).hint(
-                "leave it out; name the secret under `credentials` in a card file in agents/",
+                "remove it and configure the secret under `credentials` in a card file in agents/",
             ));
         }
         // Who may have one started is judged where cards come from.
@@ -232,9 +232,10 @@ impl Upstream for UpstreamClient {
     fn fetch_server<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Payload, Failure>> {
         Box::pin(async move {
             if url.starts_with(STDIO_SCHEME) {
-                let message = "`mcp`: that is a program which the mesh starts itself";
+                let message = "`mcp`: a stdio server is a program that the mesh starts, and \
+                     cannot be added by URL";
                 return Err(Failure::new(FailureKind::Refused, message)
-                    .hint("name it under `mcp` in mesh.yaml"));
+                    .hint("configure it under `mcp` in mesh.yaml"));
             }
             self.admits(url)?;
             let reading = tokio::time::timeout(self.timeouts.answer, self.servers.card(url));
@@ -287,7 +288,7 @@ impl Upstream for UpstreamClient {
 }
 
 /// Whether a URL has something before an `@` in its authority.
-fn names_user(url: &str) -> bool {
+fn has_userinfo(url: &str) -> bool {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     authority.contains('@')
@@ -305,7 +306,7 @@ impl Probe for UpstreamClient {
             let budget = self.timeouts.probe;
             let asked = tokio::time::Instant::now();
             if agent.card.program.is_some() {
-                let answering = self.servers.is_there(agent);
+                let answering = self.servers.is_responsive(agent);
                 return match tokio::time::timeout(budget, answering).await {
                     Err(_) => Outcome::TimedOut(millis(budget)),
                     Ok(false) => Outcome::Unreachable,
@@ -323,7 +324,7 @@ impl Probe for UpstreamClient {
                 Ok(Err(_)) => Outcome::Unreachable,
                 Ok(Ok(reply)) => {
                     let (status, elapsed) = (reply.status, asked.elapsed());
-                    reply.let_go();
+                    reply.discard();
                     if status.is_server_error() {
                         Outcome::Status(status.as_u16())
                     } else {
@@ -340,7 +341,7 @@ fn millis(duration: Duration) -> u32 {
 }
 
 /// Notes which extensions an answer says were used.
-fn heed(about: &CallContext<'_>, headers: &HeaderMap) {
+fn record_extensions(about: &CallContext<'_>, headers: &HeaderMap) {
     if let Some(activated) = about.activated
         && let Some(said) = head::extensions(headers)
     {
@@ -348,7 +349,7 @@ fn heed(about: &CallContext<'_>, headers: &HeaderMap) {
     }
 }
 
-fn always() -> HeaderMap {
+fn default_headers() -> HeaderMap {
     upstream::HEADERS
         .into_iter()
         .map(|(name, value)| {
@@ -370,45 +371,6 @@ fn get() -> Outgoing {
     }
 }
 
-/// Why an agent got no request, or gave no answer to it.
-fn not_asked(agent: &Agent, error: &Error) -> Failure {
-    match error {
-        Error::Unfit(reason) => {
-            let message = format!("agent `{}`: {reason}", agent.name);
-            Failure::new(FailureKind::Unreachable, message).hint(reason.hint())
-        }
-        error => unreachable(&agent.name, error),
-    }
-}
-
-fn unreachable(agent: &str, error: &Error) -> Failure {
-    tracing::debug!(agent, ?error, "unreachable");
-    let why = match error {
-        Error::Broken(_) => "broke the connection",
-        _ => "cannot be reached",
-    };
-    Failure::new(FailureKind::Unreachable, format!("`{agent}` {why}"))
-        .hint("is it running where its card says? kgents agents show NAME")
-}
-
-fn timed_out(agent: &str) -> Failure {
-    Failure::new(
-        FailureKind::TimedOut,
-        format!("`{agent}` did not answer in time"),
-    )
-    .hint("raise `upstreams.timeout` in mesh.yaml if it needs longer")
-}
-
-/// Says which agent failed where a codec, which knows no names, could not. What an agent
-/// said itself stays as it is.
-fn named(agent: &str, mut failure: Failure) -> Failure {
-    if failure.kind != FailureKind::Agent {
-        let name = format!("`{agent}`");
-        failure.message = failure.message.replacen("the agent", &name, 1);
-    }
-    failure
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -420,7 +382,7 @@ mod tests {
             "https://u@agent.example",
             "http://u:p@[::1]:80?x",
         ] {
-            assert!(names_user(url), "{url}");
+            assert!(has_userinfo(url), "{url}");
         }
         for url in [
             "http://agent.example/@u",
@@ -428,7 +390,7 @@ mod tests {
             "https://[::1]:8/.well-known/agent-card.json",
             "/x@y",
         ] {
-            assert!(!names_user(url), "{url}");
+            assert!(!has_userinfo(url), "{url}");
         }
     }
 }

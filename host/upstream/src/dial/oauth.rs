@@ -1,5 +1,5 @@
-//! Tokens that authorization servers give the mesh itself, as their client, for calling one
-//! agent. They are asked like agents: at allowed addresses only. Source: RFC 6749 §4.4.
+//! Fetches and caches the OAuth tokens with which the mesh calls an agent (client credentials
+//! grant). The egress allowlist also applies to authorization servers. Source: RFC 6749 §4.4.
 
 use super::credentials::{bearer, secret};
 use super::json::read_body;
@@ -23,7 +23,7 @@ const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlen
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// Gets tokens, and uses each for most of its life.
-pub(super) struct Tokens {
+pub(super) struct TokenCache {
     pool: Arc<Pool>,
     /// By agent. Who comes while one is fetched waits for it, and for no other.
     kept: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Token>>>>>,
@@ -39,7 +39,7 @@ struct Token {
 
 /// What the server answers; the rest is not needed.
 #[derive(Deserialize)]
-struct Given {
+struct TokenResponse {
     access_token: String,
     #[serde(default)]
     token_type: String,
@@ -47,7 +47,7 @@ struct Given {
     expires_in: serde_json::Value,
 }
 
-impl Tokens {
+impl TokenCache {
     pub fn new(pool: Arc<Pool>) -> Self {
         Self {
             pool,
@@ -113,8 +113,11 @@ impl Tokens {
         };
         let failed = |why: &dyn std::fmt::Display| {
             // Where it is and what it says is for the operator's log, not for callers.
-            tracing::error!(url = client.token_url, %why, "the authorization server gives no token");
-            "its authorization server gives the mesh no token".to_owned()
+            tracing::error!(
+                url = client.token_url, %why,
+                "failed to get a token from the authorization server"
+            );
+            "cannot get a token from its authorization server".to_owned()
         };
         let asked = self.pool.ask(client.token_url.clone(), outgoing).await;
         let reply = asked.map_err(|error| failed(&error))?;
@@ -125,11 +128,14 @@ impl Tokens {
             let said: String = String::from_utf8_lossy(&body).chars().take(256).collect();
             return Err(failed(&format!("{status}: {said}")));
         }
-        let given: Given = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
+        let given: TokenResponse = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
         let is_bearer =
             given.token_type.is_empty() || given.token_type.eq_ignore_ascii_case("bearer");
         if !is_bearer {
-            return Err(failed(&format!("a token of type {}", given.token_type)));
+            return Err(failed(&format!(
+                "unsupported token type {}",
+                given.token_type
+            )));
         }
         // Microsoft Entra's first version writes the number as text.
         let written = given.expires_in.as_str().and_then(|text| text.parse().ok());

@@ -1,7 +1,4 @@
-//! What the mesh's own REST is, in OpenAPI 3.1, for people and for whoever generates a
-//! client: made of the types that requests are read into and answers are written from.
-//!
-//! Reading order: `operations` (the list), this file (the document).
+//! Generates the OpenAPI 3.1 document of the REST API from its request and response types.
 
 mod operations;
 #[cfg(test)]
@@ -19,10 +16,10 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// What stands above all operations.
-const ABOUT: &str = "The mesh's own REST. A2A is spoken beside it, as the mesh's card says.\n\n\
-    A member that is not described is refused in a request, and may come in an answer. What \
-    was answered names its audit event in the header `kgents-event`, unless everybody may read \
-    it. `HEAD` is taken where `GET` is.";
+const ABOUT: &str = "The REST API of the mesh. The A2A endpoints are listed in the mesh's agent \
+     card.\n\nUnknown fields are rejected in requests and may appear in responses. Except on \
+     public endpoints, the `kgents-event` response header identifies the audit event. `HEAD` is \
+     supported wherever `GET` is.";
 
 /// The document as it is served; made when it is asked for first.
 pub(crate) fn served() -> Payload {
@@ -57,7 +54,7 @@ pub fn document() -> Value {
                 "type": "http",
                 "scheme": "bearer",
                 "bearerFormat": "JWT",
-                "description": "A JWT-SVID of the mesh: `kgents token` prints one",
+                "description": "A JWT-SVID issued by the mesh; `kgents token` prints one",
             } },
         },
     })
@@ -139,10 +136,10 @@ impl Operation {
     fn responses(&self, answers: &mut SchemaGenerator) -> Map<String, Value> {
         let content = self.answers.content(answers);
         let mut responses = Map::new();
-        let done = json!({ "description": "Done", "content": content });
+        let done = json!({ "description": "Success", "content": content });
         responses.insert("200".to_owned(), done);
-        if self.is_kept {
-            let same = json!({ "description": "The caller has it, as `If-None-Match` says" });
+        if self.is_cacheable {
+            let same = json!({ "description": "Not modified: the ETag matches `If-None-Match`" });
             responses.insert("304".to_owned(), same);
         }
         let mut failures: BTreeMap<u16, Vec<String>> = BTreeMap::new();
@@ -152,7 +149,7 @@ impl Operation {
         }
         let error = match self.answers {
             Body::Text => content,
-            _ => Body::Ours(SchemaGenerator::subschema_for::<ErrorBody<'static>>).content(answers),
+            _ => Body::Typed(SchemaGenerator::subschema_for::<ErrorBody<'static>>).content(answers),
         };
         for (status, reasons) in failures {
             let failed = json!({ "description": reasons.join(", "), "content": error });
@@ -165,8 +162,8 @@ impl Operation {
 impl Body {
     fn content(&self, generator: &mut SchemaGenerator) -> Value {
         let (media, schema) = match self {
-            Self::Ours(schema) => (JSON, schema(generator).to_value()),
-            Self::Theirs(what) => (JSON, json!({ "type": "object", "description": what })),
+            Self::Typed(schema) => (JSON, schema(generator).to_value()),
+            Self::External(what) => (JSON, json!({ "type": "object", "description": what })),
             Self::Text => ("text/plain", json!({ "type": "string" })),
         };
         json!({ media: { "schema": schema } })

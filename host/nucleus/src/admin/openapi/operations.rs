@@ -1,4 +1,4 @@
-//! The operations of the mesh's own REST: what each takes, what it answers, how it fails.
+//! The operations of the REST API, with their requests, responses and errors.
 
 use crate::admin::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 use kgents_a2a::ingress;
@@ -17,7 +17,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 /// An agent card, which A2A defines.
-const CARD: &str = "An agent card of A2A 1.0, with the members of 0.3 beside its own";
+const CARD: &str = "An A2A 1.0 agent card that also has the fields of A2A 0.3";
 /// What an agent is called in a path.
 const AGENT: &str = "The agent's name in this mesh";
 
@@ -40,7 +40,7 @@ pub(super) struct Operation {
     /// What it answers.
     pub answers: Body,
     /// Whether callers may keep the answer and ask whether it changed.
-    pub is_kept: bool,
+    pub is_cacheable: bool,
     /// How it may fail.
     pub failures: Vec<FailureKind>,
     /// Who may ask.
@@ -50,9 +50,9 @@ pub(super) struct Operation {
 /// What a body is.
 pub(super) enum Body {
     /// JSON of a type of ours.
-    Ours(fn(&mut SchemaGenerator) -> Schema),
+    Typed(fn(&mut SchemaGenerator) -> Schema),
     /// A JSON object that others define: in words.
-    Theirs(&'static str),
+    External(&'static str),
     /// Words.
     Text,
 }
@@ -70,45 +70,45 @@ pub(super) enum Access {
 
 /// All of them, in the order of docs/api.md.
 pub(super) fn all() -> impl Iterator<Item = Operation> {
-    let rooms = [cards(), agents(), signals(), reflexes(), processes()];
-    rooms.into_iter().flatten()
+    let groups = [cards(), agents(), signals(), reflexes(), processes()];
+    groups.into_iter().flatten()
 }
 
 fn cards() -> Vec<Operation> {
     vec![
         get("/.well-known/agent-card.json", "GetMeshCard")
-            .is("The mesh's own card")
-            .answers(Body::Theirs(CARD))
-            .kept()
+            .is("Get the mesh's agent card")
+            .answers(Body::External(CARD))
+            .cacheable()
             .public(),
         get("/.well-known/jwks.json", "GetCardKeys")
-            .is("The public keys with which the mesh signs cards")
-            .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
-            .kept()
+            .is("Get the public keys that verify cards signed by the mesh")
+            .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+            .cacheable()
             .public(),
         get(
             "/.well-known/notifications-jwks.json",
             "GetNotificationKeys",
         )
-        .is("The public keys with which the mesh signs push notifications")
-        .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
-        .kept()
+        .is("Get the public keys that verify push notifications")
+        .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+        .cacheable()
         .public(),
         get("/.well-known/svid-jwks.json", "GetSvidKeys")
-            .is("The public key that verifies the tokens which the mesh issues")
-            .answers(Body::Theirs("A JSON Web Key Set (RFC 7517)"))
-            .kept()
+            .is("Get the public key that verifies tokens issued by the mesh")
+            .answers(Body::External("A JSON Web Key Set (RFC 7517)"))
+            .cacheable()
             .public(),
         get("/agents/{name}/.well-known/agent-card.json", "GetAgentCard")
-            .is("An agent's card, as it is reached through the mesh")
+            .is("Get an agent's card, with the mesh's URLs for it")
             .by(AGENT)
-            .answers(Body::Theirs(CARD))
-            .kept()
+            .answers(Body::External(CARD))
+            .cacheable()
             .fails(&[UnknownAgent]),
         get("/v1/openapi.json", "GetOpenApi")
-            .is("This description")
-            .answers(Body::Theirs("An OpenAPI document"))
-            .kept()
+            .is("Get this OpenAPI document")
+            .answers(Body::External("An OpenAPI document"))
+            .cacheable()
             .public(),
     ]
 }
@@ -116,32 +116,32 @@ fn cards() -> Vec<Operation> {
 fn agents() -> Vec<Operation> {
     vec![
         post("/v1/route", "Route")
-            .is("Decide who would answer a question, without calling anybody")
-            .takes(ours::<Question>())
-            .answers(ours::<ShownDecision<'static>>())
+            .is("Route a question without calling the agent")
+            .takes(typed::<Question>())
+            .answers(typed::<ShownDecision<'static>>())
             .fails(&[Denied]),
         get("/v1/agents", "ListAgents")
-            .is("The agents that the caller may see")
-            .answers(ours::<AgentList<'static>>()),
+            .is("List the agents visible to the caller")
+            .answers(typed::<AgentList<'static>>()),
         post("/v1/agents", "RegisterAgent")
             .is("Register an agent, or replace its card")
-            .takes(ours::<Registration>())
-            .answers(ours::<RegisteredAgent<'static>>())
+            .takes(typed::<Registration>())
+            .answers(typed::<RegisteredAgent<'static>>())
             .fails(&[Denied, Refused, Unreachable]),
         get("/v1/agents/{name}", "DescribeAgent")
-            .is("One agent")
+            .is("Get an agent")
             .by(AGENT)
-            .answers(ours::<ShownAgent<'static>>())
+            .answers(typed::<ShownAgent<'static>>())
             .fails(&[UnknownAgent]),
         delete("/v1/agents/{name}", "RemoveAgent")
-            .is("Take an agent out of the mesh")
+            .is("Remove an agent")
             .by(AGENT)
-            .answers(ours::<RemovedAgent<'static>>())
+            .answers(typed::<RemovedAgent<'static>>())
             .fails(&[UnknownAgent, Denied, Refused]),
         get("/v1/agents/{name}/card", "GetOriginalCard")
-            .is("An agent's card as the agent gave it, with its signatures")
+            .is("Get an agent's original card, with its signatures")
             .by(AGENT)
-            .answers(Body::Theirs("The card, whatever its version of A2A"))
+            .answers(Body::External("The card, in its original A2A version"))
             .fails(&[UnknownAgent, UnknownMethod]),
     ]
 }
@@ -149,28 +149,28 @@ fn agents() -> Vec<Operation> {
 fn signals() -> Vec<Operation> {
     vec![
         get("/v1/pheromones", "SensePheromones")
-            .is("The pheromones in the air that the caller may sense")
+            .is("List the active pheromones visible to the caller")
             .filtered(sense())
-            .answers(ours::<PheromoneList<'static>>())
+            .answers(typed::<PheromoneList<'static>>())
             .fails(&[InvalidParams, Denied]),
         post("/v1/pheromones", "EmitPheromone")
-            .is("Emit a pheromone: a signal to other agents that fades")
-            .takes(ours::<PheromoneDraft>())
-            .answers(ours::<ShownPheromone<'static>>())
+            .is("Emit a pheromone: a decaying signal to other agents")
+            .takes(typed::<PheromoneDraft>())
+            .answers(typed::<ShownPheromone<'static>>())
             .fails(&[Denied]),
         get("/v1/router/feedback", "ListFeedback")
-            .is("What was said of decisions, about agents that the caller may see")
-            .answers(ours::<FeedbackList>())
+            .is("List routing feedback about agents visible to the caller")
+            .answers(typed::<FeedbackList>())
             .fails(&[Denied]),
         post("/v1/router/feedback", "GiveFeedback")
-            .is("Say whether a decision was right, and whose the question is")
-            .takes(ours::<FeedbackDraft>())
-            .answers(ours::<Given>())
+            .is("Mark a routing decision as right or wrong, and name the correct agent")
+            .takes(typed::<FeedbackDraft>())
+            .answers(typed::<Given>())
             .fails(&[Denied, UnknownAgent, Refused]),
         delete("/v1/router/feedback/{id}", "UndoFeedback")
-            .is("Take back what was said of a decision")
-            .by("The feedback's own `id`")
-            .answers(ours::<Given>())
+            .is("Delete routing feedback")
+            .by("The `id` of the feedback")
+            .answers(typed::<Given>())
             .fails(&[InvalidParams, Denied]),
     ]
 }
@@ -178,18 +178,18 @@ fn signals() -> Vec<Operation> {
 fn reflexes() -> Vec<Operation> {
     vec![
         get("/v1/reflexes", "ListReflexes")
-            .is("The reflexes of the mesh, and how they are doing")
-            .answers(ours::<ReflexList>())
+            .is("List reflexes and their status")
+            .answers(typed::<ReflexList>())
             .fails(&[Denied]),
         get("/v1/reflexes/{name}", "DescribeReflex")
-            .is("One reflex: what it did lately, and why it is quiet")
+            .is("Get a reflex, with its recent runs and why it is idle")
             .by("The reflex's name")
-            .answers(ours::<ReflexDetail>())
+            .answers(typed::<ReflexDetail>())
             .fails(&[InvalidParams, Denied]),
         delete("/v1/reflexes/{name}/memory", "ForgetReflex")
-            .is("Have a reflex forget what it remembers")
-            .by("The reflex's name, also of one that is not there any more")
-            .answers(ours::<ForgottenReflex>())
+            .is("Clear a reflex's stored state")
+            .by("The reflex's name; the reflex may already have been removed")
+            .answers(typed::<ForgottenReflex>())
             .fails(&[InvalidParams, Denied]),
     ]
 }
@@ -198,17 +198,20 @@ fn reflexes() -> Vec<Operation> {
 fn processes() -> Vec<Operation> {
     vec![
         post("/v1/notifications/{secret}", "Notify")
-            .is("For agents: tell the mesh of a task that somebody is notified of")
-            .by("What the mesh gave the agent for this task")
-            .takes(Body::Theirs("A `StreamResponse` of A2A 1.0, or a `Task`"))
-            .answers(Body::Theirs("Nothing: an object without members"))
+            .is(
+                "Webhook for agents: report an update to a task that has a push notification \
+                 config",
+            )
+            .by("The secret that the mesh gave the agent for this task")
+            .takes(Body::External("An A2A 1.0 `StreamResponse`, or a `Task`"))
+            .answers(Body::External("An empty object"))
             .fails(&[Denied, UnknownAgent])
             .secret(),
         get(ingress::HEALTH_PATH, "GetHealth")
-            .is("Whether the process answers")
+            .is("Check that the process is alive")
             .public(),
         get(ingress::READY_PATH, "GetReadiness")
-            .is("Whether the mesh can serve")
+            .is("Check that the mesh is ready to serve")
             .public()
             .fails(&[Unavailable]),
     ]
@@ -222,18 +225,18 @@ fn sense() -> Vec<Value> {
     let count = json!({
         "type": "integer", "minimum": 1, "maximum": SENSE_LIMIT_MAX, "default": 100,
     });
-    let meant = "Only what is meant for this agent, and broadcasts";
+    let meant = "Only pheromones that target this agent, and broadcasts";
     vec![
-        parameter("type", "Only this type", text()),
+        parameter("type", "Only pheromones of this type", text()),
         parameter("target", meant, text()),
-        parameter("min_intensity", "Only what is at least so strong", share),
-        parameter("limit", "At most so many, the strongest", count),
+        parameter("min_intensity", "Minimum intensity", share),
+        parameter("limit", "Maximum number of results, strongest first", count),
     ]
 }
 
 /// JSON of a type of ours.
-fn ours<T: JsonSchema>() -> Body {
-    Body::Ours(SchemaGenerator::subschema_for::<T>)
+fn typed<T: JsonSchema>() -> Body {
+    Body::Typed(SchemaGenerator::subschema_for::<T>)
 }
 
 fn get(path: &'static str, id: &'static str) -> Operation {
@@ -246,7 +249,7 @@ fn get(path: &'static str, id: &'static str) -> Operation {
         query: Vec::new(),
         takes: None,
         answers: Body::Text,
-        is_kept: false,
+        is_cacheable: false,
         failures: vec![Unauthenticated, TimedOut, Unavailable, Internal],
         access: Access::Token,
     }
@@ -292,8 +295,8 @@ impl Operation {
         self
     }
 
-    fn kept(mut self) -> Self {
-        self.is_kept = true;
+    fn cacheable(mut self) -> Self {
+        self.is_cacheable = true;
         self
     }
 

@@ -1,11 +1,7 @@
-//! An OpenAI-compatible embeddings endpoint as an encoder.
+//! An encoder that calls an OpenAI-compatible embeddings endpoint, behind a circuit breaker.
 //!
-//! Reading order: `answer` over `fit` (what it says), `key` (as whom it is asked),
-//! `breaker` (when it is left alone), this file (the asking).
-//!
-//! Whoever asks waits where it stands, sometimes on a worker of a runtime. So the
-//! connections live on a thread with a runtime of its own, and who waits never
-//! waits, by a chain of tasks, for itself.
+//! Callers block, sometimes on a runtime's worker thread. The connections therefore run on a
+//! dedicated thread with its own runtime, so a blocked caller cannot deadlock them.
 
 pub mod answer;
 mod fit;
@@ -71,7 +67,7 @@ pub enum EndpointError {
     #[error("`encoder.key_file`: {0}")]
     Key(String),
     /// TLS, or the thread that asks.
-    #[error("the encoder's endpoint cannot be asked")]
+    #[error("cannot set up the client for the encoder's endpoint")]
     Start(#[source] std::io::Error),
 }
 
@@ -94,11 +90,11 @@ pub struct Endpoint {
     host: String,
     jobs: UnboundedSender<Job>,
     breaker: Mutex<CircuitBreaker>,
-    known: OnceLock<Known>,
+    known: OnceLock<ModelInfo>,
 }
 
 /// What the first answer told, or the configuration.
-struct Known {
+struct ModelInfo {
     name: String,
     /// Numbers in a vector before it is fitted.
     dimensions: usize,
@@ -148,8 +144,8 @@ impl Endpoint {
         Ok(endpoint)
     }
 
-    fn known(&self, dimensions: usize) -> Known {
-        Known {
+    fn known(&self, dimensions: usize) -> ModelInfo {
+        ModelInfo {
             name: format!("openai:{}/{}/{dimensions}", self.host, self.settings.model),
             dimensions,
         }
@@ -185,7 +181,7 @@ impl Endpoint {
             limit,
             answer,
         };
-        let gone = || EncodeError::Unreachable("the thread that asks is gone".to_owned());
+        let gone = || EncodeError::Unreachable("the encoder's client thread has exited".to_owned());
         self.jobs.send(job).map_err(|_| gone())?;
         let wait = || answered.recv().unwrap_or_else(|_| Err(gone()));
         let body = match Handle::try_current().map(|handle| handle.runtime_flavor()) {
@@ -235,7 +231,11 @@ impl Endpoint {
     }
 
     /// One request, if the endpoint is not left alone just now.
-    fn ask_if_well(&self, texts: &[&str], limit: Duration) -> Result<Vec<Embedding>, EncodeError> {
+    fn ask_through_breaker(
+        &self,
+        texts: &[&str],
+        limit: Duration,
+    ) -> Result<Vec<Embedding>, EncodeError> {
         if !self.breaker.lock().try_call(Instant::now()) {
             return Err(EncodeError::Resting);
         }
@@ -286,7 +286,7 @@ impl Encode for Endpoint {
             let left = limit.saturating_sub(begun.elapsed());
             // The first has all of it, to the nanosecond: see `counts`.
             let left = if vectors.is_empty() { limit } else { left };
-            vectors.extend(self.ask_if_well(texts, left)?);
+            vectors.extend(self.ask_through_breaker(texts, left)?);
         }
         Ok(vectors)
     }
