@@ -15,14 +15,14 @@ use kgents_a2a::exchange_wire::ExchangeRequest;
 use kgents_a2a::{
     Card, Decoded, Interface, Refusal, RequestHead, decode, grpc, protobuf, upstream,
 };
-use kgents_app::{LockedApp, RuntimeConfig, manifest};
-use kgents_document::{Node, shape};
+use kgents_config_yaml::{Node, shape};
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::message::{self, Message};
 use kgents_mcp::{header_params, item};
 use kgents_registry::registry::endpoint::answer;
 use kgents_routing::route_cache::shared;
 use kgents_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
+use kgents_spin_app::{LockedApp, RuntimeConfig, manifest};
 use kgents_types::Binding;
 
 /// Longest line of an answer that is fuzzed, in bytes.
@@ -66,18 +66,18 @@ pub const TARGETS: [Target; 19] = [
 /// A file that a user saved: splitting it gives documents that do not split further, and each
 /// can have its variables expanded and its endpoints resolved.
 pub fn documents(bytes: &[u8]) {
-    let Ok(text) = kgents_document::decode(bytes) else {
+    let Ok(text) = kgents_config_yaml::decode(bytes) else {
         return;
     };
-    for document in kgents_document::stream::documents(&text).unwrap_or_default() {
-        let again = kgents_document::stream::documents(document.text).unwrap_or_default();
+    for document in kgents_config_yaml::stream::documents(&text).unwrap_or_default() {
+        let again = kgents_config_yaml::stream::documents(document.text).unwrap_or_default();
         assert!(
             again.len() <= 1 || document.text.starts_with('\u{feff}'),
             "{document:?}"
         );
     }
     let _ = kgents_upstream::dial::variables::expand(&text, |name| Some(name.to_owned()));
-    for node in kgents_document::kubernetes::resources(&text)
+    for node in kgents_config_yaml::kubernetes::resources(&text)
         .iter()
         .flatten()
     {
@@ -362,7 +362,7 @@ pub fn reflex(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    if let Err(mistakes) = kgents_reflex::check(text) {
+    if let Err(mistakes) = kgents_reflex_compiler::check(text) {
         assert!(!mistakes.is_empty(), "refused without a word");
         for mistake in mistakes {
             let _ = mistake.shown("reflex.yaml", text);

@@ -14,12 +14,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use kgents_engine::checksummed::{self, Digest};
 use kgents_engine::reflexes::{
-    Cause, Deployed, Manifest, Moment, Pheromone, Reflex, ReflexConfig, ReflexEngine, Shelf,
-    ShelfConfig, Stimulus, open_maps,
+    Cause, ComponentCache, ComponentCacheConfig, Deployed, Manifest, Moment, Pheromone, Reflex,
+    ReflexConfig, ReflexEngine, Stimulus, open_maps,
 };
-use kgents_engine::sealed::{self, Digest};
-use kgents_reflex::build::Builder;
+use kgents_reflex_compiler::build::Builder;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::deciders::components;
@@ -37,7 +37,7 @@ fn shipped(name: &str) -> Result<Vec<u8>> {
 
 /// A rule, compiled.
 fn compiled(settings: &Settings, text: &str) -> Result<Vec<u8>> {
-    let checked = kgents_reflex::check(text);
+    let checked = kgents_reflex_compiler::check(text);
     let checked = checked.map_err(|found| anyhow::anyhow!("{found:?}"))?;
     let builder = Builder::new(settings.work.join("built"));
     Ok(builder
@@ -127,7 +127,7 @@ impl Room {
         let component = component.context("its manifest does not stand at the end")?;
         let engine = ReflexEngine::new(ReflexConfig::default())?;
         let sealed = engine.precompile(whole)?;
-        let code = sealed::open(&sealed, engine.compatibility(), &Digest::of(whole));
+        let code = checksummed::open(&sealed, engine.compatibility(), &Digest::of(whole));
         Ok(Self {
             component: component.to_vec(),
             manifest,
@@ -148,7 +148,7 @@ impl Room {
         };
         manifest.add(&mut component);
         let digest = Digest::of(&component);
-        let code = sealed::seal(self.engine.compatibility(), &digest, &self.code);
+        let code = checksummed::seal(self.engine.compatibility(), &digest, &self.code);
         (component, code)
     }
 
@@ -157,8 +157,11 @@ impl Room {
         Ok(self.engine.load(&component, Some(&code))?)
     }
 
-    fn shelf(&self, folder: &Path) -> Result<Shelf> {
-        Ok(Shelf::open(&self.engine, &ShelfConfig::new(folder))?)
+    fn shelf(&self, folder: &Path) -> Result<ComponentCache> {
+        Ok(ComponentCache::open(
+            &self.engine,
+            &ComponentCacheConfig::new(folder),
+        )?)
     }
 
     /// One reaction: warm, with a fresh instance, and from disk.

@@ -27,7 +27,7 @@ use kgents_authorization::PolicyStore;
 use kgents_engine::deciders::policy::Source;
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Policy, Router};
 use kgents_evaluation::lines::Labelled;
-use kgents_evaluation::{Plan, Said, Tier, Trial, fleet};
+use kgents_evaluation::{Plan, Tier, TrainingInput, Trial, fleet};
 use kgents_registry::registry::Encode;
 
 use crate::Settings;
@@ -121,7 +121,7 @@ impl Mesh {
     ) -> Result<Trial> {
         let plan = Plan {
             agents,
-            said: Said::default(),
+            said: TrainingInput::default(),
             tier,
             encoder: self.encoder.clone(),
             router: self.router.clone(),

@@ -18,7 +18,7 @@ const WRAPPER: &str = "RUSTC_WRAPPER";
 /// Packages whose tests compute for long, or are about what the optimiser makes of the code.
 const OPTIMISED: [&str; 4] = [
     "kgents-encoder",
-    "kgents-learn",
+    "kgents-classifier-training",
     "kgents-reflex-runtime",
     "kgents-search",
 ];

@@ -10,6 +10,13 @@
 //! `neighbours`; [`fast_path`] (classifier and cascade in one call); [`reason`] (explanations);
 //! [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
 //! [`sort`]; `allocator`.
+//!
+//! Design:
+//! - A question is ranked, scored and decided in one call, and policy is checked afterwards.
+//!   Entering the component three times would cost more than the work.
+//! - The search cannot overrule the classifier for an agent that was trained from examples.
+//! - The best scores are found by counting against a floor, and e^x uses integers (exact to
+//!   1e-4). Branches on scores are unpredictable, and each float result is checked for NaN.
 
 #[cfg(any(target_family = "wasm", test))]
 mod allocator;

@@ -10,6 +10,20 @@
 //!
 //! Invariants: no input causes a panic. A field that the mesh bases a decision on has exactly one
 //! meaning in the bytes that it forwards. The bytes forwarded are the bytes received.
+//!
+//! Design:
+//! - Protobuf is translated by tables read from `a2a.proto`. `prost-reflect` and generated
+//!   types drop unknown JSON fields, which is how agents extend A2A. Such fields travel in one
+//!   field of the mesh, not in `metadata`, which not every message has.
+//! - A2A 0.3 over HTTP+JSON is strict ProtoJSON, because the official SDKs refuse unknown
+//!   fields. Cards serve both versions at once, because a 0.3 client fetches one before naming
+//!   its version.
+//! - `/v1/exchange` responds with JSON lines. The gateway frames the events itself, and a
+//!   missing end line reveals a cut stream.
+//! - The mesh writes an agent's tenant. If callers chose it, every policy would have to cover
+//!   tenants.
+//! - The agent decides whether a required extension is missing, since it may need it for some
+//!   requests only.
 
 mod agent_error;
 pub mod card;

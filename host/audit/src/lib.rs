@@ -17,6 +17,15 @@
 //!
 //! INVARIANT: once [`Log::durable`] resolves `Ok` for a position, that record survives any
 //! crash at that position. Every head covers only durable records.
+//!
+//! Design:
+//! - Records are JSON: a sync costs far more than encoding, and a damaged file stays readable
+//!   with `jq`.
+//! - An intent waits up to 2 ms to share the sync of its outcome. A group wakes one waiter,
+//!   which wakes the rest, because a wake from outside the runtime is a system call.
+//! - Records older than a minute without a signed head count as damage. Otherwise deleting the
+//!   heads would make any rewrite verify.
+//! - Signed notes are written here, since the `signed_note` crate would add a second Ed25519.
 
 mod chain;
 pub mod config;

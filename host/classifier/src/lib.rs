@@ -1,11 +1,15 @@
 //! The inference side of the routing classifier: what a process needs in order to route with
-//! a trained model. `kgents-learn` trains the model, and the `router` component scores with it.
+//! a trained model. `kgents-classifier-training` trains the model, and the `router` component scores with it.
 //!
 //! A [`Classifier`] turns a text into [`Vectors`] and holds the [`Tables`] that the router
 //! loads and the [`Report`] of its training. [`Table`] is the built-in static embedding table.
 //! [`bag`], [`simd`], [`quantize`] and [`Tuned`] are shared with training.
 //!
 //! Invariant: the same text and model give bit-identical vectors on every processor.
+//!
+//! Design:
+//! - The static table has 64 dimensions (2 MB); 128 gain nothing. It was trained on no labelled
+//!   set.
 
 pub mod bag;
 mod classifier;

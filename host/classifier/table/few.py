@@ -1,6 +1,6 @@
 """Fits the constants of src/calibration.rs for lessons of few lines.
 
-    cargo run --release -p kgents-learn --example clinc -- --train T --data V --model M --few > few.jsonl
+    cargo run --release -p kgents-classifier-training --example clinc -- --train T --data V --model M --few > few.jsonl
     python3 few.py few.jsonl
 
 Prints, for each tier, the two logistic models with the greatest likelihood (weights not below zero), and how well the

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use kgents_a2a::Card;
-use kgents_document::{Mistake, distance};
+use kgents_config_yaml::{Mistake, distance};
 use kgents_types::Payload;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::cards::card_json;
-use crate::files::{FileMistake, bytes_of, each, keep, placed, text_of};
+use crate::files::{FileError, bytes_of, each, keep, placed, text_of};
 use crate::folder::PolicyFile;
 use crate::read::parse;
 use crate::values::Label;
@@ -85,7 +85,7 @@ impl Read {
         &'a self,
         file: &Path,
         agents: impl Iterator<Item = &'a str>,
-    ) -> Vec<FileMistake> {
+    ) -> Vec<FileError> {
         let mut known: BTreeSet<&str> = agents.collect();
         let mut mistakes = Vec::new();
         let without = &self.candidate.agents.without;
@@ -122,7 +122,7 @@ fn unknown_agent(name: &str, known: &BTreeSet<&str>) -> String {
 ///
 /// # Errors
 /// Every mistake in every file.
-pub fn read(file: &Path) -> Result<Read, Vec<FileMistake>> {
+pub fn read(file: &Path) -> Result<Read, Vec<FileError>> {
     let dir = file.parent().unwrap_or(Path::new(""));
     let name = Path::new(file.file_name().unwrap_or_default());
     let text = text_of(dir, name)?;
@@ -151,7 +151,7 @@ pub fn read(file: &Path) -> Result<Read, Vec<FileMistake>> {
     })
 }
 
-fn read_policies(dir: &Path, folder: &str) -> Result<Vec<PolicyFile>, Vec<FileMistake>> {
+fn read_policies(dir: &Path, folder: &str) -> Result<Vec<PolicyFile>, Vec<FileError>> {
     if !dir.join(folder).is_dir() {
         let mistake = Mistake::whole(
             "",
@@ -195,7 +195,7 @@ mod tests {
     }
 
     fn read_in(dir: &tempfile::TempDir) -> Result<Read, Vec<String>> {
-        let told = |found: Vec<FileMistake>| found.iter().map(ToString::to_string).collect();
+        let told = |found: Vec<FileError>| found.iter().map(ToString::to_string).collect();
         read(&dir.path().join("candidate.yaml")).map_err(told)
     }
 

@@ -5,7 +5,7 @@ use crate::examples::taught;
 use crate::mesh_file::MeshFile;
 use crate::read::parse;
 use crate::resources::Budget;
-use kgents_document::Mistake;
+use kgents_config_yaml::Mistake;
 
 const DOCUMENTATION: &str = include_str!("../../../docs/mesh-folder.md");
 const MCP: &str = include_str!("../../../docs/mcp.md");

@@ -1,7 +1,7 @@
 //! Parses and validates the RoutingExamples resources in `routing/*.yaml`.
 
-use kgents_document::{Mistake, Node, Value};
-use kgents_learning::learning::Taught;
+use kgents_config_yaml::{Mistake, Node, Value};
+use kgents_learning::learning::ExampleFile;
 use std::collections::HashMap;
 
 use crate::read::parse_node;
@@ -11,9 +11,9 @@ use crate::resources::{Example, RoutingExamples};
 ///
 /// # Errors
 /// Every mistake, in the order of the file.
-pub fn taught(file: &str, text: &str) -> Result<Taught, Vec<Mistake>> {
+pub fn taught(file: &str, text: &str) -> Result<ExampleFile, Vec<Mistake>> {
     let mut node = Node::parse(text).map_err(|mistake| vec![mistake])?;
-    kgents_document::kubernetes::strip_server_fields(&mut node);
+    kgents_config_yaml::kubernetes::strip_server_fields(&mut node);
     taught_by(file, node)
 }
 
@@ -21,7 +21,7 @@ pub fn taught(file: &str, text: &str) -> Result<Taught, Vec<Mistake>> {
 ///
 /// # Errors
 /// Every mistake, in the order of the file.
-pub fn taught_by(file: &str, node: Node) -> Result<Taught, Vec<Mistake>> {
+pub fn taught_by(file: &str, node: Node) -> Result<ExampleFile, Vec<Mistake>> {
     let lines = node.clone();
     let read = parse_node::<RoutingExamples>(node)?;
     let mistakes = mistakes(&lines);
@@ -30,7 +30,7 @@ pub fn taught_by(file: &str, node: Node) -> Result<Taught, Vec<Mistake>> {
     }
     let spec = read.spec;
     let texts = |examples: Vec<Example>| examples.into_iter().map(String::from).collect();
-    Ok(Taught {
+    Ok(ExampleFile {
         file: file.to_owned(),
         agent: spec.agent.into(),
         skill: spec.skill,

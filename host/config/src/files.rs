@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use kgents_document::Mistake;
+use kgents_config_yaml::Mistake;
 
 use crate::walk::{files_below, has_extension};
 
@@ -14,14 +14,14 @@ pub(super) const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A mistake and the file it is in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FileMistake {
+pub struct FileError {
     /// Relative to the mesh folder.
     pub file: PathBuf,
     /// What is wrong where.
     pub mistake: Mistake,
 }
 
-impl std::fmt::Display for FileMistake {
+impl std::fmt::Display for FileError {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "{}: {}", self.file.display(), self.mistake)
     }
@@ -34,7 +34,7 @@ pub(super) fn each<T>(
     subfolder: &str,
     endings: &[&str],
     mut read: impl FnMut(&Path, String) -> Result<T, Vec<Mistake>>,
-) -> Result<Vec<T>, Vec<FileMistake>> {
+) -> Result<Vec<T>, Vec<FileError>> {
     let (mut values, mut mistakes) = (Vec::new(), Vec::new());
     for file in files(dir, subfolder, endings)? {
         let found = text_of(dir, &file)
@@ -56,7 +56,7 @@ pub(super) fn files(
     dir: &Path,
     subfolder: &str,
     endings: &[&str],
-) -> Result<Vec<PathBuf>, Vec<FileMistake>> {
+) -> Result<Vec<PathBuf>, Vec<FileError>> {
     let root = dir.join(subfolder);
     if root
         .symlink_metadata()
@@ -75,7 +75,7 @@ pub(super) fn files(
 ///
 /// # Errors
 /// Why it is not read: one mistake, which goes on after the file's name.
-pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileMistake>> {
+pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileError>> {
     let path = dir.join(file);
     let unreadable = |error| unreadable(file, &error);
     // A pipe would be waited for, and a device read, without end.
@@ -95,29 +95,29 @@ pub fn bytes_of(dir: &Path, file: &Path) -> Result<Vec<u8>, Vec<FileMistake>> {
     Ok(bytes)
 }
 
-/// The text of a file that a user wrote; see [`kgents_document::decode`].
+/// The text of a file that a user wrote; see [`kgents_config_yaml::decode`].
 ///
 /// # Errors
 /// Why it cannot be read or decoded.
-pub fn text_of(dir: &Path, file: &Path) -> Result<String, Vec<FileMistake>> {
+pub fn text_of(dir: &Path, file: &Path) -> Result<String, Vec<FileError>> {
     let bytes = bytes_of(dir, file)?;
-    let text = kgents_document::decode(&bytes).map_err(|mistake| placed(file, vec![mistake]))?;
+    let text = kgents_config_yaml::decode(&bytes).map_err(|mistake| placed(file, vec![mistake]))?;
     Ok(text.into_owned())
 }
 
-fn unreadable(file: &Path, error: &std::io::Error) -> Vec<FileMistake> {
+fn unreadable(file: &Path, error: &std::io::Error) -> Vec<FileError> {
     whole(file, format!("cannot be read: {error}"))
 }
 
 /// A mistake that concerns a whole file.
-fn whole(file: &Path, message: String) -> Vec<FileMistake> {
+fn whole(file: &Path, message: String) -> Vec<FileError> {
     placed(file, vec![Mistake::whole("", message)])
 }
 
-pub(super) fn placed(file: &Path, mistakes: Vec<Mistake>) -> Vec<FileMistake> {
+pub(super) fn placed(file: &Path, mistakes: Vec<Mistake>) -> Vec<FileError> {
     mistakes
         .into_iter()
-        .map(|mistake| FileMistake {
+        .map(|mistake| FileError {
             file: file.to_owned(),
             mistake,
         })
@@ -125,8 +125,8 @@ pub(super) fn placed(file: &Path, mistakes: Vec<Mistake>) -> Vec<FileMistake> {
 }
 
 pub(super) fn keep<T: Default>(
-    read: Result<T, Vec<FileMistake>>,
-    mistakes: &mut Vec<FileMistake>,
+    read: Result<T, Vec<FileError>>,
+    mistakes: &mut Vec<FileError>,
 ) -> T {
     read.unwrap_or_else(|found| {
         mistakes.extend(found);

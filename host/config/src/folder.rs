@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cards::cards_json;
 use crate::examples::taught_by;
-use crate::files::{FileMistake, bytes_of, each, files, keep, placed, text_of};
+use crate::files::{FileError, bytes_of, each, files, keep, placed, text_of};
 pub use crate::layout::*;
 use crate::mesh_file::MeshFile;
 use crate::read::{parse, parse_node, resources};
@@ -14,8 +14,8 @@ use crate::secrets;
 use crate::templates;
 use crate::values::CardSource;
 use crate::walk::has_extension;
-use kgents_document::Mistake;
-use kgents_learning::learning::Taught;
+use kgents_config_yaml::Mistake;
+use kgents_learning::learning::ExampleFile;
 
 /// One policy file; its text is judged by the policy decider.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub struct Content {
     /// Files by name, then what mesh.yaml lists.
     pub cards: Vec<Card>,
     /// By file name.
-    pub taught: Vec<Taught>,
+    pub taught: Vec<ExampleFile>,
 }
 
 /// Why a mesh folder cannot be used.
@@ -74,7 +74,7 @@ pub enum Problems {
     NotAMeshFolder(PathBuf),
     /// Files that cannot be read, or say what they must not; at least one.
     #[error("{}", listed(.0))]
-    Mistakes(Vec<FileMistake>),
+    Mistakes(Vec<FileError>),
 }
 
 impl Problems {
@@ -97,7 +97,7 @@ impl Problems {
     }
 }
 
-fn listed(mistakes: &[FileMistake]) -> String {
+fn listed(mistakes: &[FileError]) -> String {
     let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
     match lines.as_slice() {
         [one] => one.clone(),
@@ -164,7 +164,7 @@ pub fn built_in(operator: &str) -> Result<Content, Problems> {
 ///
 /// # Errors
 /// Every mistake in it.
-pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileMistake>> {
+pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileError>> {
     let file = mesh_file(dir).unwrap_or_else(|| MESH_FILE.into());
     parse(&text_of(dir, &file)?).map_err(|found| placed(&file, found))
 }
@@ -173,7 +173,7 @@ pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileMistake>> {
 ///
 /// # Errors
 /// Every file that cannot be read.
-pub fn read_policies(dir: &Path) -> Result<Vec<PolicyFile>, Vec<FileMistake>> {
+pub fn read_policies(dir: &Path) -> Result<Vec<PolicyFile>, Vec<FileError>> {
     each(dir, POLICIES, endings(POLICIES), |file, text| {
         Ok(policy_file(file, text))
     })
@@ -198,7 +198,7 @@ fn policy_file(file: &Path, text: String) -> PolicyFile {
 ///
 /// # Errors
 /// Every mistake in every file; two budgets for one account are one.
-pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileMistake>> {
+pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
     let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
     let mut read = |file: &Path, node| {
         let budget = parse_node::<Budget>(node)?;
@@ -244,7 +244,7 @@ impl RuleFile {
     /// A file that cannot be split stays whole, and checking it reports why.
     pub fn split(self) -> Vec<Self> {
         let bytes = self.read.as_ref().ok().filter(|_| !self.is_component);
-        let Some(texts) = bytes.and_then(|bytes| kgents_reflex::split(bytes)) else {
+        let Some(texts) = bytes.and_then(|bytes| kgents_reflex_compiler::split(bytes)) else {
             return vec![self];
         };
         let entry = |(number, text): (usize, String)| Self {
@@ -263,7 +263,7 @@ impl RuleFile {
 ///
 /// # Errors
 /// Every mistake in every file.
-pub fn read_taught(dir: &Path) -> Result<Vec<Taught>, Vec<FileMistake>> {
+pub fn read_taught(dir: &Path) -> Result<Vec<ExampleFile>, Vec<FileError>> {
     let files = each(dir, ROUTING, endings(ROUTING), |file, text| {
         let file = file.display().to_string();
         resources(&text, "RoutingExamples", |node| taught_by(&file, node))
@@ -275,7 +275,7 @@ pub fn read_taught(dir: &Path) -> Result<Vec<Taught>, Vec<FileMistake>> {
 ///
 /// # Errors
 /// Every mistake in every file.
-pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileMistake>> {
+pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileError>> {
     let card = |path: &Path, text: String| {
         let card = |json| Card::File {
             path: path.to_owned(),

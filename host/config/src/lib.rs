@@ -32,7 +32,7 @@ pub mod walk;
 
 use std::path::{Path, PathBuf};
 
-pub use files::{FileMistake, bytes_of};
+pub use files::{FileError, bytes_of};
 pub use folder::{Card, MESH_FILE, PolicyFile, Problems};
 pub use mesh_file::MeshFile;
 pub use paths::Environment;
@@ -61,7 +61,7 @@ pub struct Config {
     /// `agents/*.yaml` and `*.json`, and what mesh.yaml lists, files read.
     pub cards: Vec<Card>,
     /// `routing/*.yaml`, by file name.
-    pub taught: Vec<kgents_learning::learning::Taught>,
+    pub taught: Vec<kgents_learning::learning::ExampleFile>,
 }
 
 /// What the command line says about a mesh that is to start.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kgents_document::Node;
+use kgents_config_yaml::Node;
 use kgents_upstream::dial::variables::expand;
 use serde_json::{Map, Value, json};
 

@@ -1,6 +1,6 @@
 //! Parses YAML documents into types, checking the string formats of `values`.
 
-use kgents_document::{Mistake, Node};
+use kgents_config_yaml::{Mistake, Node};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
@@ -12,7 +12,7 @@ use crate::values::check_format;
 /// # Errors
 /// Every mistake, in the order of the file.
 pub fn parse<T: JsonSchema + DeserializeOwned>(text: &str) -> Result<T, Vec<Mistake>> {
-    kgents_document::parse(text, check_format)
+    kgents_config_yaml::parse(text, check_format)
 }
 
 /// As [`parse`], from a document already read.
@@ -20,7 +20,7 @@ pub fn parse<T: JsonSchema + DeserializeOwned>(text: &str) -> Result<T, Vec<Mist
 /// # Errors
 /// Every mistake, in the order of the file.
 pub fn parse_node<T: JsonSchema + DeserializeOwned>(node: Node) -> Result<T, Vec<Mistake>> {
-    kgents_document::parse_node(node, check_format)
+    kgents_config_yaml::parse_node(node, check_format)
 }
 
 /// Reads every resource of a file with `read`; each must be of this `kind`.
@@ -33,7 +33,7 @@ pub fn resources<T>(
     mut read: impl FnMut(Node) -> Result<T, Vec<Mistake>>,
 ) -> Result<Vec<T>, Vec<Mistake>> {
     let (mut values, mut mistakes) = (Vec::new(), Vec::new());
-    for node in kgents_document::kubernetes::resources(text) {
+    for node in kgents_config_yaml::kubernetes::resources(text) {
         let node = node.and_then(|node| check_kind(&node, kind).map(|()| node));
         match node.map_err(|mistake| vec![mistake]).and_then(&mut read) {
             Ok(value) => values.push(value),
@@ -53,7 +53,7 @@ fn check_kind(node: &Node, wanted: &str) -> Result<(), Mistake> {
         return Ok(());
     };
     let given = kind.text().unwrap_or(wanted);
-    if kgents_document::distance(given, wanted) <= 2 {
+    if kgents_config_yaml::distance(given, wanted) <= 2 {
         return Ok(());
     }
     let fix = match KINDS.iter().find(|(known, _)| *known == given) {

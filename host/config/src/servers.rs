@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kgents_document::Mistake;
+use kgents_config_yaml::Mistake;
 use kgents_resources::{
     AgentCard, ApiVersion, CredentialList, Credentials, EnvValue, HeaderCredential, Kind, Metadata,
     Program, Spec, SpecInterface,

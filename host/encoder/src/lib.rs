@@ -12,6 +12,12 @@
 //!
 //! INVARIANT: a text's vector is bit-identical on every processor, alone or in a batch, so
 //! routing decisions can be replayed anywhere.
+//!
+//! Design:
+//! - The forward pass is our own: the lightest inference library adds 21 crates or a 35 MB
+//!   shared object.
+//! - The model comes from its authors' repository at one commit, and is accepted by digest
+//!   only.
 
 mod arithmetic;
 mod encoder;

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use sha2::{Digest as _, Sha256};
 use wasmtime::component::Component;
 
-use crate::sealed::{self, Code, Digest};
+use crate::checksummed::{self, Code, Digest};
 
 /// Files that were not used for this long are deleted when the folder is opened:
 /// each new version of a component or of the engine leaves one behind.
@@ -64,7 +64,7 @@ impl Cache {
                 return None;
             }
         };
-        let Some(code) = sealed::open(&file, compatibility, digest) else {
+        let Some(code) = checksummed::open(&file, compatibility, digest) else {
             tracing::warn!(
                 path = %path.display(),
                 "cached component failed its checksum; deleting and recompiling it",
@@ -189,7 +189,7 @@ mod tests {
         let cache = Cache::open(&folder.path().join("cache")).unwrap();
         let code = engine().precompile_component(EMPTY).unwrap();
         let digest = Digest::of(EMPTY);
-        cache.store("this", &digest, &sealed::seal("this", &digest, &code));
+        cache.store("this", &digest, &checksummed::seal("this", &digest, &code));
         let [path] = kept(&cache).try_into().unwrap();
         (folder, cache, path)
     }

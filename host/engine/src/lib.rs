@@ -1,7 +1,7 @@
 //! Runs deciders and reflexes: WebAssembly components without imports.
 //!
 //! [`Engine`] loads an [`Artifact`] and [`deciders`] has a typed handle for each decider.
-//! [`reflexes`] has a separate engine, tuned for many small instances. [`sealed`] and
+//! [`reflexes`] has a separate engine, tuned for many small instances. [`checksummed`] and
 //! [`cache`] store compiled code.
 //!
 //! The `compile` feature links Cranelift and adds the `precompile` module and binary.
@@ -12,9 +12,22 @@
 //! - An instance that trapped, timed out or ran out of memory is dropped and never entered
 //!   again; a preloaded spare takes the next call.
 //! - Every call ends, with a result or with an [`Error`] that names the decider.
+//!
+//! Design:
+//! - Deciders are precompiled for x86-64-v2 and reflexes for the baseline, so the binary runs
+//!   on other machines. Below v2 a vector shuffle is a call into the engine, and AVX2 gains
+//!   nothing. An older processor compiles them at start.
+//! - A decider reserves 4 GiB of address space, which removes bounds checks. Deadlines use
+//!   epochs, which cost less than fuel.
+//! - A reflex gets a checked 1 MiB slot without guard pages, because Linux allows a process
+//!   65,530 mappings. Its limit is CPU time, since a throttled container can stall for 100 ms.
+//! - Reflexes from our compiler are entered through their core module, whose wrapper is known
+//!   to the byte. That takes two calls instead of a dozen. The compiler's tests run each
+//!   example both ways.
 
 pub mod artifact;
 pub mod cache;
+pub mod checksummed;
 #[cfg(feature = "compile")]
 mod compiler;
 pub mod config;
@@ -27,7 +40,6 @@ mod pool;
 #[cfg(feature = "compile")]
 pub mod precompile;
 pub mod reflexes;
-pub mod sealed;
 
 pub use artifact::{Artifact, Origin, Precompiled, Stamp};
 pub use config::{CallLimits, EngineConfig};

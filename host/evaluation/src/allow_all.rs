@@ -8,9 +8,9 @@ use kgents_types::Failure;
 
 /// Everybody may do everything: what is tried is the routing, among agents that
 /// whoever tries it may see.
-pub struct Everybody(PolicyDecision);
+pub struct AllowAll(PolicyDecision);
 
-impl Default for Everybody {
+impl Default for AllowAll {
     fn default() -> Self {
         Self(PolicyDecision {
             allowed: true,
@@ -20,7 +20,7 @@ impl Default for Everybody {
     }
 }
 
-impl Policy for Everybody {
+impl Policy for AllowAll {
     fn judge(
         &self,
         _who: &Principal,

@@ -27,7 +27,7 @@ pub enum Error {
     Registry(#[from] kgents_store::store::Error),
     /// The model.
     #[error("training failed: {0}")]
-    Learn(#[from] kgents_learn::Error),
+    Learn(#[from] kgents_classifier_training::Error),
     /// The decider does not take the model.
     #[error("the router rejected the trained model: {0}")]
     Model(#[from] kgents_engine::LoadModelError),
@@ -81,7 +81,7 @@ impl Error {
                 "start the service that `encoder` in mesh.yaml names, or correct the \
                      setting; run `kgents check`",
             ),
-            Self::Learn(kgents_learn::Error::Calibration { .. }) => {
+            Self::Learn(kgents_classifier_training::Error::Calibration { .. }) => {
                 Some("--calibrate needs both lines with a route and lines with a null route")
             }
             _ => None,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 use std::time::Duration;
 
+use kgents_classifier_training::measures::{self, Outcome};
+use kgents_classifier_training::{Calibrated, Report};
 use kgents_engine::deciders::router::Decision;
-use kgents_learn::measures::{self, Outcome};
-use kgents_learn::{Calibrated, Report};
 use kgents_routing::routing::method_name;
 use serde::Serialize;
 
@@ -188,7 +188,7 @@ pub fn threshold(
             });
         }
     }
-    let report = trial.model().map(kgents_learn::Model::report);
+    let report = trial.model().map(kgents_classifier_training::Model::report);
     Ok(match report {
         Some(report) => of_model(report),
         None => Threshold {

@@ -26,12 +26,12 @@ pub mod replay;
 pub mod trial;
 mod vector;
 
-pub use allow_all::Everybody;
+pub use allow_all::AllowAll;
 pub use error::Error;
 pub use figures::{Evaluation, evaluate};
 pub use fit::{Fit, fit};
 pub use fleet::Fleet;
-pub use kgents_learn::LINES_MAX;
+pub use kgents_classifier_training::LINES_MAX;
 pub use lint::{Finding, Lint, lint};
 pub use progress::{Step, Told};
-pub use trial::{Plan, Said, Tier, Trial};
+pub use trial::{Plan, Tier, TrainingInput, Trial};

@@ -239,7 +239,7 @@ fn text_of(file: &Path) -> Result<String, FileError> {
         let fix = "convert the file: iconv -f UTF-16 -t UTF-8";
         return Err(whole("is UTF-16, expected UTF-8".to_owned(), fix));
     }
-    let text = kgents_document::decode(&bytes).map_err(|mistake| {
+    let text = kgents_config_yaml::decode(&bytes).map_err(|mistake| {
         let line = usize::try_from(mistake.line).unwrap_or(usize::MAX);
         let fix = "convert the file: iconv -f ISO-8859-1 -t UTF-8";
         FileError::at(file, line, "is not UTF-8".to_owned(), fix)

@@ -4,7 +4,7 @@ use crate::counters::{Counters, Counts};
 use crate::files::Limits;
 use crate::queue::{Note, Queue};
 use crate::record::Record;
-use crate::writer::Book;
+use crate::writer::Writer;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
@@ -45,7 +45,7 @@ impl History {
     ) -> io::Result<Self> {
         let now_ms: Arc<dyn Fn() -> u64 + Send + Sync> = Arc::new(now_ms);
         let (queue, counters) = (Arc::new(Queue::default()), Arc::new(Counters::default()));
-        let book = Book::open(dir, limits, now_ms(), Arc::clone(&counters))?;
+        let book = Writer::open(dir, limits, now_ms(), Arc::clone(&counters))?;
         let (waiting, clock) = (Arc::clone(&queue), Arc::clone(&now_ms));
         let thread = std::thread::Builder::new()
             .name("history".to_owned())
@@ -60,7 +60,7 @@ impl History {
 
     /// Takes a note: `take` runs on the writer's thread, soon, and writes what is
     /// worth it. Never waits; what finds no room is left out and counted.
-    pub fn note(&self, take: impl FnOnce(&mut Book) + Send + 'static) {
+    pub fn note(&self, take: impl FnOnce(&mut Writer) + Send + 'static) {
         let note = Note {
             at_ms: (self.0.now_ms)(),
             take: Box::new(take),
@@ -112,7 +112,7 @@ impl Drop for Inner {
     }
 }
 
-fn write(queue: &Queue, mut book: Book, now_ms: &dyn Fn() -> u64) {
+fn write(queue: &Queue, mut book: Writer, now_ms: &dyn Fn() -> u64) {
     // Elsewhere than on Linux it would be that of the whole process.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {

@@ -32,6 +32,14 @@
 //!
 //! In reading order: [`record`] (file format), [`secret`] (erasable text), `files` (retention),
 //! `cpu_budget`, [`writer`], `queue`, [`history`] (the handle), [`reader`].
+//!
+//! Design:
+//! - The files are plain JSON lines, because another process reads them while the mesh runs.
+//! - A question is stored with the evidence of every routing stage, and with the model's output
+//!   without the chosen agent. That lets a replay try another threshold without the text.
+//!   Vectors are not stored, since they reveal the text.
+//! - Pheromones are stored when emitted, not when sensed, and a reflex's reactions are not
+//!   stored. Both can be recomputed.
 
 mod counters;
 mod cpu_budget;
@@ -49,4 +57,4 @@ pub use history::History;
 pub use reader::{Reader, Told, read};
 pub use record::{Again, Entry, Id, Record};
 pub use secret::{Sealed, Secrets};
-pub use writer::Book;
+pub use writer::Writer;

@@ -1,6 +1,6 @@
 //! The bounded, non-blocking queue from callers to the writer thread.
 
-use crate::writer::Book;
+use crate::writer::Writer;
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,7 +11,7 @@ const WAITING_MAX: usize = 8_192;
 /// What is to be done with the book, and when it was handed over.
 pub(crate) struct Note {
     pub(crate) at_ms: u64,
-    pub(crate) take: Box<dyn FnOnce(&mut Book) + Send>,
+    pub(crate) take: Box<dyn FnOnce(&mut Writer) + Send>,
 }
 
 #[derive(Default)]

@@ -21,7 +21,7 @@ pub trait Record: Serialize + DeserializeOwned {
     const KIND: &'static str;
 }
 
-/// By what a record is found again; see [`Book::id`](crate::Book::id).
+/// By what a record is found again; see [`Writer::id`](crate::Book::id).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Id([u8; 16]);
 

@@ -25,7 +25,7 @@ const KNOWN_MAX: usize = 262_144;
 /// History, as the writer's thread sees it. Passed to what [`History::note`] is given.
 ///
 /// [`History::note`]: crate::History::note
-pub struct Book {
+pub struct Writer {
     files: Files,
     secrets: Secrets,
     /// Whole lines that are not in a file yet.
@@ -51,7 +51,7 @@ struct WrittenAt {
     written: u64,
 }
 
-impl Book {
+impl Writer {
     pub(crate) fn open(
         dir: &Path,
         limits: Limits,

@@ -1,4 +1,10 @@
 //! Retrains the routing classifier in the background, from agent cards, example files and
 //! feedback. [`learning::Trainer`] supplies the current model to routing.
+//!
+//! Design:
+//! - Training runs on one low-priority thread. Exact-text feedback takes effect at once,
+//!   without waiting for it.
+//! - Feedback is stored with its text, or nothing could be retrained after a restart.
+//! - Each author's weight in a skill is bounded, and no feedback undoes an operator's file.
 
 pub mod learning;

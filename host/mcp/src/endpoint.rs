@@ -13,14 +13,14 @@ use crate::legacy::{SESSION, Serving, Sessions};
 use crate::message::{self, Id, Message};
 use crate::modern;
 use crate::object::Object;
-use crate::origin_check::Guard;
+use crate::origin_check::OriginCheck;
 use crate::reply::Reply;
 
 /// An address at which the protocol is spoken.
 #[derive(Default)]
 pub struct Endpoint {
     /// Who may come near at all.
-    pub guard: Guard,
+    pub guard: OriginCheck,
     /// Of clients of earlier revisions.
     pub sessions: Sessions,
     /// True from when no more is told to who listens.

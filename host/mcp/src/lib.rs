@@ -12,6 +12,13 @@
 //! - server: [`modern`], [`legacy`], [`endpoint`];
 //! - client: [`remote`], [`catalog`], [`item`], `backoff`;
 //! - the mesh: [`message_to_tool_call`], [`exchange_adapter`], [`mesh`].
+//!
+//! Design:
+//! - The newest revision is the internal form; sessions for older peers are built on it.
+//! - `rmcp` is not used, because its types drop unknown fields and content kinds.
+//! - A tool is always named after its agent, so adding a server renames nothing.
+//! - An MCP task id points to the agent's own task; nothing is stored here.
+//! - Gateways pass MCP through unread, since a stateless component cannot hold sessions.
 
 pub mod ask;
 mod backoff;
@@ -39,5 +46,5 @@ pub use ask::{Ask, Client, Event, Events, Service};
 pub use endpoint::{Endpoint, Request};
 pub use fault::Fault;
 pub use object::{Object, Raw};
-pub use origin_check::Guard;
+pub use origin_check::OriginCheck;
 pub use reply::{Body, Reply};

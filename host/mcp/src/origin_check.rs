@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Uri, header};
 
 /// Names under which callers may reach this server.
 #[derive(Clone, Debug, Default)]
-pub struct Guard {
+pub struct OriginCheck {
     /// Hosts, in lower case, that the operator says lead here, beside those of this
     /// machine.
     pub hosts: Vec<String>,
@@ -19,7 +19,7 @@ pub struct Guard {
     pub is_local: bool,
 }
 
-impl Guard {
+impl OriginCheck {
     /// Whether a request came by a name of ours and from no foreign page. `authority` is
     /// that of the request's target, where HTTP/2 has the host.
     ///
@@ -100,7 +100,7 @@ fn plain(host: &str) -> String {
 mod tests {
     use super::*;
 
-    fn passes(guard: &Guard, host: &'static str, origin: Option<&'static str>) -> bool {
+    fn passes(guard: &OriginCheck, host: &'static str, origin: Option<&'static str>) -> bool {
         let mut headers = HeaderMap::new();
         headers.insert(header::HOST, HeaderValue::from_static(host));
         if let Some(origin) = origin {
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_page_whose_name_was_pointed_here_is_turned_away() {
-        let guard = Guard {
+        let guard = OriginCheck {
             hosts: vec!["mesh.example".to_owned()],
             origins: vec!["https://console.example".to_owned()],
             is_local: true,
@@ -140,9 +140,9 @@ mod tests {
 
     #[test]
     fn only_a_page_that_was_named_may_read_answers() {
-        let guard = Guard {
+        let guard = OriginCheck {
             origins: vec!["https://console.example".to_owned()],
-            ..Guard::default()
+            ..OriginCheck::default()
         };
         let page = |origin| {
             let origin = HeaderValue::from_static(origin);
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn where_callers_come_from_elsewhere_names_are_not_known_but_pages_are() {
-        let guard = Guard::default();
+        let guard = OriginCheck::default();
         assert!(passes(&guard, "kgents.mesh.svc", None));
         assert!(!passes(
             &guard,

@@ -3,6 +3,10 @@
 //! describes, and [`builtin_agents`] has b-gent, l-gent and echo.
 //!
 //! It makes no decision that a decider could make.
+//!
+//! Design:
+//! - The OpenAPI document is derived from the response types, and tests check its operations
+//!   against the codec. `utoipa` needs handler attributes, which do not exist here.
 
 pub mod admin;
 pub mod builtin_agents;

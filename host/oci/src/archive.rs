@@ -10,7 +10,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use kgents_app::Digest;
+use kgents_spin_app::Digest;
 use tar::{Archive, Builder, EntryType, Header};
 
 use crate::error::{OciError, quoted};

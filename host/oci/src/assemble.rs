@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kgents_app::lock::{ContentRef, LockedApp};
-use kgents_app::{AppError, Digest, Packed};
+use kgents_spin_app::lock::{ContentRef, LockedApp};
+use kgents_spin_app::{AppError, Digest, Packed};
 use serde_json::Value;
 
 use crate::archive;
@@ -114,7 +114,10 @@ impl<'a> Contents<'a> {
     }
 
     /// Take what `component` refers to, and let it refer to where that will be.
-    fn place(&mut self, component: &mut kgents_app::lock::LockedComponent) -> Result<(), AppError> {
+    fn place(
+        &mut self,
+        component: &mut kgents_spin_app::lock::LockedComponent,
+    ) -> Result<(), AppError> {
         let at = format!("component `{}`", component.id);
         let sources = component
             .dependencies
@@ -156,7 +159,7 @@ impl<'a> Contents<'a> {
         let digest = content.digest.as_deref().unwrap_or_default();
         let digest: Digest = digest
             .parse()
-            .map_err(|problem: kgents_app::Problem| problem.at(at))?;
+            .map_err(|problem: kgents_spin_app::Problem| problem.at(at))?;
         let found = self.blobs.get(&digest).cloned();
         let bytes = found.ok_or_else(|| AppError::Missing {
             at: at.to_owned(),
@@ -213,7 +216,7 @@ fn relative(at: &str, path: &str) -> Result<String, AppError> {
     if path.split('/').all(sound) {
         return Ok(path.to_owned());
     }
-    Err(kgents_app::Problem::new("the path has an empty, `.` or `..` segment").at(at))
+    Err(kgents_spin_app::Problem::new("the path has an empty, `.` or `..` segment").at(at))
 }
 
 /// What registries show of the application, in the words of the image

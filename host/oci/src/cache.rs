@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use kgents_app::Digest;
+use kgents_spin_app::Digest;
 
 use crate::error::OciError;
 

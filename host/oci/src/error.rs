@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kgents_app::{AppError, Digest};
+use kgents_spin_app::{AppError, Digest};
 
 /// A push or pull that failed. What is quoted of a registry's answer is cut short.
 #[derive(Debug, thiserror::Error)]

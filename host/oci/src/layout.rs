@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kgents_app::{Digest, lock};
+use kgents_spin_app::{Digest, lock};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{OciError, quoted};

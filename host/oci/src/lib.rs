@@ -9,6 +9,10 @@
 //! Reading order: `reference`, `layout`, `assemble` and `restore` (application to artefact and
 //! back, pure) with `archive`; `transfer` (push and pull), then what it uses: `registry`
 //! (HTTP), `credentials`, `cache`; `settings`, `error`.
+//!
+//! Design:
+//! - `oci-client` is not used: it reads manifests and tokens without a size limit, and unwraps
+//!   what a registry sends.
 
 mod archive;
 mod assemble;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use kgents_app::Digest;
+use kgents_spin_app::Digest;
 
 use crate::error::OciError;
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kgents_app::lock::{ContentRef, LockedApp, LockedComponent};
-use kgents_app::{AppError, Dependency, Digest, Packed, Problem, compose};
+use kgents_spin_app::lock::{ContentRef, LockedApp, LockedComponent};
+use kgents_spin_app::{AppError, Dependency, Digest, Packed, Problem, compose};
 
 use crate::error::OciError;
 use crate::layout::{self, Manifest, Part};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use kgents_app::{Digest, LockedApp, Packed};
+use kgents_spin_app::{Digest, LockedApp, Packed};
 
 use crate::archive;
 use crate::assemble::{Artefact, Blob, assemble};

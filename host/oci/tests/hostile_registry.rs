@@ -15,8 +15,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kgents_app::Digest;
 use kgents_oci::{OciError, Settings, Timeouts, pull, push};
+use kgents_spin_app::Digest;
 use serde_json::{Value, json};
 use support::{APPLICATION, DATA, Fake, Fault, WASM, as_pulled, hasty, logged_in, shop};
 

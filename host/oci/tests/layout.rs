@@ -15,8 +15,8 @@ use std::str::FromStr;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use kgents_app::Digest;
 use kgents_oci::{Settings, pull, push};
+use kgents_spin_app::Digest;
 use serde_json::{Value, json};
 use support::{APPLICATION, ARCHIVE, CONFIG, DATA, Fake, MANIFEST, WASM, as_pulled, shop};
 
@@ -268,7 +268,7 @@ async fn dependencies_that_were_pushed_beside_a_component_are_composed_into_it()
     assert!(found.dependencies.is_empty());
     let composed = Digest::from_str(found.source.content.digest.as_deref().unwrap()).unwrap();
     assert_eq!(pulled.blobs.keys().collect::<Vec<_>>(), [&composed]);
-    let interfaces = kgents_app::interfaces(&pulled.blobs[&composed]).unwrap();
+    let interfaces = kgents_spin_app::interfaces(&pulled.blobs[&composed]).unwrap();
     assert!(interfaces.imports.is_empty(), "{:?}", interfaces.imports);
     // What does not fit is told.
     let lock = lock.replace("acme:prices", "acme:costs");

@@ -11,8 +11,8 @@ mod support;
 
 use std::fs;
 
-use kgents_app::Digest;
 use kgents_oci::{Reference, Settings, pull, push};
+use kgents_spin_app::Digest;
 use serde_json::json;
 use support::docker::Registry;
 use support::{as_pulled, logged_in, shop};

@@ -3,6 +3,15 @@
 //!
 //! [`routing`] is the pipeline and the router port of the exchange, [`route_cache`] the cache
 //! of decisions, [`model`] the trained classifier, and [`conversations`] the session affinity.
+//!
+//! Design:
+//! - A cached decision is kept until a registry change could alter it. A TTL would be wrong
+//!   until it ends, and registries change too often to clear the cache each time.
+//! - Redis is a second level for restarts and fleets: a read costs as much as deciding.
+//! - Paraphrases are looked up approximately. A miss costs one classifier call, and history
+//!   stores what was found, so decisions still replay.
+//! - The model runs locally even with remote deciders. Its tables are megabytes, and a remote
+//!   decider keeps no state.
 
 pub mod conversations;
 pub mod model;

@@ -36,7 +36,8 @@ impl Snapshot {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let read = || -> anyhow::Result<Self> {
             let bytes = std::fs::read(path)?;
-            let text = kgents_document::decode(&bytes).map_err(|error| anyhow!(error.message))?;
+            let text =
+                kgents_config_yaml::decode(&bytes).map_err(|error| anyhow!(error.message))?;
             Ok(serde_json::from_str(&text)?)
         };
         read().with_context(|| format!("cannot read the snapshot `{}`", path.display()))

@@ -152,10 +152,10 @@ fn it_links_no_compiler_database_trainer_or_oci_client() {
         "wasmtime-wasi",
         "redb",
         "redis",
-        "kgents-learn",
+        "kgents-classifier-training",
         "kgents-learning",
         "kgents-oci",
-        "kgents-reflex",
+        "kgents-reflex-compiler",
         "kgents-nucleus",
     ];
     for name in forbidden.map(str::to_owned) {

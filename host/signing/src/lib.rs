@@ -7,6 +7,11 @@
 //!
 //! Invariants: no input causes a panic; a card with a duplicate key is rejected before any
 //! cryptography runs; the key determines the algorithm, never the card alone.
+//!
+//! Design:
+//! - The SDKs sign less of a card than the specification does. So a card is verified in both
+//!   forms, the uncovered fields are named, and the mesh signs in both.
+//! - Canonical JSON (RFC 8785) is our own, since the reader must refuse duplicate keys anyway.
 
 mod algorithm;
 mod fault;

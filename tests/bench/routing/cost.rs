@@ -180,7 +180,7 @@ fn at_once(
     let mut decide = || {
         let text = texts_again.next().copied().unwrap_or_default();
         let mut climb = trial.ask(routing, text);
-        let routed = routing.at_once(&mut climb)?;
+        let routed = routing.try_decide(&mut climb)?;
         ensure!(routed.is_some(), "`{text}` takes longer");
         Ok((routed, climb))
     };

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 
-use super::config::ShelfConfig;
+use super::config::ComponentCacheConfig;
 use super::engine::ReflexEngine;
 use super::error::Error;
 use super::manifest::Manifest;
 use super::reflex::Reflex;
-use super::usage::{Figures, MAPS_PER_INSTANCE, MAPS_PER_LOADED, Scarce, maps_allowed};
+use super::usage::{ExhaustedResource, Figures, MAPS_PER_INSTANCE, MAPS_PER_LOADED, maps_allowed};
 use super::{Entry, Fault, Reaction, Stimulus};
 use crate::cache::{self, Cache};
-use crate::sealed::Digest;
+use crate::checksummed::Digest;
 
 /// Mappings that are left to the rest of the process: threads, applications and their
 /// instances, libraries.
@@ -30,7 +30,7 @@ const EVICTED_PART: usize = 16;
 
 /// Deployed reflexes. Cheap to clone.
 #[derive(Clone)]
-pub struct Shelf(Arc<Inner>);
+pub struct ComponentCache(Arc<Inner>);
 
 struct Inner {
     engine: ReflexEngine,
@@ -49,7 +49,7 @@ struct Inner {
 struct Loaded {
     places: Vec<Weak<Slot>>,
     evicted: u64,
-    short: Option<Scarce>,
+    short: Option<ExhaustedResource>,
 }
 
 /// One deployed reflex.
@@ -69,12 +69,12 @@ pub struct Deployed {
     shelf: Arc<Inner>,
 }
 
-impl Shelf {
+impl ComponentCache {
     /// Opens the folder; nothing is loaded yet.
     ///
     /// # Errors
     /// [`Error::File`] when it cannot be made or closed to others.
-    pub fn open(engine: &ReflexEngine, config: &ShelfConfig) -> Result<Self, Error> {
+    pub fn open(engine: &ReflexEngine, config: &ComponentCacheConfig) -> Result<Self, Error> {
         let folder = config.folder.clone();
         let cache = Cache::open(&folder).map_err(|error| at(&folder, &error))?;
         let allowed = maps_allowed().unwrap_or(MAPS_ALLOWED);
@@ -105,7 +105,8 @@ impl Shelf {
         }
         let manifest = Arc::new(Manifest::read(component)?);
         let compatibility = shelf.engine.compatibility();
-        let usable = |code: &&[u8]| crate::sealed::open(code, compatibility, &digest).is_some();
+        let usable =
+            |code: &&[u8]| crate::checksummed::open(code, compatibility, &digest).is_some();
         let made;
         let code = match code.filter(usable) {
             Some(code) => code,
@@ -315,12 +316,12 @@ impl Inner {
     }
 
     /// What there is not enough of for one more reflex and its instance.
-    fn short(&self) -> Option<Scarce> {
+    fn short(&self) -> Option<ExhaustedResource> {
         let usage = self.engine.usage();
         if usage.maps() + MAPS_PER_LOADED + MAPS_PER_INSTANCE > self.maps_max {
-            return Some(Scarce::Maps);
+            return Some(ExhaustedResource::Maps);
         }
-        (usage.memory_bytes() >= self.memory_bytes_max).then_some(Scarce::Memory)
+        (usage.memory_bytes() >= self.memory_bytes_max).then_some(ExhaustedResource::Memory)
     }
 
     /// Lets those go that were not used for longest, if there is no room for another.
@@ -350,16 +351,16 @@ impl Inner {
         loaded.places = places.iter().map(Arc::downgrade).collect();
     }
 
-    fn tell(&self, short: Scarce) {
+    fn tell(&self, short: ExhaustedResource) {
         let usage = self.engine.usage();
         match short {
-            Scarce::Maps => tracing::warn!(
+            ExhaustedResource::Maps => tracing::warn!(
                 loaded = usage.loaded(),
                 maps_max = self.maps_max,
                 "out of memory mappings; evicting the least recently used reflexes; raise \
                  `vm.max_map_count` to keep more loaded"
             ),
-            Scarce::Memory => tracing::info!(
+            ExhaustedResource::Memory => tracing::info!(
                 loaded = usage.loaded(),
                 memory_bytes_max = self.memory_bytes_max,
                 "reflex memory limit reached; evicting the least recently used reflexes"

@@ -32,7 +32,7 @@ impl Default for ReflexConfig {
 
 /// Where reflexes are kept, and how much they may take.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShelfConfig {
+pub struct ComponentCacheConfig {
     /// Made with mode 0700 where it is absent. Nobody else may be able to write there:
     /// what is in it runs.
     pub folder: PathBuf,
@@ -43,7 +43,7 @@ pub struct ShelfConfig {
     pub maps_max: Option<usize>,
 }
 
-impl ShelfConfig {
+impl ComponentCacheConfig {
     /// In this folder, with room for some ten thousand at once.
     pub fn new(folder: &Path) -> Self {
         Self {

@@ -11,8 +11,8 @@ use super::reflex::Reflex;
 use super::usage::Usage;
 use super::world::{Compiled, World};
 use crate::cache::Cache;
+use crate::checksummed::{self, Code, Digest};
 use crate::engine::{spawn, tick};
-use crate::sealed::{self, Code, Digest};
 
 /// Stack that a reflex may use, in bytes: the calling thread has two mebibytes, and
 /// rules are not deep.
@@ -99,7 +99,7 @@ impl ReflexEngine {
             };
             let code = code.map_err(|error| broken(&manifest, &error))?;
             let digest = Digest::of(component);
-            return Ok(sealed::seal(&self.compatibility, &digest, &code));
+            return Ok(checksummed::seal(&self.compatibility, &digest, &code));
         }
         Err(no_compiler(&manifest))
     }
@@ -113,7 +113,7 @@ impl ReflexEngine {
     pub fn load(&self, component: &[u8], code: Option<&[u8]>) -> Result<Reflex, Error> {
         let manifest = Manifest::read(component)?;
         let digest = Digest::of(component);
-        let code = code.and_then(|code| sealed::open(code, &self.compatibility, &digest));
+        let code = code.and_then(|code| checksummed::open(code, &self.compatibility, &digest));
         let compiled = match code {
             Some(code) => self.compiled(code),
             #[cfg(feature = "compile")]

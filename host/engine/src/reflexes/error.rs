@@ -2,7 +2,7 @@
 
 use super::{Fault, manifest};
 
-/// What a rule says that used up its memory, in the words of `host/reflex/runtime`.
+/// What a rule says that used up its memory, in the words of `host/reflex-compiler/runtime`.
 const USED_UP: &str = "more memory than a reflex may have";
 
 /// A reflex cannot be loaded, or did not answer. What its rule says of itself

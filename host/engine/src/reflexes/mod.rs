@@ -5,7 +5,7 @@
 //!   `wit/reflex`;
 //! - [`ReflexEngine`]: loads reflexes, with memory settings for many small instances;
 //! - [`Reflex`]: a loaded reflex;
-//! - [`Shelf`]: an LRU cache that loads deployed reflexes on demand;
+//! - [`ComponentCache`]: an LRU cache that loads deployed reflexes on demand;
 //! - [`Elsewhere`]: a reflex that runs in a Spin application;
 //! - [`Cron`]: schedules.
 
@@ -29,8 +29,8 @@ pub use bindings::exports::kgents::reflex::react::{
     Action, Allowance, Cause, Change, Count, Emission, Entry, Fault, Level, Limit, Line, Mark,
     Message, Moment, Pheromone, Rate, Reaction, Request, Span, Status, Stimulus, Value,
 };
-pub use component_cache::{Deployed, Shelf};
-pub use config::{ReflexConfig, ShelfConfig};
+pub use component_cache::{ComponentCache, Deployed};
+pub use config::{ComponentCacheConfig, ReflexConfig};
 pub use cron::Cron;
 pub use engine::ReflexEngine;
 pub use error::Error;
@@ -40,4 +40,4 @@ pub use manifest::{
 pub use reflex::Reflex;
 pub use remote::{Ask, Elsewhere, worded};
 pub use timestamp::offset;
-pub use usage::{Figures, Scarce, open_maps};
+pub use usage::{ExhaustedResource, Figures, open_maps};

@@ -90,7 +90,7 @@ impl Drop for InstanceShare {
 
 /// What there can be too little of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scarce {
+pub enum ExhaustedResource {
     /// Memory, as configured.
     Memory,
     /// Mappings, as the system allows (`vm.max_map_count`).
@@ -118,7 +118,7 @@ pub struct Figures {
     /// How often one made room for another, since the start.
     pub evicted: u64,
     /// What was short when that happened last.
-    pub short: Option<Scarce>,
+    pub short: Option<ExhaustedResource>,
 }
 
 /// Mappings that the system lets this process have; `None` where it does not say.

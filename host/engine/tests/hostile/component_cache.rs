@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use kgents_engine::reflexes::{Deployed, Reaction, Scarce, Shelf, ShelfConfig};
+use kgents_engine::reflexes::{
+    ComponentCache, ComponentCacheConfig, Deployed, ExhaustedResource, Reaction,
+};
 
 use super::component;
 use super::reflex::{TEXT, engine, good, memory, stimulus, version};
@@ -11,12 +13,12 @@ use super::reflex::{TEXT, engine, good, memory, stimulus, version};
 /// Mappings of a loaded reflex with one instance.
 const MAPS: usize = 5;
 
-fn shelf(folder: &Path, maps_max: usize) -> Shelf {
-    let config = ShelfConfig {
+fn shelf(folder: &Path, maps_max: usize) -> ComponentCache {
+    let config = ComponentCacheConfig {
         maps_max: Some(maps_max),
-        ..ShelfConfig::new(folder)
+        ..ComponentCacheConfig::new(folder)
     };
-    Shelf::open(&engine(), &config).unwrap()
+    ComponentCache::open(&engine(), &config).unwrap()
 }
 
 fn react(deployed: &Deployed) -> Reaction {
@@ -40,7 +42,7 @@ fn those_not_used_for_longest_make_room_and_never_one_in_use() {
         assert_eq!(figures.deployed, 10);
         assert!(figures.loaded <= 4, "{figures:?}");
         assert!(figures.maps <= figures.maps_max, "{figures:?}");
-        assert_eq!(figures.short, Some(Scarce::Maps));
+        assert_eq!(figures.short, Some(ExhaustedResource::Maps));
     }
     // Loaded all the time, so nothing was evicted for it; the one used last is there too.
     let before = shelf.figures().evicted;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use kgents_a2a::Skill;
+use kgents_classifier_training::Table;
 use kgents_directory::Agent;
-use kgents_learn::Table;
 
 use super::similarity::{description, mean};
 use super::{Finding, Kind};

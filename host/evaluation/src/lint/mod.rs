@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kgents_a2a::Skill;
+use kgents_classifier_training::{Route, RouteReport, Table, TrainingSet};
 use kgents_directory::successor;
 use kgents_directory::{Agent, Directory};
-use kgents_learn::{Lesson, Route, RouteReport, Table};
 use kgents_learning::learning::training_set::EXAMPLES_TAUGHT;
 use serde::Serialize;
 
@@ -96,10 +96,10 @@ impl Lint {
 pub fn lint(trial: &Trial, told: &dyn Told) -> Lint {
     let directory = trial.fleet().directory();
     let agents: Vec<&Arc<Agent>> = directory.agents().collect();
-    let report = trial.model().map(kgents_learn::Model::report);
+    let report = trial.model().map(kgents_classifier_training::Model::report);
     let figures = report.map(|report| report.sentences.as_ref().unwrap_or(&report.words));
     let routes = report.map_or(&[] as &[RouteReport], |report| &report.by_route);
-    let learnt = trial.model().map(kgents_learn::Model::lesson);
+    let learnt = trial.model().map(kgents_classifier_training::Model::lesson);
     let learnt = learnt.map(examples).unwrap_or_default();
     let few = agents.iter().flat_map(|agent| few(agent, &learnt));
     let mut findings: Vec<Finding> = few.collect();
@@ -170,7 +170,7 @@ fn contradictions(profiles: &Profiles<'_>, agents: &[&Arc<Agent>]) -> Vec<Findin
 
 /// How many examples were learnt of each agent's skill, those of files and of feedback
 /// among them. Of a skill that is taught it is enough to know that there are enough.
-fn examples<'a>(lesson: &'a Lesson) -> BTreeMap<(&'a str, &'a str), usize> {
+fn examples<'a>(lesson: &'a TrainingSet) -> BTreeMap<(&'a str, &'a str), usize> {
     let mut lines = vec![0_usize; lesson.routes.len()];
     for line in &lesson.lines {
         if let Some(count) = lines.get_mut(line.route as usize) {
@@ -282,7 +282,7 @@ mod tests {
     use crate::fleet::of_descriptions;
     use crate::lines::Described;
     use kgents_a2a::Card;
-    use kgents_learn::{Line, TakenBy};
+    use kgents_classifier_training::{Line, TakenBy};
     use kgents_types::Payload;
     use serde_json::{Value, json};
 
@@ -344,7 +344,7 @@ mod tests {
                 text: number.to_string(),
                 weight: 1.0,
             };
-            let lesson = Lesson {
+            let lesson = TrainingSet {
                 routes: vec![Route {
                     agent: "cook".to_owned(),
                     cluster: "local".to_owned(),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kgents_a2a::Skill;
+use kgents_classifier_training::RouteReport;
 use kgents_directory::Agent;
-use kgents_learn::RouteReport;
 
 use super::{Finding, Kind, some_of};
 use crate::lines::clipped;

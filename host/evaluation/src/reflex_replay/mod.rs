@@ -9,7 +9,7 @@ pub mod report;
 mod tests;
 pub mod timeline;
 
-pub use report::{Beside, Came, Case, Difference, Rehearsal};
+pub use report::{Beside, Came, Case, Difference, ReflexReplay};
 
 use crate::error::Error;
 use crate::progress::Told;
@@ -30,17 +30,17 @@ use timeline::{Past, Woken};
 /// # Errors
 /// [`Error::History`] when it cannot be read, [`Error::Decider`] when nobody can tell how
 /// strong pheromones were.
-pub fn rehearse(
+pub fn replay_reflex(
     history: &Path,
     span: Span,
     pheromones: &Pheromones,
     rule: Arc<dyn Rule>,
     in_force: Option<Arc<dyn Rule>>,
     told: &dyn Told,
-) -> Result<Rehearsal, Error> {
+) -> Result<ReflexReplay, Error> {
     let trigger = rule.manifest().trigger.clone();
     let past = Past::read(history, &trigger, span, told)?;
-    let mut rehearsal = Rehearsal {
+    let mut rehearsal = ReflexReplay {
         since: timestamp(span.from_ms),
         begins: past.begins_ms.map(timestamp),
         left_out: past.left_out,
@@ -115,7 +115,7 @@ fn came(run: &mut DryRun, stimulus: &Stimulus) -> Came {
     }
 }
 
-impl Rehearsal {
+impl ReflexReplay {
     fn leave_open(&mut self, why: Untold, count: u64, event: Option<&str>) {
         match self.untold.iter_mut().find(|open| open.why == why) {
             Some(open) => open.count += count,

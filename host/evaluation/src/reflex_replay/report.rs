@@ -66,7 +66,7 @@ pub struct Beside {
 
 /// What a rule would have done.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Rehearsal {
+pub struct ReflexReplay {
     /// From when on, RFC 3339.
     pub since: String,
     /// The oldest moment that history reaches back to; null: it is empty.

@@ -7,7 +7,7 @@ use kgents_engine::reflexes::{
     Request, Scalar, Schedule, Status, Trigger, Value,
 };
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig};
-use kgents_history::{Book, History, Id, Limits};
+use kgents_history::{History, Id, Limits, Writer};
 use kgents_pheromone_store::PheromoneRecord;
 use kgents_reflex_host::reflexes::history_record::{HealthRecord, RequestRecord, Words};
 use std::path::PathBuf;
@@ -89,7 +89,7 @@ fn rule(trigger: Trigger, denies: fn(&Stimulus, i64) -> Option<String>) -> Arc<d
 }
 
 /// Something to note, and when.
-type Note = (u64, Box<dyn FnOnce(&mut Book) + Send>);
+type Note = (u64, Box<dyn FnOnce(&mut Writer) + Send>);
 
 /// What was noted, each at its moment, as history.
 fn past(notes: Vec<Note>) -> tempfile::TempDir {
@@ -106,7 +106,7 @@ fn past(notes: Vec<Note>) -> tempfile::TempDir {
     dir
 }
 
-fn note(at_ms: u64, note: impl FnOnce(&mut Book) + Send + 'static) -> Note {
+fn note(at_ms: u64, note: impl FnOnce(&mut Writer) + Send + 'static) -> Note {
     (at_ms, Box::new(note))
 }
 
@@ -115,13 +115,13 @@ fn run(
     (from_ms, to_ms): (u64, u64),
     tried: Arc<dyn Rule>,
     in_force: Option<Arc<dyn Rule>>,
-) -> Rehearsal {
+) -> ReflexReplay {
     let span = Span { from_ms, to_ms };
-    rehearse(dir.path(), span, &PHEROMONES, tried, in_force, &()).unwrap()
+    replay_reflex(dir.path(), span, &PHEROMONES, tried, in_force, &()).unwrap()
 }
 
 /// What it did, and how often.
-fn did(rehearsal: &Rehearsal) -> Vec<(String, u64)> {
+fn did(rehearsal: &ReflexReplay) -> Vec<(String, u64)> {
     let said = |came: &Came| match came {
         Came::Did(actions) => match &actions[..] {
             [Action::Deny(reason)] => reason.clone(),

@@ -10,7 +10,7 @@ use kgents_engine::reflexes::{Cause, Change, Cron, GroupBy, Request, Schedule, S
 use kgents_history::{Id, Secrets, Told as Line};
 use kgents_pheromone_store::PheromoneRecord;
 use kgents_reflex_host::reflexes::history_record::{HealthRecord, RequestRecord, Words};
-use kgents_reflex_host::reflexes::{PastAir, moment};
+use kgents_reflex_host::reflexes::{PheromoneReplay, moment};
 use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BinaryHeap, HashMap};
@@ -172,7 +172,7 @@ impl Past {
                 group_by,
             } => {
                 let signals = self.signals.into_values().collect();
-                let air = PastAir::new(pheromones.clone(), &kind, signals);
+                let air = PheromoneReplay::new(pheromones.clone(), &kind, signals);
                 sense(air, (every, group_by), span, told, each)?;
             }
             Trigger::Request { to, from } => return self.ask((to, from), span, told, each),
@@ -270,7 +270,7 @@ fn asked(kept: &RequestRecord, words: Result<Words, Untold>) -> (Stimulus, Optio
 }
 
 fn sense(
-    mut air: PastAir,
+    mut air: PheromoneReplay,
     (every, group_by): (Duration, Option<GroupBy>),
     span: Span,
     told: &dyn Told,

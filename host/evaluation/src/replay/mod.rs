@@ -16,7 +16,7 @@ mod tests;
 
 pub use overrides::Tried;
 pub use report::{Difference, Replay, Untold};
-pub use reroute::Anew;
+pub use reroute::Rerouter;
 pub use rights::Rights;
 
 use crate::error::Error;
@@ -47,7 +47,7 @@ pub fn replay(
     history: &Path,
     span: Span,
     tried: &Tried,
-    anew: impl FnOnce() -> Result<Option<Anew>, Error>,
+    anew: impl FnOnce() -> Result<Option<Rerouter>, Error>,
     told: &dyn Told,
 ) -> Result<Replay, Error> {
     let mut lines = kgents_history::read(history).map_err(Error::History)?;

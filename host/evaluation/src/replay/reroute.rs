@@ -12,7 +12,7 @@ use kgents_exchange::ports::Rule;
 use kgents_routing::routing::method_name;
 
 /// Two trials that differ in what is tried.
-pub struct Anew {
+pub struct Rerouter {
     /// As things are.
     pub today: Trial,
     /// As they are tried.
@@ -21,7 +21,7 @@ pub struct Anew {
     pub home: String,
 }
 
-impl Anew {
+impl Rerouter {
     pub(super) fn decide(
         &self,
         tried: &Tried,

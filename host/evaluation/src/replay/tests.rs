@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::lines::Labelled;
-use crate::{Everybody, Plan, Said, Trial};
+use crate::{AllowAll, Plan, TrainingInput, Trial};
 use kgents_engine::deciders::router::{
     Candidate, Classed, Classified, Evidence, Features, Found, Tier,
 };
@@ -323,15 +323,15 @@ fn feedback_on_the_past_is_learnt_as_by_the_mesh_that_it_was_given_to() {
     for (is_recent, changes) in [(false, 0), (true, 1)] {
         let plan = Plan {
             agents: agents.clone(),
-            said: Said {
+            said: TrainingInput {
                 feedback: vec![given.clone()],
                 is_recent,
-                ..Said::default()
+                ..TrainingInput::default()
             },
             tier: crate::Tier::Static,
             encoder: None,
             router: ROUTER.clone(),
-            policy: Arc::new(Everybody::default()),
+            policy: Arc::new(AllowAll::default()),
             calibrate: &[],
         };
         let trial = Trial::open(plan, &()).unwrap();
@@ -370,7 +370,7 @@ fn questions_are_counted_with_their_repetitions_in_the_time_that_counts() {
         from_ms,
         to_ms: u64::MAX,
     };
-    let never = || -> Result<Option<Anew>, Error> { panic!("no words are needed") };
+    let never = || -> Result<Option<Rerouter>, Error> { panic!("no words are needed") };
     let told = replay(dir.path(), span, &tried, never, &()).unwrap();
     assert_eq!((told.questions, told.replayed, told.differ), (4, 3, 1));
     let [difference] = &told.differences[..] else {

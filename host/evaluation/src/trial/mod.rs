@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kgents_a2a::Card;
+use kgents_classifier_training::{Model, Table};
 use kgents_engine::Router;
 use kgents_engine::deciders::router::Decision;
 use kgents_exchange::ownership::caller;
 use kgents_exchange::ports::{Catalog as _, Policy};
 use kgents_exchange::ports::{RouteRequest, Rule};
 use kgents_exchange::principal::Principal;
-use kgents_learn::{Model, Table};
 use kgents_learning::learning::negative_feedback::rejections;
-use kgents_learning::learning::{Feedback, Given, Taught, Trainer};
+use kgents_learning::learning::{ExampleFile, Feedback, Given, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
 use kgents_registry::registry::{Encode, EncodeError};
-use kgents_routing::route_cache::{Encode as Directions, RouteCache, Steps};
+use kgents_routing::route_cache::{Encode as Directions, QuantizedVector, RouteCache};
 use kgents_routing::routing::{Parts, Routed, Routing, RoutingState};
 use kgents_store::store::TaskStore;
 use kgents_store::tasks::Tasks;
@@ -61,9 +61,9 @@ impl Tier {
 
 /// What people said beside the cards.
 #[derive(Clone, Debug, Default)]
-pub struct Said {
+pub struct TrainingInput {
     /// Operators' examples and counter-examples.
-    pub files: Vec<Taught>,
+    pub files: Vec<ExampleFile>,
     /// What was said of decisions.
     pub feedback: Vec<Given>,
     /// Whether that came to a mesh that had learnt the rest. Such a mesh learns it as a
@@ -79,14 +79,14 @@ pub struct Plan<'a> {
     /// Between whom is chosen.
     pub agents: Vec<(String, Card)>,
     /// What is learnt beside their cards.
-    pub said: Said,
+    pub said: TrainingInput,
     /// What may be used.
     pub tier: Tier,
     /// The language model, installed or an endpoint; used in the full tier and by the search.
     pub encoder: Option<Arc<dyn Encode>>,
     /// The decider.
     pub router: Router,
-    /// Whom the caller may be led to; see [`crate::Everybody`].
+    /// Whom the caller may be led to; see [`crate::AllowAll`].
     pub policy: Arc<dyn Policy>,
     /// Labelled questions to calibrate with; empty: by cross-validation.
     pub calibrate: &'a [Labelled],
@@ -102,7 +102,7 @@ pub struct Trial {
     trainer: Arc<Trainer>,
     model: Option<Model>,
     /// Why nothing was learnt, where something should have been.
-    unlearnt: Option<kgents_learn::Error>,
+    unlearnt: Option<kgents_classifier_training::Error>,
     encoder: Option<Arc<Timed>>,
     who: Principal,
     /// Remembers nothing: each question is new to it.
@@ -150,7 +150,7 @@ impl Trial {
             match learn(&fleet, said, &refuted, &plan.router, plan.calibrate, told) {
                 Ok(model) => learnt = Some(model),
                 // The mesh searches then, so that is what is measured.
-                Err(Error::Learn(error @ kgents_learn::Error::TooLarge { .. })) => {
+                Err(Error::Learn(error @ kgents_classifier_training::Error::TooLarge { .. })) => {
                     unlearnt = Some(error);
                 }
                 Err(error) => return Err(error),
@@ -199,7 +199,7 @@ impl Trial {
     }
 
     /// Why nothing was learnt, where something should have been.
-    pub fn unlearnt(&self) -> Option<&kgents_learn::Error> {
+    pub fn unlearnt(&self) -> Option<&kgents_classifier_training::Error> {
         self.unlearnt.as_ref()
     }
 
@@ -270,7 +270,7 @@ impl Trial {
             ..RouteRequest::default()
         };
         let mut climb = routing.ask(who, &asking);
-        let routed = match routing.at_once(&mut climb)? {
+        let routed = match routing.try_decide(&mut climb)? {
             Some(routed) => routed,
             None => routing.decide(&mut climb)?,
         };
@@ -353,7 +353,8 @@ fn routing(
     trainer: &Arc<Trainer>,
 ) -> Result<Routing, Error> {
     let table = Table::shipped()?;
-    let directions: Arc<Directions> = Arc::new(move |text| Steps::of(&table.encode(text)));
+    let directions: Arc<Directions> =
+        Arc::new(move |text| QuantizedVector::of(&table.encode(text)));
     let evidence = Arc::clone(evidence) as Arc<dyn kgents_exchange::ports::Catalog>;
     let directory = evidence.directory();
     Ok(Routing::new(Parts {

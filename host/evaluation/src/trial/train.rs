@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
+use kgents_classifier_training::{Model, Sentences, Table, TrainingSet};
 use kgents_engine::Router;
-use kgents_learn::{Lesson, Model, Sentences, Table};
 use kgents_learning::learning::judge::RouterJudge;
 use kgents_learning::learning::negative_feedback::rejections;
 use kgents_learning::learning::retrain_policy::{is_small, keeps};
@@ -14,7 +14,7 @@ use kgents_learning::learning::training_set::{lessons, lessons_of_set};
 use kgents_routing::model::load;
 use kgents_routing::model::{Overrides, TrainedModel};
 
-use super::Said;
+use super::TrainingInput;
 use crate::error::Error;
 use crate::fleet::Fleet;
 use crate::lines::Labelled;
@@ -26,7 +26,7 @@ static STOPPED: AtomicBool = AtomicBool::new(false);
 /// Trains as the mesh's teacher does, and calibrates.
 pub(crate) fn learn(
     fleet: &Fleet,
-    said: &Said,
+    said: &TrainingInput,
     refuted: &Overrides,
     router: &Router,
     calibrate: &[Labelled],
@@ -84,7 +84,11 @@ pub(crate) fn learn(
 
 /// What a mesh had learnt before it took up feedback as a change; none where it learnt all
 /// of it in full.
-fn before_feedback(fleet: &Fleet, said: &Said, lesson: &Lesson) -> Option<Lesson> {
+fn before_feedback(
+    fleet: &Fleet,
+    said: &TrainingInput,
+    lesson: &TrainingSet,
+) -> Option<TrainingSet> {
     if !said.is_recent || said.feedback.is_empty() {
         return None;
     }
@@ -95,7 +99,7 @@ fn before_feedback(fleet: &Fleet, said: &Said, lesson: &Lesson) -> Option<Lesson
 
 struct Training<'a>(&'a dyn Told);
 
-impl kgents_learn::Progress for Training<'_> {
+impl kgents_classifier_training::Progress for Training<'_> {
     fn at(&self, done: usize, of: usize) {
         self.0.at(Step::Training, done, of);
     }

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::str::FromStr as _;
 
-use kgents_app::{AppError, PackOptions, Packed};
 use kgents_oci::{Credentials, OciError, Reference, Settings};
+use kgents_spin_app::{AppError, PackOptions, Packed};
 use serde::Serialize;
 
 use super::Context;

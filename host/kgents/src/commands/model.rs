@@ -18,7 +18,7 @@ use crate::cli::{ModelCommand, ModelInstallArgs};
 use crate::client::chain;
 use crate::exit::{Exit, Failure};
 use crate::output::tell;
-use crate::up::told_to_stop;
+use crate::up::shutdown_signal;
 
 const WEIGHTS: &str = "model.safetensors";
 const VOCABULARY: &str = "vocab.txt";
@@ -101,7 +101,7 @@ async fn install(args: ModelInstallArgs, context: &Context) -> Result<Exit, Fail
         );
         tokio::select! {
             made = make(from.as_deref(), hub, &target) => made?,
-            () = told_to_stop() => {
+            () = shutdown_signal() => {
                 let message = "interrupted; nothing was installed";
                 return Err(Failure::new(Exit::Failed, "INTERRUPTED", message));
             }

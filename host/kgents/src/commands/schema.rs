@@ -7,8 +7,8 @@ use crate::config::candidate::Candidate;
 use crate::config::resources::RoutingExamples;
 use crate::config::resources::{AgentCard, Budget};
 use crate::exit::{Exit, Failure};
-use kgents_document::schema_of;
-use kgents_reflex::spec::Reflex;
+use kgents_config_yaml::schema_of;
+use kgents_reflex_compiler::spec::Reflex;
 
 /// Prints a schema: JSON whatever the output format, unless YAML is asked for.
 pub fn schema(args: &SchemaArgs, context: &Context) -> Result<Exit, Failure> {

@@ -8,9 +8,9 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kgents_app::{App, Packed, Route, RuntimeConfig};
 use kgents_oci::Reference;
-use kgents_runner::{Engine, EngineSettings, RunError, Runner, RunnerSettings};
+use kgents_spin_app::{App, Packed, Route, RuntimeConfig};
+use kgents_spin_runtime::{Engine, EngineSettings, RunError, Runner, RunnerSettings};
 use serde::Serialize;
 use sha2::Digest as _;
 use tokio::sync::watch as signal;
@@ -20,8 +20,7 @@ use crate::commands::{Context, app};
 use crate::config::paths;
 use crate::exit::{Exit, Failure};
 use crate::output::{Output, safe};
-use crate::up::{bind, logs, serve, told_to_stop};
-use kgents_server::serve;
+use crate::up::{bind, logs, serve, shutdown_signal};
 
 /// Where an application listens when nobody says: as under Spin.
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 3000);
@@ -94,12 +93,12 @@ async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> an
         async move { runner.answer(request, client).await }
     }));
     announce(&serving, context.output);
-    told_to_stop().await;
+    shutdown_signal().await;
     tracing::info!("stopping");
     let _ = stop.send(true);
     tokio::select! {
         _ = accepting => {}
-        () = told_to_stop() => tracing::warn!("second stop signal: aborting requests in flight"),
+        () = shutdown_signal() => tracing::warn!("second stop signal: aborting requests in flight"),
     }
     runner.close(GRACE).await;
     Ok(())
@@ -206,8 +205,8 @@ fn serving(app: &App, address: SocketAddr) -> Serving {
             Route::Private => "private".to_owned(),
         },
         component: match &trigger.target {
-            kgents_app::Target::Component(id) => Some(id.clone()),
-            kgents_app::Target::Static(_) => None,
+            kgents_spin_app::Target::Component(id) => Some(id.clone()),
+            kgents_spin_app::Target::Static(_) => None,
         },
     });
     Serving {

@@ -157,7 +157,7 @@ mod tests {
             serde_json::from_str::<serde_json::Value>(&pretty(&value)).unwrap(),
             value
         );
-        let node = kgents_document::Node::parse(&yaml(&value)).unwrap();
+        let node = kgents_config_yaml::Node::parse(&yaml(&value)).unwrap();
         let back: serde_json::Value = serde_json::from_str(&node.to_json()).unwrap();
         assert_eq!(back, value);
     }

@@ -11,7 +11,6 @@ use kgents_directory::heirless;
 use kgents_exchange::exchange::Exchange;
 use kgents_nucleus::admin::Services;
 use kgents_server::http_handler::{self as front, Body};
-use kgents_server::http_handler::{self as front, Body};
 use prometheus_client::registry::Registry as Metrics;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -34,7 +34,6 @@ use kgents_exchange::exchange::Exchange;
 use kgents_nucleus::nucleus;
 use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings};
 use kgents_server::http_handler::HttpHandler;
-use kgents_server::http_handler::HttpHandler;
 use kgents_server::serve;
 use kgents_upstream::dial::{Allow, Timeouts};
 use prometheus_client::registry::Registry as Metrics;
@@ -185,7 +184,7 @@ async fn serve_until_stopped(
         let front = Arc::clone(&front);
         async move { front.answer(request).await }
     }));
-    told_to_stop().await;
+    shutdown_signal().await;
     tracing::info!("stopping");
     let _ = std::fs::remove_file(data_dir.join(RUN_FILE));
     let _ = stop.send(true);
@@ -212,7 +211,7 @@ async fn cut_off(exchange: &Exchange) {
         () = tokio::time::sleep(serve::GRACE) => {
             tracing::warn!("shutdown grace period expired: aborting calls in flight");
         }
-        () = told_to_stop() => tracing::warn!("second stop signal: aborting calls in flight"),
+        () = shutdown_signal() => tracing::warn!("second stop signal: aborting calls in flight"),
     }
     exchange.cut_off();
     tokio::time::sleep(serve::FAREWELL).await;
@@ -375,7 +374,7 @@ fn announce(run: &Run, output: Output, invocation: &str, routing: &str) {
 }
 
 /// Resolves when the process is told to stop: Ctrl-C, or SIGTERM.
-pub async fn told_to_stop() {
+pub async fn shutdown_signal() {
     #[cfg(unix)]
     {
         use tokio::signal::unix::{SignalKind, signal};
@@ -393,12 +392,12 @@ pub async fn told_to_stop() {
 }
 
 /// Who may come near: by the names that lead here, and from which pages.
-fn mcp_guard(mesh: &crate::config::MeshFile) -> kgents_mcp::Guard {
+fn mcp_guard(mesh: &crate::config::MeshFile) -> kgents_mcp::OriginCheck {
     let public_url = mesh.public_url.as_ref();
     let host = public_url.and_then(|url| url.get().parse::<http::Uri>().ok());
     let host = host.as_ref().and_then(http::Uri::host);
     let origins = mesh.origins.iter().map(|origin| origin.get());
-    kgents_mcp::Guard {
+    kgents_mcp::OriginCheck {
         hosts: host.map(str::to_ascii_lowercase).into_iter().collect(),
         origins: origins
             .map(|origin| origin.trim_end_matches('/').to_owned())

@@ -10,10 +10,10 @@ use anyhow::Context as _;
 use files::{
     ActiveVersion, FileState, Files, active_versions, holder, known, problems, track_renames,
 };
-use kgents_engine::reflexes::{ReflexConfig, ReflexEngine, Shelf, ShelfConfig};
-use kgents_engine::sealed::Digest;
-use kgents_reflex::build::Builder;
-use kgents_reflex::examples::prove;
+use kgents_engine::checksummed::Digest;
+use kgents_engine::reflexes::{ComponentCache, ComponentCacheConfig, ReflexConfig, ReflexEngine};
+use kgents_reflex_compiler::build::Builder;
+use kgents_reflex_compiler::examples::prove;
 use kgents_reflex_host::reflexes::{Deployment, Reflexes, Rule};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +61,7 @@ const fn built(shipped: Shipped) -> (&'static [u8], &'static [u8]) {
 pub struct ReflexLoader {
     mesh: Arc<Reflexes>,
     engine: ReflexEngine,
-    shelf: Shelf,
+    shelf: ComponentCache,
     builder: Builder,
     shipped: Vec<Shipped>,
     in_force: PathBuf,
@@ -94,7 +94,8 @@ impl ReflexLoader {
     ) -> anyhow::Result<Self> {
         let folder = data_dir.join(FOLDER);
         let engine = ReflexEngine::new(ReflexConfig::default())?;
-        let shelf = Shelf::open(&engine, &ShelfConfig::new(&folder.join(DEPLOYED)))?;
+        let shelf =
+            ComponentCache::open(&engine, &ComponentCacheConfig::new(&folder.join(DEPLOYED)))?;
         let in_force = folder.join(IN_FORCE);
         let files = known(&in_force);
         // Older versions, which nobody can go back to any more.
@@ -268,8 +269,8 @@ impl ReflexLoader {
         if file.is_component {
             return Ok(bytes.to_vec());
         }
-        let text = kgents_reflex::text(bytes).map_err(|mistake| permanent([mistake]))?;
-        let checked = kgents_reflex::check(text).map_err(permanent)?;
+        let text = kgents_reflex_compiler::text(bytes).map_err(|mistake| permanent([mistake]))?;
+        let checked = kgents_reflex_compiler::check(text).map_err(permanent)?;
         let built = self.builder.build(&checked.program, &checked.manifest);
         let built = built.map_err(|error| match error.is_of_rule() {
             true => permanent([error]),
@@ -281,7 +282,7 @@ impl ReflexLoader {
         if unmet.is_empty() {
             return Ok(component);
         }
-        let said = |unmet: &kgents_reflex::examples::Unmet| {
+        let said = |unmet: &kgents_reflex_compiler::examples::Unmet| {
             format!(
                 "line {}: example `{}`: {}",
                 unmet.line, unmet.name, unmet.reason
@@ -378,7 +379,8 @@ pub fn in_force(
         .filter_map(|known| known.good)
         .find(|good| good.reflex == name);
     if let Some(component) = good.and_then(|good| good.component) {
-        let shelf = Shelf::open(engine, &ShelfConfig::new(&folder.join(DEPLOYED)))?;
+        let shelf =
+            ComponentCache::open(engine, &ComponentCacheConfig::new(&folder.join(DEPLOYED)))?;
         let digest = component.parse().map_err(anyhow::Error::msg)?;
         let found = shelf.find(&digest)?;
         return Ok(found.map(|rule| Arc::new(rule) as Arc<dyn Rule>));

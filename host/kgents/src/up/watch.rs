@@ -6,7 +6,7 @@ use super::reflexes::ReflexLoader;
 use crate::config::folder;
 use crate::config::values::CardSource;
 use crate::config::walk::has_extension;
-use crate::config::{Card, FileMistake, MeshFile};
+use crate::config::{Card, FileError, MeshFile};
 use kgents_budget as ledger;
 use kgents_budget::Budget;
 use kgents_directory::BUILTIN_AGENTS;
@@ -227,7 +227,7 @@ fn urls(mesh: &MeshFile) -> Vec<String> {
     mesh.agents.iter().filter_map(url).collect()
 }
 
-fn listed(mistakes: &[FileMistake]) -> String {
+fn listed(mistakes: &[FileError]) -> String {
     mistakes
         .iter()
         .map(ToString::to_string)

@@ -6,8 +6,8 @@
 //! the card is unaffected. Operators' example files are never capped.
 
 use super::author_weights::AuthoredLine;
-use kgents_learn::Table;
-use kgents_routing::route_cache::Steps;
+use kgents_classifier_training::Table;
+use kgents_routing::route_cache::QuantizedVector;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -31,7 +31,7 @@ const WORDING_MIN: f32 = 0.7;
 const FLOODED_MAX: usize = 256;
 
 /// What turns a text into its direction, if it has one.
-type Encode = dyn Fn(&str) -> Option<Steps>;
+type Encode = dyn Fn(&str) -> Option<QuantizedVector>;
 
 /// An agent as it is heard.
 pub(super) struct AgentLines<'a> {
@@ -83,11 +83,11 @@ struct AgentProfile {
     /// Whether it is one of the mesh's own.
     is_own: bool,
     /// Its routes' descriptions.
-    about: Vec<Steps>,
+    about: Vec<QuantizedVector>,
     /// The same as one text.
-    described: Option<Steps>,
+    described: Option<QuantizedVector>,
     /// Descriptions and examples that lines are compared with.
-    texts: Vec<Steps>,
+    texts: Vec<QuantizedVector>,
     /// All examples, as lines are compared.
     examples: HashSet<String>,
 }
@@ -135,12 +135,12 @@ pub(super) fn find_conflicts(parties: &mut [AgentLines<'_>], is_set: bool) {
         return;
     };
     // Most texts are looked at as what an agent says, and as what may be another's.
-    let known: RefCell<HashMap<String, Option<Steps>>> = RefCell::default();
+    let known: RefCell<HashMap<String, Option<QuantizedVector>>> = RefCell::default();
     let encode = move |text: &str| {
         let mut known = known.borrow_mut();
         let steps = known.entry(text.to_owned());
         steps
-            .or_insert_with(|| Steps::of(&table.encode(text)))
+            .or_insert_with(|| QuantizedVector::of(&table.encode(text)))
             .clone()
     };
     let all: Vec<AgentProfile> = parties
@@ -179,7 +179,7 @@ fn needs_conflict_check(parties: &[AgentLines<'_>]) -> Vec<bool> {
 }
 
 /// The agent whose documents a line is nearest to, where that is not its own.
-fn against(line: &Steps, own: usize, all: &[AgentProfile]) -> Option<usize> {
+fn against(line: &QuantizedVector, own: usize, all: &[AgentProfile]) -> Option<usize> {
     let nearest = |agent: &AgentProfile| cosine_max(line, &agent.texts).max(ABOUT_MIN);
     let mut most = all.get(own).map_or(ABOUT_MIN, nearest);
     let mut found = None;
@@ -199,9 +199,11 @@ fn suppress_foreign_lines(
     all: &[AgentProfile],
     encode: &Encode,
 ) {
-    let about = all.get(own).map_or(&[] as &[Steps], |own| &own.about);
+    let about = all
+        .get(own)
+        .map_or(&[] as &[QuantizedVector], |own| &own.about);
     let mut claims: BTreeMap<usize, Vec<Claimed>> = BTreeMap::new();
-    let mut foreign: Vec<(&mut AuthoredLine, Steps)> = Vec::new();
+    let mut foreign: Vec<(&mut AuthoredLine, QuantizedVector)> = Vec::new();
     let lines = routes.iter_mut().flat_map(|route| route.lines.iter_mut());
     for example in lines.filter(|example| example.author.is_card()) {
         let Some(line) = encode(&example.text) else {
@@ -231,7 +233,7 @@ fn suppress_foreign_lines(
     let some = floods
         .iter()
         .step_by(floods.len().div_ceil(FLOODED_MAX).max(1));
-    let some: Vec<Steps> = some
+    let some: Vec<QuantizedVector> = some
         .filter_map(|at| Some(foreign.get(*at)?.1.clone()))
         .collect();
     let floods: HashSet<usize> = floods.into_iter().collect();
@@ -246,7 +248,7 @@ fn suppress_foreign_lines(
 fn bound(
     claimed: Vec<Claimed>,
     other: &AgentProfile,
-    lines: &mut [(&mut AuthoredLine, Steps)],
+    lines: &mut [(&mut AuthoredLine, QuantizedVector)],
 ) -> Vec<usize> {
     let better: f32 = claimed.iter().map(|line| line.better).sum();
     if better < CLEAR_MARGIN * claimed.len() as f32 {
@@ -278,7 +280,7 @@ fn bound(
 /// about, with that nearness, and how much better its description fits than `fits`, the
 /// cosine of those.
 fn claimant(
-    line: &Steps,
+    line: &QuantizedVector,
     fits: f32,
     own: usize,
     all: &[AgentProfile],
@@ -300,7 +302,7 @@ fn claimant(
 }
 
 /// The cosine of a line and the nearest of some texts; -1.0 where there is none.
-fn cosine_max(line: &Steps, texts: &[Steps]) -> f32 {
+fn cosine_max(line: &QuantizedVector, texts: &[QuantizedVector]) -> f32 {
     let cosines = texts.iter().map(|text| text.cosine(line));
     cosines.fold(-1.0, f32::max)
 }

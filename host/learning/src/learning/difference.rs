@@ -1,11 +1,11 @@
 //! Compares a training set with the previous one.
 
-use kgents_learn::Lesson;
+use kgents_classifier_training::TrainingSet;
 use std::collections::{BTreeMap, HashSet};
 
 /// Share of the routes, 0.0 to 1.0, that are not as they were: new, gone, or with
 /// other lines.
-pub fn share_changed(before: &Lesson, now: &Lesson) -> f32 {
+pub fn share_changed(before: &TrainingSet, now: &TrainingSet) -> f32 {
     let (before, now) = (by_key(before), by_key(now));
     let changed = now
         .iter()
@@ -19,7 +19,7 @@ pub fn share_changed(before: &Lesson, now: &Lesson) -> f32 {
 pub type Key<'a> = (&'a str, &'a str, &'a str);
 
 /// The routes of before that are still there and have lost lines, each with how many.
-pub fn removed_lines<'a>(before: &'a Lesson, now: &Lesson) -> BTreeMap<Key<'a>, usize> {
+pub fn removed_lines<'a>(before: &'a TrainingSet, now: &TrainingSet) -> BTreeMap<Key<'a>, usize> {
     let now = by_key(now);
     let lost = |(key, lines): (Key<'a>, Vec<(&str, u32)>)| {
         let left: HashSet<&str> = now.get(&key)?.iter().map(|(text, _)| *text).collect();
@@ -31,13 +31,13 @@ pub fn removed_lines<'a>(before: &'a Lesson, now: &Lesson) -> BTreeMap<Key<'a>, 
 
 /// The lines that routes taught by examples did not have before, each after its agent's
 /// name. Nothing is led to the other routes by what was learnt.
-pub fn added<'a>(before: &Lesson, now: &'a Lesson) -> Vec<(&'a str, &'a str)> {
+pub fn added<'a>(before: &TrainingSet, now: &'a TrainingSet) -> Vec<(&'a str, &'a str)> {
     let known: HashSet<(Key<'_>, &str)> = taught_lines(before).collect();
     let new = taught_lines(now).filter(|line| !known.contains(line));
     new.map(|((agent, ..), text)| (agent, text)).collect()
 }
 
-fn taught_lines(lesson: &Lesson) -> impl Iterator<Item = (Key<'_>, &str)> {
+fn taught_lines(lesson: &TrainingSet) -> impl Iterator<Item = (Key<'_>, &str)> {
     lesson.lines.iter().filter_map(move |line| {
         let route = lesson.routes.get(line.route as usize)?;
         let key = (&*route.agent, &*route.cluster, &*route.skill);
@@ -45,7 +45,7 @@ fn taught_lines(lesson: &Lesson) -> impl Iterator<Item = (Key<'_>, &str)> {
     })
 }
 
-fn by_key(lesson: &Lesson) -> BTreeMap<Key<'_>, Vec<(&str, u32)>> {
+fn by_key(lesson: &TrainingSet) -> BTreeMap<Key<'_>, Vec<(&str, u32)>> {
     let keys: Vec<Key<'_>> = lesson
         .routes
         .iter()

@@ -71,7 +71,7 @@ impl Given {
 
 /// Who says it, and when.
 #[derive(Clone, Debug)]
-pub struct Saying<'a> {
+pub struct FeedbackContext<'a> {
     /// Name of the audit event.
     pub id: &'a str,
     /// SPIFFE id of the caller.
@@ -154,7 +154,7 @@ impl Feedback {
     /// `Unavailable` when the store fails; nothing is changed then.
     pub fn give(
         &self,
-        saying: &Saying<'_>,
+        saying: &FeedbackContext<'_>,
         draft: FeedbackDraft,
         has_skill: impl Fn(&str, &str) -> bool,
     ) -> Result<Given, Failure> {
@@ -227,7 +227,11 @@ impl Feedback {
     }
 
     /// Puts what is at hand of the decision to what the caller said.
-    fn complete(&self, saying: &Saying<'_>, draft: FeedbackDraft) -> Result<Given, Failure> {
+    fn complete(
+        &self,
+        saying: &FeedbackContext<'_>,
+        draft: FeedbackDraft,
+    ) -> Result<Given, Failure> {
         if draft.verdict == Verdict::Right && draft.should_be.is_some() {
             return Err(
                 invalid("`shouldBe` cannot be combined with the verdict `right`")
@@ -385,7 +389,7 @@ mod tests {
     }
 
     fn give(feedback: &Feedback, id: &str, draft: FeedbackDraft) -> Result<Given, Failure> {
-        let saying = Saying {
+        let saying = FeedbackContext {
             id,
             who: "ada",
             now_ms: 7,

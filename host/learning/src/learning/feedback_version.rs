@@ -2,11 +2,11 @@
 //! to them invalidates cached decisions.
 
 use super::feedback::Given;
-use super::operator_examples::Taught;
+use super::operator_examples::ExampleFile;
 use sha2::{Digest, Sha256};
 
 /// Digest of the operators' files and of the feedback, in their order.
-pub(super) fn says(taught: &[Taught], given: &[Given]) -> [u8; 32] {
+pub(super) fn says(taught: &[ExampleFile], given: &[Given]) -> [u8; 32] {
     let mut digest = Sha256::new();
     let mut take = |text: &str| {
         digest.update(u64::try_from(text.len()).unwrap_or(u64::MAX).to_le_bytes());

@@ -1,10 +1,10 @@
 //! Evaluates a model in training with the router decider. The same component scores live
 //! requests, so probabilities are calibrated on the scores that routing will see.
 
+use kgents_classifier_training::tables::{Features, RANKED_MAX, Tables, Vectors};
+use kgents_classifier_training::{Judge, Judged};
 use kgents_engine::deciders::router as wit;
 use kgents_engine::{Router, RouterModel};
-use kgents_learn::tables::{Features, RANKED_MAX, Tables, Vectors};
-use kgents_learn::{Judge, Judged};
 use kgents_routing::model::{load, vectors};
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -18,7 +18,7 @@ pub mod trainer;
 mod training;
 pub mod training_set;
 
-pub use feedback::{Decided, Feedback, Given, Saying};
-pub use kgents_learn::{Calibrated, Report, RouteReport, TierReport};
-pub use operator_examples::Taught;
+pub use feedback::{Decided, Feedback, FeedbackContext, Given};
+pub use kgents_classifier_training::{Calibrated, Report, RouteReport, TierReport};
+pub use operator_examples::ExampleFile;
 pub use trainer::{State, Trainer, TrainingStatus};

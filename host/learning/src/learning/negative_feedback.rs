@@ -6,7 +6,7 @@
 //! of the examples on its own card.
 
 use super::feedback::Given;
-use super::operator_examples::Taught;
+use super::operator_examples::ExampleFile;
 use kgents_directory::Directory;
 use kgents_routing::model::{LeftOut, Overrides, Own};
 use kgents_search::words::normalise;
@@ -35,7 +35,7 @@ struct LatestVerdict<'a> {
 /// What must not be led to whom. Of what one caller said of the same words and the same
 /// agent the latest holds; an agent is left out when more callers say so than say that it
 /// was right. What stands in an operator's file holds over all feedback.
-pub fn rejections(directory: &Directory, taught: &[Taught], given: &[Given]) -> Overrides {
+pub fn rejections(directory: &Directory, taught: &[ExampleFile], given: &[Given]) -> Overrides {
     let mut said: BTreeMap<(&str, &str), BTreeMap<String, LatestVerdict<'_>>> = BTreeMap::new();
     for given in given {
         let text = normalise(&given.text);
@@ -89,7 +89,7 @@ pub fn rejections(directory: &Directory, taught: &[Taught], given: &[Given]) -> 
 }
 
 /// The examples of the files, each with its agent, but for those of several agents.
-fn settled(taught: &[Taught]) -> HashMap<Box<str>, Box<str>> {
+fn settled(taught: &[ExampleFile]) -> HashMap<Box<str>, Box<str>> {
     let mut agents: HashMap<String, Option<&str>> = HashMap::new();
     for file in taught {
         for text in &file.examples {
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn what_an_operators_file_says_holds_over_feedback() {
-        let file = |examples: &[&str], counter: &[&str]| Taught {
+        let file = |examples: &[&str], counter: &[&str]| ExampleFile {
             file: "routing/a.yaml".into(),
             agent: "a".into(),
             skill: None,

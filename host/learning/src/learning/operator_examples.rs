@@ -2,7 +2,7 @@
 
 /// One file of examples, checked by whoever read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Taught {
+pub struct ExampleFile {
     /// The file, relative to the mesh folder; its author in the lesson.
     pub file: String,
     /// The agent that the examples are for; it may come later.

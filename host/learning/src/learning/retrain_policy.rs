@@ -2,7 +2,7 @@
 //! may replace the current model.
 
 use super::difference::{Key, removed_lines, share_changed};
-use kgents_learn::{Lesson, Report, RouteReport};
+use kgents_classifier_training::{Report, RouteReport, TrainingSet};
 use std::collections::HashMap;
 
 /// Above this share of changed routes a model is trained in full, which also
@@ -21,11 +21,11 @@ const CHANCE_ERRORS: f64 = 2.0;
 #[derive(Default)]
 pub struct RetrainPolicy {
     /// What the model in force was made from; none without one.
-    lesson: Option<Lesson>,
+    lesson: Option<TrainingSet>,
     /// The last lesson that was trained in full, whatever came of it.
-    trained: Option<Lesson>,
+    trained: Option<TrainingSet>,
     /// The last lesson of which nothing came: it is not tried again.
-    refused: Option<Lesson>,
+    refused: Option<TrainingSet>,
     /// What changes have cost since then; see [`Report::lost_in_all`].
     lost: f64,
     /// Lines that were taken back since then.
@@ -71,7 +71,7 @@ impl std::fmt::Display for Regression {
 
 impl RetrainPolicy {
     /// How to learn this lesson.
-    pub fn strategy(&self, lesson: &Lesson) -> Strategy {
+    pub fn strategy(&self, lesson: &TrainingSet) -> Strategy {
         if self.lesson.as_ref() == Some(lesson) || self.refused.as_ref() == Some(lesson) {
             return Strategy::Nothing;
         }
@@ -82,7 +82,7 @@ impl RetrainPolicy {
     }
 
     /// Whether the model in force was made from this lesson.
-    pub fn is_in_force(&self, lesson: &Lesson) -> bool {
+    pub fn is_in_force(&self, lesson: &TrainingSet) -> bool {
         self.lesson.as_ref() == Some(lesson)
     }
 
@@ -93,7 +93,7 @@ impl RetrainPolicy {
 
     /// Whether the lesson in force is worth learning again, now that only so many
     /// of its lines have no vector.
-    pub fn gains_vectors(&self, lesson: &Lesson, missing: usize) -> bool {
+    pub fn gains_vectors(&self, lesson: &TrainingSet, missing: usize) -> bool {
         self.is_in_force(lesson) && missing < self.missing
     }
 
@@ -104,7 +104,7 @@ impl RetrainPolicy {
 
     /// Whether so much has changed or was taken back since the last training in full, or
     /// changes have cost so much, that it is time for another.
-    pub fn is_due(&self, lesson: &Lesson) -> bool {
+    pub fn is_due(&self, lesson: &TrainingSet) -> bool {
         let trained = self.trained.as_ref();
         let is_far = |trained| share_changed(trained, lesson) > CHANGED_MAX;
         let gone = self.removed_lines as f32 / lesson.lines.len().max(1) as f32;
@@ -112,7 +112,7 @@ impl RetrainPolicy {
     }
 
     /// A changed model is in force.
-    pub fn changed(&mut self, lesson: Lesson, report: &Report) {
+    pub fn changed(&mut self, lesson: TrainingSet, report: &Report) {
         self.lost = report.lost_in_all;
         let before = self.lesson.as_ref();
         let gone: usize = before.map_or(0, |before| {
@@ -124,7 +124,7 @@ impl RetrainPolicy {
     }
 
     /// A model that was trained in full is in force.
-    pub fn trained(&mut self, lesson: Lesson) {
+    pub fn trained(&mut self, lesson: TrainingSet) {
         self.lost = 0.0;
         self.removed_lines = 0;
         self.trained = Some(lesson.clone());
@@ -133,7 +133,7 @@ impl RetrainPolicy {
     }
 
     /// Nothing came of a lesson; what was in force stays.
-    pub fn refused(&mut self, lesson: Lesson) {
+    pub fn refused(&mut self, lesson: TrainingSet) {
         self.lost = 0.0;
         self.removed_lines = 0;
         self.trained = Some(lesson.clone());
@@ -144,7 +144,12 @@ impl RetrainPolicy {
     /// than may be chance, on the routes that both know. Those of which lines were taken
     /// back do not count: what was led right of these tells nothing of the others. Nor is
     /// the first one worse than what served by words alone until it was there.
-    pub fn worse(&self, before: &Report, after: &Report, lesson: &Lesson) -> Option<Regression> {
+    pub fn worse(
+        &self,
+        before: &Report,
+        after: &Report,
+        lesson: &TrainingSet,
+    ) -> Option<Regression> {
         let gone = removed_lines(self.lesson.as_ref()?, lesson);
         worse(before, after, |key| !gone.contains_key(key))
     }
@@ -156,7 +161,7 @@ impl RetrainPolicy {
 }
 
 /// Whether a lesson differs so little from the one before that it is learnt as a change.
-pub fn is_small(before: &Lesson, now: &Lesson) -> bool {
+pub fn is_small(before: &TrainingSet, now: &TrainingSet) -> bool {
     share_changed(before, now) <= CHANGED_MAX
 }
 
@@ -222,9 +227,9 @@ impl Share {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kgents_learn::{Calibrated, Line, Route, TierReport};
+    use kgents_classifier_training::{Calibrated, Line, Route, TierReport};
 
-    fn lesson(routes: &[&str]) -> Lesson {
+    fn lesson(routes: &[&str]) -> TrainingSet {
         let route = |agent: &&str| Route {
             agent: (*agent).to_owned(),
             cluster: "here".into(),
@@ -237,7 +242,7 @@ mod tests {
             text: format!("ask {agent}"),
             weight: 1.0,
         };
-        Lesson {
+        TrainingSet {
             routes: routes.iter().map(route).collect(),
             lines: routes.iter().enumerate().map(line).collect(),
         }

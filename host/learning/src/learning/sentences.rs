@@ -1,8 +1,8 @@
 //! The sentence encoder for training. Vectors are stored by content, so each text is encoded
 //! once, even across restarts.
 
+use kgents_classifier_training::{Sentences, TrainingSet};
 use kgents_encoder::{DIMENSIONS, Quantized};
-use kgents_learn::{Lesson, Sentences};
 use kgents_registry::registry::Embedder;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,7 +30,7 @@ impl<'a> Stored<'a> {
 
     /// Whether the encoder has to be asked for something to learn this lesson, which may
     /// take long; `background` is what a training asks for beside its lines.
-    pub fn needs_encoding(&self, lesson: &Lesson, background: &[String]) -> bool {
+    pub fn needs_encoding(&self, lesson: &TrainingSet, background: &[String]) -> bool {
         let lines = lesson.lines.iter().map(|line| line.text.clone());
         let lines: Vec<String> = lines.collect();
         self.embedder.lacks(&lines) || self.embedder.lacks(background)
@@ -38,7 +38,7 @@ impl<'a> Stored<'a> {
 
     /// Encodes and keeps what is new in a lesson, many texts in one step. Gives
     /// the number of lines that have no vector by then, because the encoder fails.
-    pub fn prepare(&self, lesson: &Lesson) -> usize {
+    pub fn prepare(&self, lesson: &TrainingSet) -> usize {
         let texts: Vec<&str> = lesson.lines.iter().map(|line| &*line.text).collect();
         self.keep(&texts)
     }

@@ -5,15 +5,15 @@
 //! atomically, and only by a model that is not worse.
 
 use super::debounce::Debouncer;
-use super::feedback::{Decided, Feedback, Given, Saying};
+use super::feedback::{Decided, Feedback, FeedbackContext, Given};
 use super::feedback_version::says;
 use super::negative_feedback::rejections;
-use super::operator_examples::{Taught, Unknown};
+use super::operator_examples::{ExampleFile, Unknown};
 use super::training::Training;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use kgents_classifier_training::{Progress, Report, Table};
 use kgents_directory::Directory;
 use kgents_engine::Router;
-use kgents_learn::{Progress, Report, Table};
 use kgents_registry::registry::Registry;
 use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
 use kgents_types::{Failure, FeedbackDraft};
@@ -97,7 +97,7 @@ pub(super) struct Shared {
     pub(super) debouncer: Arc<Debouncer>,
     /// Operators' files. Whoever changes what people say, these or the feedback, keeps it
     /// locked until that is in force, so that nothing older comes after it.
-    taught: Mutex<Arc<[Taught]>>,
+    taught: Mutex<Arc<[ExampleFile]>>,
     pub(super) learnt: ArcSwapOption<TrainedModel>,
     pub(super) rejections: ArcSwap<Overrides>,
     /// Revision of the directory that they hold for; the greatest number at first.
@@ -189,7 +189,7 @@ impl Trainer {
     }
 
     /// Takes the operators' files in place of those before.
-    pub fn teach(&self, files: Vec<Taught>) {
+    pub fn teach(&self, files: Vec<ExampleFile>) {
         let mut taught = self.shared.taught.lock();
         if **taught != *files {
             *taught = files.into();
@@ -206,7 +206,11 @@ impl Trainer {
     ///
     /// # Errors
     /// See there.
-    pub fn give(&self, saying: &Saying<'_>, draft: FeedbackDraft) -> Result<Given, Failure> {
+    pub fn give(
+        &self,
+        saying: &FeedbackContext<'_>,
+        draft: FeedbackDraft,
+    ) -> Result<Given, Failure> {
         let directory = self.shared.registry.directory();
         let has_skill = |agent: &str, skill: &str| {
             let agent = directory.agent(agent);
@@ -272,7 +276,7 @@ fn run(shared: &Shared) {
 
 impl Shared {
     /// Everything that is known now, to be learnt from.
-    pub(super) fn known(&self) -> (Arc<Directory>, Arc<[Taught]>, Vec<Given>) {
+    pub(super) fn known(&self) -> (Arc<Directory>, Arc<[ExampleFile]>, Vec<Given>) {
         let taught = self.taught.lock();
         let directory = self.registry.directory();
         if self.overrides_revision.load(Ordering::Relaxed) != directory.revision {
@@ -282,14 +286,14 @@ impl Shared {
     }
 
     /// People said something else: it is in force now, and learnt when the thread is free.
-    fn changed(&self, taught: &[Taught]) {
+    fn changed(&self, taught: &[ExampleFile]) {
         // First, so that nobody who sees the new digest takes the old model for settled.
         self.debouncer.notify();
         self.refresh_overrides(&self.registry.directory(), taught);
     }
 
     /// Puts in force what people say, as far as no model has to learn it. `taught` is locked.
-    fn refresh_overrides(&self, directory: &Directory, taught: &[Taught]) {
+    fn refresh_overrides(&self, directory: &Directory, taught: &[ExampleFile]) {
         let given = self.feedback.all();
         self.says.store(Arc::new(says(taught, &given)));
         let rejections = rejections(directory, taught, &given);

@@ -8,9 +8,9 @@ use super::retrain_policy::{RetrainPolicy, Strategy, keeps};
 use super::sentences::Stored;
 use super::trainer::{Shared, State};
 use super::training_set::{Lessons, lessons};
+use kgents_classifier_training::{Error, Model, ROUTES_MAX, Sentences, Table, TrainingSet};
 use kgents_directory::Directory;
 use kgents_engine::LoadModelError;
-use kgents_learn::{Error, Lesson, Model, ROUTES_MAX, Sentences, Table};
 use kgents_routing::model::TrainedModel;
 use kgents_routing::model::load;
 use std::collections::HashSet;
@@ -127,7 +127,7 @@ impl<'a> Training<'a> {
     }
 
     /// The lesson is in force, perhaps after another one that was refused.
-    fn unchanged(&self, directory: &Directory, lesson: &Lesson) {
+    fn unchanged(&self, directory: &Directory, lesson: &TrainingSet) {
         if !self.policy.is_in_force(lesson) {
             return;
         }
@@ -142,7 +142,7 @@ impl<'a> Training<'a> {
     fn change(
         &mut self,
         directory: &Directory,
-        lesson: &Lesson,
+        lesson: &TrainingSet,
         sentences: Option<&dyn Sentences>,
     ) -> bool {
         let Some(old) = self.shared.learnt.load_full() else {
@@ -183,7 +183,12 @@ impl<'a> Training<'a> {
     /// Whether the change in force does without a training in full. A change hardly moves what
     /// a skill was known by. So it does not where new lines are not surely led to their agent,
     /// nor where lines are gone that a neighbour would take: that one has learnt to keep off them.
-    fn is_enough(&self, before: &Lesson, now: &Lesson, sentences: Option<&dyn Sentences>) -> bool {
+    fn is_enough(
+        &self,
+        before: &TrainingSet,
+        now: &TrainingSet,
+        sentences: Option<&dyn Sentences>,
+    ) -> bool {
         let Some(learnt) = self.shared.learnt.load_full() else {
             return false;
         };
@@ -204,7 +209,7 @@ impl<'a> Training<'a> {
 
     /// Puts a model in force that knows a lesson by words alone, until the one with
     /// sentences is there: an encoder that stalls must not leave the mesh without any.
-    fn train_without_encoder(&mut self, directory: &Directory, lesson: &Lesson) {
+    fn train_without_encoder(&mut self, directory: &Directory, lesson: &TrainingSet) {
         let began = Instant::now();
         self.shared.status.lock().state = State::Learning;
         // What is wrong with the lesson is said of the training that follows.
@@ -214,7 +219,12 @@ impl<'a> Training<'a> {
         }
     }
 
-    fn train(&mut self, directory: &Directory, lesson: Lesson, sentences: Option<&dyn Sentences>) {
+    fn train(
+        &mut self,
+        directory: &Directory,
+        lesson: TrainingSet,
+        sentences: Option<&dyn Sentences>,
+    ) {
         let began = Instant::now();
         let model = match self.train_with(&lesson, sentences) {
             // What the encoder gave cannot be learnt from; words can.
@@ -254,7 +264,7 @@ impl<'a> Training<'a> {
 
     fn train_with(
         &self,
-        lesson: &Lesson,
+        lesson: &TrainingSet,
         sentences: Option<&dyn Sentences>,
     ) -> Result<Model, Error> {
         let judge = RouterJudge::until(&self.shared.router, self.shared.debouncer.stopped());

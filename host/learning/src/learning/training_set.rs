@@ -9,10 +9,10 @@
 use super::author_weights::{AUTHOR_LINES_MAX, Author, AuthoredLine, bounded};
 use super::conflicting_examples::{AgentLines, RouteLines, find_conflicts};
 use super::feedback::Given;
-use super::operator_examples::{Taught, Unknown};
+use super::operator_examples::{ExampleFile, Unknown};
 use kgents_a2a::card::Skill;
+use kgents_classifier_training::{LINES_MAX, Line, Route, TrainingSet};
 use kgents_directory::{Agent, Directory, Origin};
-use kgents_learn::{LINES_MAX, Lesson, Line, Route};
 use kgents_routing::model::Overrides;
 use kgents_search::words::{clip, normalise, words};
 use std::collections::{HashMap, HashSet};
@@ -27,7 +27,7 @@ pub const EXAMPLES_TAUGHT: usize = 2;
 #[derive(Debug, Default)]
 pub struct Lessons {
     /// What the model is trained on.
-    pub lesson: Lesson,
+    pub lesson: TrainingSet,
     /// Operators' files that name what is not registered.
     pub unknown: Vec<Unknown>,
 }
@@ -35,7 +35,7 @@ pub struct Lessons {
 /// Makes a lesson of everything that is known; `rejections` is what follows from the same.
 pub fn lessons(
     directory: &Directory,
-    taught: &[Taught],
+    taught: &[ExampleFile],
     given: &[Given],
     rejections: &Overrides,
 ) -> Lessons {
@@ -46,7 +46,7 @@ pub fn lessons(
 /// Where a model takes no more, each skill has the same number of its last ones at most.
 pub fn lessons_of_set(
     directory: &Directory,
-    taught: &[Taught],
+    taught: &[ExampleFile],
     given: &[Given],
     rejections: &Overrides,
 ) -> Lessons {
@@ -69,7 +69,7 @@ fn lines_of_each(routes: usize, examples: usize) -> usize {
 /// of cards that anybody may have written.
 fn build_training_set(
     directory: &Directory,
-    taught: &[Taught],
+    taught: &[ExampleFile],
     given: &[Given],
     rejections: &Overrides,
     of_set: Option<usize>,
@@ -125,7 +125,7 @@ impl<'a> TrainingSetBuilder<'a> {
         self.entries.get_mut(place)
     }
 
-    fn file(&mut self, taught: &Taught) -> Result<(), Unknown> {
+    fn file(&mut self, taught: &ExampleFile) -> Result<(), Unknown> {
         let (file, agent) = (taught.file.clone(), taught.agent.clone());
         let Some(entry) = self.entry(&taught.agent) else {
             return Err(Unknown::Agent { file, agent });
@@ -183,11 +183,11 @@ impl<'a> TrainingSetBuilder<'a> {
         find_conflicts(&mut parties, is_set);
     }
 
-    fn lesson(mut self, rejections: &Overrides, of_set: Option<usize>) -> Lesson {
+    fn lesson(mut self, rejections: &Overrides, of_set: Option<usize>) -> TrainingSet {
         self.forget(rejections);
         self.find_conflicts(of_set.is_some());
         let lines_max = of_set.unwrap_or(AUTHOR_LINES_MAX);
-        let mut lesson = Lesson::default();
+        let mut lesson = TrainingSet::default();
         for entry in self.entries {
             let agent = entry.agent;
             for class in entry.classes {
@@ -373,7 +373,7 @@ mod tests {
     use kgents_types::{Payload, Verdict};
     use serde_json::{Value, json};
 
-    fn lessons(directory: &Directory, taught: &[Taught], given: &[Given]) -> Lessons {
+    fn lessons(directory: &Directory, taught: &[ExampleFile], given: &[Given]) -> Lessons {
         let rejections = rejections(directory, taught, given);
         super::lessons(directory, taught, given, &rejections)
     }
@@ -434,14 +434,14 @@ mod tests {
     }
 
     /// Texts and weights of a route.
-    fn lines<'a>(lesson: &'a Lesson, agent: &str, skill: &str) -> Vec<(&'a str, f32)> {
+    fn lines<'a>(lesson: &'a TrainingSet, agent: &str, skill: &str) -> Vec<(&'a str, f32)> {
         let is_it = |route: &Route| route.agent == agent && route.skill == skill;
         let route = lesson.routes.iter().position(is_it).unwrap() as u32;
         let of = lesson.lines.iter().filter(|line| line.route == route);
         of.map(|line| (line.text.as_str(), line.weight)).collect()
     }
 
-    fn is_taught(lesson: &Lesson, agent: &str) -> bool {
+    fn is_taught(lesson: &TrainingSet, agent: &str) -> bool {
         let route = lesson.routes.iter().find(|route| route.agent == agent);
         route.unwrap().is_taught
     }
@@ -477,7 +477,7 @@ mod tests {
     }
 
     /// The lines of a route that begin with a word, and what they weigh together.
-    fn weighed(lesson: &Lesson, agent: &str, word: &str) -> (usize, f32) {
+    fn weighed(lesson: &TrainingSet, agent: &str, word: &str) -> (usize, f32) {
         let lines = lines(lesson, agent, "s").into_iter();
         let of_word: Vec<_> = lines.filter(|(text, _)| text.starts_with(word)).collect();
         (
@@ -559,7 +559,7 @@ mod tests {
     }
 
     /// What is learnt of all skills of an agent that has a word in it.
-    fn lines_with<'a>(lesson: &'a Lesson, agent: &str, word: &str) -> Vec<&'a str> {
+    fn lines_with<'a>(lesson: &'a TrainingSet, agent: &str, word: &str) -> Vec<&'a str> {
         let is_its = |line: &&Line| lesson.routes[line.route as usize].agent == agent;
         let lines = lesson.lines.iter().filter(is_its);
         let texts = lines.map(|line| line.text.as_str());
@@ -773,7 +773,7 @@ mod tests {
             ),
         ];
         let (_dir, directory) = directory(&[("a", &skills)]);
-        let file = |skill: Option<&str>, text: &str| Taught {
+        let file = |skill: Option<&str>, text: &str| ExampleFile {
             file: "routing/a.yaml".into(),
             agent: "a".into(),
             skill: skill.map(str::to_owned),
@@ -803,7 +803,7 @@ mod tests {
     #[test]
     fn a_file_about_what_is_not_there_is_said_and_the_others_count() {
         let (_dir, directory) = directory(&[("a", &[skill("s", "x", &[])])]);
-        let file = |agent: &str, skill: Option<&str>| Taught {
+        let file = |agent: &str, skill: Option<&str>| ExampleFile {
             file: format!("routing/{agent}.yaml"),
             agent: agent.into(),
             skill: skill.map(str::to_owned),
@@ -886,7 +886,7 @@ mod tests {
         let other: &[(&str, &[Value])] = &[two[0], ("b", &[skill("s", "x", &texts(3, "part"))])];
         let (_three, now) = directory(other);
         assert_eq!(share_changed(&before, &lessons(&now, &[], &[]).lesson), 0.5);
-        assert_eq!(share_changed(&Lesson::default(), &before), 1.0);
+        assert_eq!(share_changed(&TrainingSet::default(), &before), 1.0);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::resources::Resource;
 use super::rights::{Agent, Rights};
-use super::{Exchange, Mesh, Passed, Revision, resource_watch, servers, tasks};
+use super::{Exchange, Mesh, Passthrough, Revision, resource_watch, servers, tasks};
 use crate::ask::{Ask, Event, Events};
 use crate::fault::Fault;
 use crate::modern::ACKNOWLEDGED;
@@ -52,7 +52,7 @@ pub(super) fn events(exchange: Arc<dyn Exchange>, ask: &Ask) -> Events {
         .partition(|uri| Resource::of(uri).is_some());
     filter.resource_subscriptions = ours;
     let behind = servers::owners(&theirs).into_iter().map(|(agent, uris)| {
-        let passed = Passed::new(Arc::clone(&exchange), agent.clone());
+        let passed = Passthrough::new(Arc::clone(&exchange), agent.clone());
         resource_watch::changes(passed, agent, uris, ask.client.clone())
     });
     let behind = join_all(behind);

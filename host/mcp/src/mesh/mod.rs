@@ -34,7 +34,7 @@ use crate::version;
 
 #[cfg(test)]
 pub(crate) use a2a_content::{AgentMessage, send_message};
-pub use passthrough::Passed;
+pub use passthrough::Passthrough;
 pub use rights::Rights;
 pub use skills::agent_part;
 
@@ -188,7 +188,7 @@ impl Service for Mesh {
             | "tasks/update"
             | "tasks/cancel" => match servers::asked(self.exchange.as_ref(), &ask) {
                 Some((agent, asked)) => {
-                    let passed = Passed::new(Arc::clone(&self.exchange), agent.clone());
+                    let passed = Passthrough::new(Arc::clone(&self.exchange), agent.clone());
                     let as_none = ask::later(self.clone().once(ask));
                     servers::pass(&passed, agent, asked, as_none)
                 }
@@ -255,7 +255,7 @@ fn call(target: Target, operation: Operation) -> Call {
 
 /// What somebody asks who is turned away at the door, as the trail has it.
 #[must_use]
-pub fn knock() -> Call {
+pub fn unauthenticated_call() -> Call {
     call(Target::Mesh, Operation::Rights)
 }
 

@@ -23,12 +23,12 @@ const LISTS: [(&str, &str); 3] = [
 
 /// A server that is an agent of the mesh.
 #[derive(Clone)]
-pub struct Passed {
+pub struct Passthrough {
     exchange: Arc<dyn Exchange>,
     agent: String,
 }
 
-impl Passed {
+impl Passthrough {
     /// The server that is registered under this name.
     #[must_use]
     pub fn new(exchange: Arc<dyn Exchange>, agent: String) -> Self {
@@ -69,7 +69,7 @@ impl Passed {
     }
 }
 
-impl Service for Passed {
+impl Service for Passthrough {
     fn answer(&self, ask: Ask) -> Events {
         // Whose a task is, is looked at before the server sees the request.
         if ask.method.starts_with("tasks/") && !tasks::client_supports_tasks(&ask.client) {
@@ -137,7 +137,7 @@ mod tests {
 
     #[tokio::test]
     async fn changes_that_a_server_does_not_tell_are_not_acknowledged() {
-        let files = Passed::new(Arc::new(Files), "files".to_owned());
+        let files = Passthrough::new(Arc::new(Files), "files".to_owned());
         let told = files.answer(Ask::default()).next().await;
         let Some(Event::Notification { params, .. }) = told else {
             panic!("{told:?}");

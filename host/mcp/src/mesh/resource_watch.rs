@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::listen::LOOK_EVERY;
-use super::{Passed, servers};
+use super::{Passthrough, servers};
 use crate::ask::{Ask, Client, Event, Events, Service};
 use crate::backoff::Backoff;
 use crate::fault::{self, Fault};
@@ -24,7 +24,7 @@ const AGREES_WITHIN: Duration = Duration::from_secs(4);
 /// Tells of changes of these resources of a server, from when it has agreed to. Gives first those
 /// that it has not refused, by their names here.
 pub(super) async fn changes(
-    passed: Passed,
+    passed: Passthrough,
     agent: String,
     uris: Vec<String>,
     client: Client,
@@ -91,7 +91,7 @@ fn agreed<'a>(uris: &'a [String], first: Option<&Event>) -> Vec<&'a str> {
 }
 
 struct ResourceWatch {
-    passed: Passed,
+    passed: Passthrough,
     agent: String,
     /// The resources, as the server calls them.
     uris: Vec<String>,
@@ -227,7 +227,7 @@ mod tests {
             ..Brief::default()
         });
         let exchange = Arc::clone(&mesh) as Arc<dyn Exchange>;
-        let passed = Passed::new(exchange, "files".to_owned());
+        let passed = Passthrough::new(exchange, "files".to_owned());
         let uris = vec!["file:///x".to_owned()];
         let changes = changes(passed, "files".to_owned(), uris, Client::default());
         let (agreed, events) = changes.await;
@@ -242,7 +242,7 @@ mod tests {
             answers: Some(Arc::clone(&answers)),
             ..Brief::default()
         };
-        let passed = Passed::new(Arc::new(mesh), "files".to_owned());
+        let passed = Passthrough::new(Arc::new(mesh), "files".to_owned());
         let uris = vec!["file:///x".to_owned()];
         let changes = changes(passed, "files".to_owned(), uris, Client::default());
         let mut changes = Box::pin(changes);

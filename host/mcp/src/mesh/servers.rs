@@ -11,7 +11,7 @@ use super::a2a_content::signed;
 use super::resource_watch::UPDATED;
 use super::rights::Rights;
 use super::skills::{agent_part, may_be_digest, name, split};
-use super::{Exchange, Known, Passed, Replied};
+use super::{Exchange, Known, Passthrough, Replied};
 use crate::ask::{Ask, Event, Events, META};
 use crate::catalog::Offer;
 use crate::exchange_adapter;
@@ -184,7 +184,7 @@ pub(super) fn owners(uris: &[String]) -> BTreeMap<String, Vec<String>> {
 /// Passes a request on, and what comes back with names that lead back here. A caller who may not
 /// see the server is answered as where there is none; so is who wants something of a kind that
 /// the server does not know.
-pub(super) fn pass(passed: &Passed, agent: String, ask: Ask, as_none: Events) -> Events {
+pub(super) fn pass(passed: &Passthrough, agent: String, ask: Ask, as_none: Events) -> Events {
     // A tool may say the same of what it does itself.
     let is_tool = ask.method == "tools/call";
     let has_none = move |failure: &Failure| {

@@ -10,7 +10,7 @@ use kgents_exchange::exchange::blocking;
 use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_learning::learning::feedback::FeedbackList;
-use kgents_learning::learning::{Given, Saying};
+use kgents_learning::learning::{FeedbackContext, Given};
 use kgents_routing::routing::NEEDED;
 use kgents_types::{Failure, FeedbackDraft, Payload};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl Admin {
         let (event, who) = (it.event.clone(), who.svid().to_owned());
         let now_ms = self.clock.now_ms();
         let given = blocking(move || {
-            let saying = Saying {
+            let saying = FeedbackContext {
                 id: &event,
                 who: &who,
                 now_ms,

@@ -54,7 +54,7 @@ impl Admin {
     /// Does what reflexes want done, for as long as the mesh runs; may be dropped at any
     /// moment. Each is a call like anybody's, with the reflex as the caller.
     pub async fn run_reflex_calls(&self) {
-        let Some(mut errands) = self.services.reflexes.errands() else {
+        let Some(mut errands) = self.services.reflexes.take_outbox() else {
             return;
         };
         let room = Arc::new(Semaphore::new(AT_ONCE));

@@ -5,18 +5,18 @@ use crate::builtin_agents::{self, BuiltinAgents};
 use crate::catalog::LocalCatalog;
 use kgents_audit::{FsDisk, Keys, Log};
 use kgents_authorization::PolicyStore;
+use kgents_classifier_training::Table;
 use kgents_engine::Deciders;
 use kgents_exchange::clock::Clock;
 use kgents_exchange::ports::{Catalog, Policy};
 use kgents_history::History;
 use kgents_identity::Authority;
-use kgents_learn::Table;
 use kgents_learning::learning::{Feedback, Trainer};
 use kgents_pheromone_store::Pheromones;
 use kgents_registry::registry::{Embedder, Registry};
 use kgents_registry::trust::Trust;
 use kgents_routing::route_cache as decisions;
-use kgents_routing::route_cache::{Redis, RouteCache, Shared, Steps};
+use kgents_routing::route_cache::{QuantizedVector, Redis, RouteCache, Shared};
 use kgents_store::journal::Journal;
 use kgents_store::store::Store;
 use kgents_store::store::TaskStore;
@@ -113,7 +113,7 @@ impl State {
     ) -> Result<Arc<RouteCache>, Error> {
         let encode = match Table::shipped() {
             Ok(table) => {
-                let encode = move |text: &str| Steps::of(&table.encode(text));
+                let encode = move |text: &str| QuantizedVector::of(&table.encode(text));
                 Some(Arc::new(encode) as Arc<decisions::Encode>)
             }
             Err(error) => {

@@ -2,10 +2,10 @@
 //! force in the background, and what serves meanwhile is the last good model.
 
 use kgents_a2a::Card;
+use kgents_classifier_training::RANKED_MAX;
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Router};
-use kgents_learn::RANKED_MAX;
-use kgents_learning::learning::{Feedback, Saying, State, Taught, Trainer};
+use kgents_learning::learning::{ExampleFile, Feedback, FeedbackContext, State, Trainer};
 use kgents_registry::registry::{Embedder, Encode, EncodeError, Entry, Registry};
 use kgents_routing::model::ModelSource;
 use kgents_routing::model::TrainedModel;
@@ -329,7 +329,7 @@ fn an_operators_file_teaches_and_is_forgotten_with_the_file() {
     let school = School::open(&dir);
     school.four();
     let before = school.settled();
-    let file = Taught {
+    let file = ExampleFile {
         file: "routing/a.yaml".into(),
         agent: "bank".into(),
         skill: Some("s".into()),
@@ -340,10 +340,10 @@ fn an_operators_file_teaches_and_is_forgotten_with_the_file() {
         ],
         counter_examples: vec!["Play some jazz!".into()],
     };
-    let strange = Taught {
+    let strange = ExampleFile {
         file: "routing/b.yaml".into(),
         agent: "later".into(),
-        ..Taught::default()
+        ..ExampleFile::default()
     };
     school.trainer.teach(vec![file, strange]);
     let after = school.settled();
@@ -371,7 +371,7 @@ fn feedback_counts_at_once_and_no_more_once_it_is_taken_back() {
     let school = School::open(&dir);
     school.four();
     let lines = school.settled().model.report.lines;
-    let saying = Saying {
+    let saying = FeedbackContext {
         id: "f1",
         who: "spiffe://mesh.local/users/ada",
         now_ms: 1,
@@ -424,7 +424,7 @@ fn a_flood_of_one_caller_changes_nothing_that_the_cards_support() {
     for n in 0..300_usize {
         let (agent, question) = LIED_ABOUT[n % LIED_ABOUT.len()];
         let id = format!("f{n}");
-        let saying = Saying {
+        let saying = FeedbackContext {
             id: &id,
             who: "spiffe://mesh.local/users/eve",
             now_ms: n as u64,

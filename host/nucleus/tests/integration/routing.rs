@@ -3,6 +3,7 @@
 
 use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
+use kgents_classifier_training::Table;
 use kgents_directory::Status;
 use kgents_encoder::{DIMENSIONS, Embedding};
 use kgents_engine::deciders::policy::Source;
@@ -12,13 +13,12 @@ use kgents_exchange::ports::{Action, Catalog as _, Policy, PolicyRequest, Resour
 use kgents_exchange::ports::{RouteRequest, Rule};
 use kgents_exchange::principal::Principal;
 use kgents_history::{History, Limits, Told};
-use kgents_learn::Table;
-use kgents_learning::learning::{Feedback, Saying, Taught, Trainer};
+use kgents_learning::learning::{ExampleFile, Feedback, FeedbackContext, Trainer};
 use kgents_nucleus::catalog::LocalCatalog;
 use kgents_registry::registry;
 use kgents_registry::registry::{Embedder, EncodeError, Entry, Registry};
 use kgents_routing::model::ModelSource;
-use kgents_routing::route_cache::{Encode, RouteCache, Steps};
+use kgents_routing::route_cache::{Encode, QuantizedVector, RouteCache};
 use kgents_routing::routing::history_record::{RouteRecord, Why};
 use kgents_routing::routing::{HistoryConfig, Parts, Routed, Routing, method_name};
 use kgents_store::store::Store;
@@ -110,7 +110,7 @@ fn world_of(
     let trainer = Arc::new(trainer.unwrap());
     trainer.begin();
     let table = Table::shipped().unwrap();
-    let encode: Arc<Encode> = Arc::new(move |text: &str| Steps::of(&table.encode(text)));
+    let encode: Arc<Encode> = Arc::new(move |text: &str| QuantizedVector::of(&table.encode(text)));
     let directory = registry.directory();
     let decisions = Arc::new(RouteCache::new(1_000, &directory, Some(encode), None));
     let routing = Routing::new(Parts {
@@ -260,11 +260,11 @@ fn who_was_refuted_for_some_words_is_not_found_by_them_unless_they_are_its_name(
     let found = world.decide(text).decision;
     let told = (found.agent.as_deref(), method_name(&found));
     assert_eq!(told, (Some("boats"), "exact"));
-    world.trainer.teach(vec![Taught {
+    world.trainer.teach(vec![ExampleFile {
         file: "routing/boats.yaml".into(),
         agent: "boats".into(),
         counter_examples: vec![text.into(), "boats".into()],
-        ..Taught::default()
+        ..ExampleFile::default()
     }]);
     assert_ne!(world.decide(text).decision.agent.as_deref(), Some("boats"));
     let named = world.decide("Boats").decision;
@@ -275,11 +275,11 @@ fn who_was_refuted_for_some_words_is_not_found_by_them_unless_they_are_its_name(
 fn where_nobody_is_left_the_reason_names_who_was_refuted_unless_that_one_is_hidden() {
     let world = world(None);
     let text = "fold paper boats";
-    let refuted = |agent: &str| Taught {
+    let refuted = |agent: &str| ExampleFile {
         file: format!("routing/{agent}.yaml"),
         agent: agent.into(),
         counter_examples: vec![text.into()],
-        ..Taught::default()
+        ..ExampleFile::default()
     };
     world
         .trainer
@@ -293,13 +293,13 @@ fn where_nobody_is_left_the_reason_names_who_was_refuted_unless_that_one_is_hidd
 fn an_operators_example_is_decided_to_the_letter_where_it_is_one_agents() {
     let world = world(None);
     let text = "rent me a bike for the weekend";
-    let file = |agent: &str| Taught {
+    let file = |agent: &str| ExampleFile {
         file: format!("routing/{agent}.yaml"),
         agent: agent.into(),
         examples: vec![text.into()],
-        ..Taught::default()
+        ..ExampleFile::default()
     };
-    let refuted = Taught {
+    let refuted = ExampleFile {
         counter_examples: vec![text.into()],
         ..file("tax")
     };
@@ -323,7 +323,7 @@ fn an_operators_example_is_decided_to_the_letter_where_it_is_one_agents() {
 fn whom_a_caller_gave_their_words_to_gets_them_from_that_caller_alone() {
     let world = world(None);
     let ada = user("ada");
-    let saying = Saying {
+    let saying = FeedbackContext {
         id: "f1",
         who: ada.svid(),
         now_ms: 1,
@@ -355,7 +355,7 @@ fn feedback_leaves_only_the_conversation_that_it_was_given_in_and_undoes_no_rule
         world.evidence.answered(&caller, "of-boats", "boats");
         world.evidence.answered(&caller, "of-kites", "kites");
     }
-    let saying = Saying {
+    let saying = FeedbackContext {
         id: "f1",
         who: kim.svid(),
         now_ms: 1,
@@ -404,7 +404,7 @@ fn what_others_refuted_is_weighed_in_the_conversation_of_who_never_complained() 
         let caller = kgents_exchange::ownership::caller(who);
         world.evidence.answered(&caller, "of-boats", "boats");
     }
-    let saying = Saying {
+    let saying = FeedbackContext {
         id: "f1",
         who: kim.svid(),
         now_ms: 1,
@@ -498,11 +498,11 @@ fn the_configured_fallback_takes_what_nobody_takes_if_the_caller_may_use_it() {
 #[test]
 fn the_fallback_takes_what_nobody_takes_also_where_it_was_refuted_as_the_answer() {
     let world = world(Some("tax"));
-    world.trainer.teach(vec![Taught {
+    world.trainer.teach(vec![ExampleFile {
         file: "routing/tax.yaml".into(),
         agent: "tax".into(),
         counter_examples: vec!["zzz qqq".into()],
-        ..Taught::default()
+        ..ExampleFile::default()
     }]);
     let decision = world.decide("zzz qqq").decision;
     assert!(world.trainer.rejections().rejects("zzz qqq", "tax"));
@@ -624,11 +624,11 @@ fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() 
         let fits = format!("`{holder}` has this conversation, and the question fits it");
         assert!(stays.reason.starts_with(&fits), "{stays:?}");
     }
-    world.trainer.teach(vec![Taught {
+    world.trainer.teach(vec![ExampleFile {
         file: "routing/music.yaml".into(),
         agent: "music-2".into(),
         counter_examples: vec!["play some jazz".into()],
-        ..Taught::default()
+        ..ExampleFile::default()
     }]);
     let refuted = world.decide("play some jazz").decision;
     assert_ne!(refuted.agent.as_deref(), Some("music-2"), "{refuted:?}");
@@ -868,7 +868,7 @@ fn the_short_way_ends_where_every_rung_by_itself_does() {
                         ..RouteRequest::default()
                     };
                     let mut climb = world.routing.ask(&user(who), &asking);
-                    let routed = world.routing.at_once(&mut climb).unwrap();
+                    let routed = world.routing.try_decide(&mut climb).unwrap();
                     let routed =
                         routed.unwrap_or_else(|| world.routing.decide(&mut climb).unwrap());
                     // It alone knows the classifier's word where a rung before that decides.
@@ -914,11 +914,11 @@ fn a_neighbour_that_came_and_went_leaves_nothing_behind() {
 fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();
-    world.trainer.teach(vec![Taught {
+    world.trainer.teach(vec![ExampleFile {
         file: "routing/kites.yaml".into(),
         agent: "kites".into(),
         examples: vec!["bork bork".into()],
-        ..Taught::default()
+        ..ExampleFile::default()
     }]);
     let of_kites = "operators' examples give these very words to agent `kites`";
     for (text, agent, why) in [
@@ -1082,7 +1082,7 @@ fn what_somebody_else_has_just_decided_costs_no_encoder() {
         ..RouteRequest::default()
     };
     let mut climb = world.routing.ask(&user("ada"), &asking);
-    assert!(world.routing.at_once(&mut climb).unwrap().is_none());
+    assert!(world.routing.try_decide(&mut climb).unwrap().is_none());
     let other = world.decide("fold paper boats");
     assert_eq!(other.decision.agent.as_deref(), Some("boats"));
     let asked = encoder.0.load(Ordering::Relaxed);

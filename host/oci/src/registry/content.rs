@@ -5,7 +5,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use http::header;
 use http::{HeaderMap, Method, StatusCode};
-use kgents_app::Digest;
+use kgents_spin_app::Digest;
 use reqwest::Response;
 use sha2::{Digest as _, Sha256};
 

@@ -24,8 +24,8 @@ use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use kgents_app::{Digest, LockedApp, Packed};
 use kgents_oci::{Credentials, Reference, Settings, Timeouts};
+use kgents_spin_app::{Digest, LockedApp, Packed};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 

@@ -54,7 +54,7 @@ impl DryRun {
 }
 
 /// What was in the air of one type, from one moment to later ones.
-pub struct PastAir {
+pub struct PheromoneReplay {
     decider: Decider,
     kind: String,
     /// Not emitted yet; the first comes first.
@@ -62,7 +62,7 @@ pub struct PastAir {
     there: Vec<Pheromone>,
 }
 
-impl PastAir {
+impl PheromoneReplay {
     /// All pheromones of this type that matter, in any order.
     pub fn new(decider: Decider, kind: &str, mut signals: Vec<Pheromone>) -> Self {
         signals.sort_by_key(|signal| signal.emitted_at_ms);

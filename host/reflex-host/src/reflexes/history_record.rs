@@ -5,7 +5,7 @@
 //! enables that, and is then encrypted with the caller's key.
 
 use kgents_engine::reflexes::{Change, Request};
-use kgents_history::{Book, Record, Sealed};
+use kgents_history::{Record, Sealed, Writer};
 use kgents_routing::routing::HistoryConfig;
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +64,7 @@ pub(super) fn keep(
 }
 
 /// Writes a request, or counts it if one like it was written lately.
-fn write(book: &mut Book, mut kept: RequestRecord, words: Option<Words>) {
+fn write(book: &mut Writer, mut kept: RequestRecord, words: Option<Words>) {
     let words = words.map(|words| serde_json::to_string(&words).unwrap_or_default());
     let request = &kept.request;
     let id = book.id(&[

@@ -27,7 +27,7 @@ mod views;
 
 pub use deploy::{DEPLOYED_MAX, Deployment, Error};
 pub use deployed::Now;
-pub use dry_run::{DryRun, PastAir};
+pub use dry_run::{DryRun, PheromoneReplay};
 pub use limits::LATELY;
 pub use outbox::ReflexCall;
 pub use rule::{Rule, moment};
@@ -174,7 +174,7 @@ impl Reflexes {
     }
 
     /// What reflexes want the exchange to do; it comes out here, once.
-    pub fn errands(&self) -> Option<mpsc::Receiver<ReflexCall>> {
+    pub fn take_outbox(&self) -> Option<mpsc::Receiver<ReflexCall>> {
         self.executor.outbox.receiver()
     }
 

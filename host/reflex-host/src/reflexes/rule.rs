@@ -1,10 +1,10 @@
 //! The [`Rule`] trait: a compiled reflex, in this process or remote, or a fake in tests.
 
+use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{
     Cause, Change, Deployed, Elsewhere, Entry, Error, Fault, Manifest, Moment, Reaction, Reflex,
     Request, Status, Stimulus, Trigger,
 };
-use kgents_engine::sealed::Digest;
 
 /// A rule that says what it is, and what it makes of a stimulus. The same arguments
 /// give the same answer.

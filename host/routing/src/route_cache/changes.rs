@@ -8,7 +8,7 @@
 //!   unchanged agents.
 
 use super::entry::Entry;
-use super::quantized::{Encode, Steps};
+use super::quantized::{Encode, QuantizedVector};
 use super::registry_digest::RegistryDigest;
 use super::texts::{self, Texts};
 use kgents_directory::{Agent, Directory, Status};
@@ -193,7 +193,7 @@ impl Changes {
 
     /// A question's direction, and its cosine with the nearest text of the agent that it was
     /// led to.
-    fn nearest(&self, entry: &Entry, encode: Option<&Encode>) -> Option<(Steps, f32)> {
+    fn nearest(&self, entry: &Entry, encode: Option<&Encode>) -> Option<(QuantizedVector, f32)> {
         let agent = self.directory.agent(&entry.decided.agent)?;
         let vector = encode?(entry.text())?;
         let cosine = texts::nearest(agent, &vector, encode?);
@@ -225,7 +225,11 @@ impl Changes {
 
 impl Step {
     /// Whether a question could be led to the agent that changed.
-    fn could_lead(&self, entry: &Entry, nearest: impl FnOnce() -> Option<(Steps, f32)>) -> bool {
+    fn could_lead(
+        &self,
+        entry: &Entry,
+        nearest: impl FnOnce() -> Option<(QuantizedVector, f32)>,
+    ) -> bool {
         let shares_a_word = self.texts.share_a_word(entry.words());
         if shares_a_word || entry.decided.by_words_alone {
             return shares_a_word;

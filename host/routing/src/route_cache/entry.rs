@@ -2,7 +2,7 @@
 
 use super::changes::Size;
 use super::key::Key;
-use super::quantized::Steps;
+use super::quantized::QuantizedVector;
 use super::texts::Words;
 use kgents_directory::Agent;
 use kgents_engine::deciders::router::Alternative;
@@ -152,7 +152,7 @@ pub(super) struct Entry {
     /// The question's words that tell something, once an agent has changed.
     words: OnceLock<Words>,
     /// See [`Entry::direction`].
-    direction: OnceLock<Option<Box<(Steps, f32)>>>,
+    direction: OnceLock<Option<Box<(QuantizedVector, f32)>>>,
     /// How large the fleet was when it was decided.
     pub(super) size: Size,
     /// The last step of the changes at which it was known to hold.
@@ -184,8 +184,8 @@ impl Entry {
     /// `None` without an encoder or a known word. Computed at most once.
     pub(super) fn direction(
         &self,
-        compute: impl FnOnce() -> Option<(Steps, f32)>,
-    ) -> Option<&(Steps, f32)> {
+        compute: impl FnOnce() -> Option<(QuantizedVector, f32)>,
+    ) -> Option<&(QuantizedVector, f32)> {
         let known = self.direction.get_or_init(|| compute().map(Box::new));
         known.as_deref()
     }

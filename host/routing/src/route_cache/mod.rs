@@ -30,7 +30,7 @@ mod texts;
 pub use counts::Counts;
 pub use entry::{Basis, Decided, Next, Served};
 pub use key::{Key, Scope, ScopeInputs, TEXT_BYTES_MAX};
-pub use quantized::{DIMENSIONS, Encode, Steps};
+pub use quantized::{DIMENSIONS, Encode, QuantizedVector};
 #[cfg(feature = "redis")]
 pub use redis::{Error, Redis, RedisUrl};
 pub use shared::{Shared, SharedCounts};
@@ -178,7 +178,7 @@ impl RouteCache {
     pub fn nearest(
         &self,
         scope: &Scope,
-        (to, cosine_min): (&Steps, f32),
+        (to, cosine_min): (&QuantizedVector, f32),
         directory: &Arc<Directory>,
     ) -> Option<(f32, Served)> {
         if !self.is_newest(directory) {

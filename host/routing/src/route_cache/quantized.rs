@@ -7,7 +7,7 @@ const STEP_MAX: f32 = 127.0;
 
 /// A direction: what is compared are angles, so its length is not kept.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Steps {
+pub struct QuantizedVector {
     pub(super) steps: [i8; DIMENSIONS],
     /// What the steps times this have the length 1.0.
     pub(super) scale: f32,
@@ -16,9 +16,9 @@ pub struct Steps {
 /// What turns a text into its direction; `None` for a text without a known word.
 /// Has to be an encoder that stays the same while the mesh runs: the static one
 /// as it is shipped.
-pub type Encode = dyn Fn(&str) -> Option<Steps> + Send + Sync;
+pub type Encode = dyn Fn(&str) -> Option<QuantizedVector> + Send + Sync;
 
-impl Steps {
+impl QuantizedVector {
     /// The direction of a vector; `None` when it has another number of dimensions,
     /// is no number somewhere, or is zero.
     pub fn of(vector: &[f32]) -> Option<Self> {
@@ -69,7 +69,7 @@ mod tests {
             a in prop::collection::vec(-1.0_f32..1.0, DIMENSIONS),
             b in prop::collection::vec(-1.0_f32..1.0, DIMENSIONS),
         ) {
-            let (x, y) = (Steps::of(&a).unwrap(), Steps::of(&b).unwrap());
+            let (x, y) = (QuantizedVector::of(&a).unwrap(), QuantizedVector::of(&b).unwrap());
             prop_assert!((x.cosine(&y) - cosine(&a, &b)).abs() < 0.01);
             prop_assert!((x.cosine(&x) - 1.0).abs() < 1e-5);
         }
@@ -80,9 +80,9 @@ mod tests {
         let mut odd = [0.5; DIMENSIONS];
         odd[3] = f32::NAN;
         for vector in [&[0.0; DIMENSIONS][..], &[1.0; 3], &[], &odd] {
-            assert_eq!(Steps::of(vector), None);
+            assert_eq!(QuantizedVector::of(vector), None);
         }
-        assert!(Steps::of(&[1e-30; DIMENSIONS]).is_some());
-        assert!(Steps::of(&[f32::MAX; DIMENSIONS]).is_some());
+        assert!(QuantizedVector::of(&[1e-30; DIMENSIONS]).is_some());
+        assert!(QuantizedVector::of(&[f32::MAX; DIMENSIONS]).is_some());
     }
 }

@@ -5,7 +5,7 @@
 //! returns the second nearest, or leaves a paraphrase to the classifier. Source: Charikar,
 //! "Similarity estimation techniques from rounding algorithms", 2002.
 
-use super::quantized::Steps;
+use super::quantized::QuantizedVector;
 
 /// So many more signs may differ than for the best. At a cosine of 0.8, 13 differ, give or
 /// take 3.
@@ -19,12 +19,12 @@ pub(super) struct Rows {
     signs: Vec<u64>,
     /// All ones where a row is empty, else zero.
     empty: Vec<u8>,
-    steps: Vec<Steps>,
+    steps: Vec<QuantizedVector>,
 }
 
 impl Rows {
     /// Sets a row; those before it that there were not are empty.
-    pub(super) fn set(&mut self, row: usize, to: &Steps) {
+    pub(super) fn set(&mut self, row: usize, to: &QuantizedVector) {
         put(&mut self.signs, row, to.signs(), 0);
         put(&mut self.empty, row, 0, u8::MAX);
         put(&mut self.steps, row, to.clone(), to.clone());
@@ -40,7 +40,7 @@ impl Rows {
     /// The place of the row nearest to a direction, and the cosine; of equals the first.
     /// `None` without a cosine above 0.0. Sums are of whole numbers: every processor finds the
     /// same.
-    pub(super) fn nearest(&self, to: &Steps) -> Option<(usize, f32)> {
+    pub(super) fn nearest(&self, to: &QuantizedVector) -> Option<(usize, f32)> {
         #[cfg(target_arch = "x86_64")]
         {
             use std::arch::is_x86_feature_detected as has;
@@ -59,18 +59,18 @@ impl Rows {
     /// Counts the bits of eight rows in one instruction.
     #[cfg(target_arch = "x86_64")]
     #[target_feature(enable = "avx512vpopcntdq,avx512bw,avx512vl")]
-    fn scan_avx512(&self, to: &Steps) -> Option<(usize, f32)> {
+    fn scan_avx512(&self, to: &QuantizedVector) -> Option<(usize, f32)> {
         self.scan(to)
     }
 
     #[cfg(target_arch = "x86_64")]
     #[target_feature(enable = "avx2")]
-    fn scan_avx2(&self, to: &Steps) -> Option<(usize, f32)> {
+    fn scan_avx2(&self, to: &QuantizedVector) -> Option<(usize, f32)> {
         self.scan(to)
     }
 
     #[inline(always)]
-    fn scan(&self, to: &Steps) -> Option<(usize, f32)> {
+    fn scan(&self, to: &QuantizedVector) -> Option<(usize, f32)> {
         let signs = to.signs();
         let mut distances = vec![u8::MAX; self.empty.len().next_multiple_of(STRIDE)];
         for (distance, (other, empty)) in
@@ -128,8 +128,8 @@ mod tests {
     fn nearly_all_texts_find_what_comparing_one_by_one_finds() {
         let table = kgents_classifier::Table::shipped().unwrap();
         let lines = include_str!("../../../classifier/table/background.txt").lines();
-        let all: Vec<Steps> = lines
-            .filter_map(|line| Steps::of(&table.encode(line)))
+        let all: Vec<QuantizedVector> = lines
+            .filter_map(|line| QuantizedVector::of(&table.encode(line)))
             .collect();
         let (asked, known) = all.split_at(all.len() / 4);
         let mut rows = Rows::default();
@@ -156,7 +156,7 @@ mod tests {
     fn an_empty_row_is_not_found_and_hides_no_other() {
         let mut half = [1.0; DIMENSIONS];
         half[..DIMENSIONS / 2].fill(-0.1);
-        let [one, half] = [[1.0; DIMENSIONS], half].map(|of| Steps::of(&of).unwrap());
+        let [one, half] = [[1.0; DIMENSIONS], half].map(|of| QuantizedVector::of(&of).unwrap());
         let mut rows = Rows::default();
         assert_eq!(rows.nearest(&one), None);
         rows.set(40, &one);

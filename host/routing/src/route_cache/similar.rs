@@ -2,7 +2,7 @@
 
 use super::entry::Entry;
 use super::key::Scope;
-use super::quantized::Steps;
+use super::quantized::QuantizedVector;
 use super::scan::Rows;
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
@@ -42,7 +42,7 @@ struct Texts {
 
 impl Similar {
     /// Puts a decided text in; the oldest go when there are too many.
-    pub(super) fn insert(&self, scope: Scope, vector: &Steps, entry: Arc<Entry>) {
+    pub(super) fn insert(&self, scope: Scope, vector: &QuantizedVector, entry: Arc<Entry>) {
         let mut inner = self.inner.lock();
         let texts = Arc::clone(inner.scopes.entry(scope).or_default());
         let mut texts = texts.lock();
@@ -64,7 +64,7 @@ impl Similar {
     pub(super) fn nearest<T>(
         &self,
         scope: &Scope,
-        (to, cosine_min): (&Steps, f32),
+        (to, cosine_min): (&QuantizedVector, f32),
         serve: impl Fn(&Arc<Entry>) -> Option<T>,
     ) -> Option<(f32, T)> {
         let texts = Arc::clone(self.inner.lock().scopes.get(scope)?);
@@ -124,7 +124,7 @@ impl Inner {
 }
 
 impl Texts {
-    fn insert(&mut self, vector: &Steps, entry: Arc<Entry>) -> u64 {
+    fn insert(&mut self, vector: &QuantizedVector, entry: Arc<Entry>) -> u64 {
         let number = self.next;
         self.next += 1;
         let row = row(number);
@@ -186,11 +186,11 @@ mod tests {
     }
 
     /// A direction that differs for each number below 64 × 126.
-    fn direction(number: usize) -> Steps {
+    fn direction(number: usize) -> QuantizedVector {
         let mut vector = [0.0; DIMENSIONS];
         vector[number % DIMENSIONS] = 127.0;
         vector[(number + 1) % DIMENSIONS] = (number / DIMENSIONS) as f32;
-        Steps::of(&vector).unwrap()
+        QuantizedVector::of(&vector).unwrap()
     }
 
     fn found(similar: &Similar, scope: &Scope, number: usize) -> Option<String> {

@@ -5,7 +5,7 @@ use super::RouteCache;
 use super::changes::Size;
 use super::entry::{Decided, Entry};
 use super::key::{Key, KeyDigest};
-use super::quantized::Steps;
+use super::quantized::QuantizedVector;
 use super::shared;
 use quick_cache::sync::{Cache, DefaultLifecycle, PlaceholderGuard};
 use quick_cache::{DefaultHashBuilder, UnitWeighter};
@@ -67,7 +67,7 @@ impl<'a> Flight<'a> {
     /// text becomes one that others are compared with, unless the decision itself
     /// rests on such a comparison. A decision whose probabilities are none, or that
     /// names no agent, is not kept.
-    pub fn keep(self, decided: Decided, direction: Option<&Steps>) {
+    pub fn keep(self, decided: Decided, direction: Option<&QuantizedVector>) {
         let Some(decided) = decided.checked() else {
             return self.nothing();
         };

@@ -96,7 +96,7 @@ fn deprecated(name: &str, text: &str, successor: &str) -> CardEntry {
 }
 
 /// An encoder that knows three themes, and nothing else.
-pub(super) fn encode(text: &str) -> Option<Steps> {
+pub(super) fn encode(text: &str) -> Option<QuantizedVector> {
     let themes = [
         ["translate", "french", "language"],
         ["pay", "invoice", "bill"],
@@ -107,7 +107,7 @@ pub(super) fn encode(text: &str) -> Option<Steps> {
         let known = text.split(' ').filter(|word| theme.contains(word));
         *number = known.count() as f32;
     }
-    Steps::of(&vector)
+    QuantizedVector::of(&vector)
 }
 
 fn scope() -> Scope {

@@ -1,7 +1,7 @@
 //! The significant words and vectors of a request and of an agent's card, used to test whether
 //! a changed agent could match a cached request.
 
-use super::quantized::{Encode, Steps};
+use super::quantized::{Encode, QuantizedVector};
 use kgents_directory::Agent;
 use kgents_search::words::words;
 use std::hash::{Hash, Hasher};
@@ -68,7 +68,7 @@ pub(super) struct Texts {
     /// All words, the silent ones too: a question of nothing else is led by them.
     words: Words,
     /// One direction for each text that has one; `None` without an encoder.
-    vectors: Option<Vec<Steps>>,
+    vectors: Option<Vec<QuantizedVector>>,
 }
 
 impl Texts {
@@ -89,7 +89,7 @@ impl Texts {
     }
 
     /// Whether a direction is as near as the given cosine. What cannot be compared is.
-    pub(super) fn are_near(&self, to: Option<(&Steps, f32)>) -> bool {
+    pub(super) fn are_near(&self, to: Option<(&QuantizedVector, f32)>) -> bool {
         match (to, &self.vectors) {
             (Some((to, cosine_min)), Some(vectors)) => {
                 vectors.iter().any(|known| known.cosine(to) >= cosine_min)
@@ -117,7 +117,7 @@ fn texts(agent: &Agent) -> impl Iterator<Item = &str> {
 }
 
 /// The cosine of a question and the nearest of an agent's first texts.
-pub(super) fn nearest(agent: &Agent, to: &Steps, encode: &Encode) -> f32 {
+pub(super) fn nearest(agent: &Agent, to: &QuantizedVector, encode: &Encode) -> f32 {
     let directions = texts(agent).take(COMPARED_MAX).filter_map(encode);
     directions.map(|it| it.cosine(to)).fold(-1.0, f32::max)
 }

@@ -10,7 +10,7 @@ use super::routed::method_name;
 use super::{Routed, Routing, RoutingState};
 use kgents_directory::{Agent, Status};
 use kgents_engine::deciders::router::{Evidence, Rung, Step};
-use kgents_history::{Book, History, Id};
+use kgents_history::{History, Id, Writer};
 use kgents_types::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,11 +58,11 @@ impl Routing {
             method: method_name(&routed.decision),
             confidence: routed.decision.confidence,
         };
-        let note = move |book: &mut Book| routing.write(book, state, &outcome);
+        let note = move |book: &mut Writer| routing.write(book, state, &outcome);
         keeping.history.note(note);
     }
 
-    fn write(&self, book: &mut Book, mut state: RoutingState, outcome: &Outcome) {
+    fn write(&self, book: &mut Writer, mut state: RoutingState, outcome: &Outcome) {
         let agent = outcome.agent.as_deref();
         let question = id(book, &state, agent, ANY);
         // From memory it is what it was. Decided anew, it may have been weighed anew.
@@ -231,7 +231,7 @@ impl Routing {
 /// What makes a question with its outcome one that was kept before. The scope has the
 /// caller, the policies, the thresholds and the model in it. Words that are not
 /// remembered are a question of their own each time.
-fn id(book: &Book, state: &RoutingState, agent: Option<&Agent>, revision: u64) -> Id {
+fn id(book: &Writer, state: &RoutingState, agent: Option<&Agent>, revision: u64) -> Id {
     let Some(key) = &state.asked.key else {
         return book.id(&[state.asked.event.as_bytes()]);
     };

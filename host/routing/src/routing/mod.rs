@@ -166,7 +166,7 @@ impl Routing {
     ///
     /// # Errors
     /// `Unavailable` when a decider fails.
-    pub fn at_once(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
+    pub fn try_decide(&self, state: &mut RoutingState) -> Result<Option<Routed>, Failure> {
         if state.asked.explain {
             return Ok(None);
         }

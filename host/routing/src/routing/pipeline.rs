@@ -4,7 +4,7 @@ use super::candidates::{FURTHER, RANKED, merge_successors};
 use super::{Routing, RoutingInput};
 use crate::model::vectors;
 use crate::model::{Overrides, TrainedModel};
-use crate::route_cache::{Flight, Served, Steps};
+use crate::route_cache::{Flight, QuantizedVector, Served};
 use kgents_directory::{Agent, Via};
 use kgents_encoder::Embedding;
 use kgents_engine::deciders::router::{Classified, Evidence, Named, Ruled, Rung, Similar, Vectors};
@@ -46,7 +46,7 @@ pub struct RoutingState {
 pub(super) struct Words {
     pub(super) vectors: Vectors,
     /// By which it is compared with those decided before; none without a known word.
-    direction: Option<Steps>,
+    direction: Option<QuantizedVector>,
 }
 
 /// Whether a rung could be gathered.
@@ -89,7 +89,7 @@ impl RoutingState {
     }
 
     /// The question's direction in the static encoder, for those alike to come.
-    pub(super) fn direction(&self) -> Option<&Steps> {
+    pub(super) fn direction(&self) -> Option<&QuantizedVector> {
         self.words.as_ref()?.direction.as_ref()
     }
 }
@@ -279,7 +279,7 @@ impl Routing {
         let text = &state.asked.text;
         state.words.get_or_insert_with(|| {
             let vectors = vectors(learnt.model.vectors(text, None));
-            let direction = Steps::of(&vectors.words);
+            let direction = QuantizedVector::of(&vectors.words);
             Words { vectors, direction }
         })
     }

@@ -22,7 +22,7 @@ impl Routing {
     ) -> Result<Routed, Failure> {
         let span = tracing::debug_span!("router.resolve");
         let mut state = self.ask(who, asking);
-        if let Some(routed) = span.in_scope(|| self.at_once(&mut state))? {
+        if let Some(routed) = span.in_scope(|| self.try_decide(&mut state))? {
             self.keep(state, &routed);
             return Ok(routed);
         }

@@ -18,7 +18,7 @@ use kgents_directory::Agent;
 use kgents_exchange::exchange::{Exchange, InboundCall, ReplyBody};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
-    Answered, Exchange as _, Known, Mesh, Passed, Replied, Revision, agent_part,
+    Answered, Exchange as _, Known, Mesh, Passthrough, Replied, Revision, agent_part,
 };
 use kgents_mcp::origin_check::share;
 use kgents_mcp::{Fault, Reply, fault};
@@ -82,7 +82,7 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
         Ok(who) => who,
         Err(failure) => {
             // The trail hears of strangers as it does at the other doors.
-            let call = kgents_mcp::mesh::knock();
+            let call = kgents_mcp::mesh::unauthenticated_call();
             let _ = caller.run(call).await;
             if failure.kind == FailureKind::Unavailable {
                 // The issuer's keys are not here yet: no other token would help.
@@ -111,7 +111,7 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
         caller: who.svid().to_owned(),
         service: match passthrough::server(path) {
             Some(passthrough::Server::Agent(agent)) => {
-                Arc::new(Passed::new(Arc::new(caller), agent.to_owned()))
+                Arc::new(Passthrough::new(Arc::new(caller), agent.to_owned()))
             }
             _ => Arc::new(Mesh::new(Arc::new(caller))),
         },

@@ -206,7 +206,7 @@ fn with_default_resource(client: &ClientCredentials, server: Option<&str>) -> Cl
 /// When the file cannot be read as text.
 pub fn secret_file(path: impl AsRef<std::path::Path>) -> std::io::Result<String> {
     let bytes = std::fs::read(path)?;
-    let text = kgents_document::decode(&bytes);
+    let text = kgents_config_yaml::decode(&bytes);
     let text = text.map_err(|mistake| std::io::Error::other(mistake.message))?;
     Ok(text.trim().to_owned())
 }

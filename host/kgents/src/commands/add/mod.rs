@@ -236,14 +236,14 @@ fn from_file(
 /// The text of a file, or of a pipe such as `/dev/stdin`.
 fn read(dir: &Path, file: &Path) -> Result<String, String> {
     if dir.join(file).is_file() {
-        let first = |mistakes: Vec<crate::config::FileMistake>| {
+        let first = |mistakes: Vec<crate::config::FileError>| {
             mistakes.first().map(|one| one.mistake.to_string())
         };
         return text_of(dir, file).map_err(|mistakes| first(mistakes).unwrap_or_default());
     }
     let bytes =
         std::fs::read(dir.join(file)).map_err(|error| format!("cannot be read: {error}"))?;
-    let text = kgents_document::decode(&bytes).map_err(|mistake| mistake.to_string())?;
+    let text = kgents_config_yaml::decode(&bytes).map_err(|mistake| mistake.to_string())?;
     Ok(text.into_owned())
 }
 

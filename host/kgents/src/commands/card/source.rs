@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use http::StatusCode;
-use kgents_document::{Mistake, Node, Value};
+use kgents_config_yaml::{Mistake, Node, Value};
 use kgents_registry::cards::KEYS_PATH;
 use kgents_upstream::dial::InternalHttpClient;
 use serde_json::value::RawValue;
@@ -65,7 +65,7 @@ pub fn file(dir: &Path, file: &Path) -> Result<Vec<u8>, Failure> {
         |why: String| failed("FILE", format!("cannot read `{}`: {why}", file.display()));
     let bytes = std::fs::read(dir.join(file)).map_err(|error| unreadable(error.to_string()))?;
     let text =
-        kgents_document::decode(&bytes).map_err(|mistake| unreadable(mistake.to_string()))?;
+        kgents_config_yaml::decode(&bytes).map_err(|mistake| unreadable(mistake.to_string()))?;
     Ok(text.as_bytes().to_vec())
 }
 
@@ -84,7 +84,7 @@ pub fn documents(card: &Card) -> Result<Vec<Vec<u8>>, Failure> {
         ))),
         Err(mistake) => Err(invalid(mistake.to_string())),
     };
-    let nodes = kgents_document::kubernetes::resources(&text);
+    let nodes = kgents_config_yaml::kubernetes::resources(&text);
     if nodes.is_empty() {
         return Err(invalid("the document is empty".to_owned()));
     }

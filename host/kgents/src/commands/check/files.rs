@@ -195,7 +195,7 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
     let config = match Config::load(&context.environment, start) {
         Ok(config) => config,
         Err(Problems::Mistakes(mistakes)) => {
-            let finding = |mistake: &crate::config::FileMistake| {
+            let finding = |mistake: &crate::config::FileError| {
                 Finding::fail(
                     "mesh folder",
                     mistake.to_string(),

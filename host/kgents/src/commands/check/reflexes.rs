@@ -7,7 +7,7 @@ use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 
 use kgents_engine::reflexes::{Error, ReflexConfig, ReflexEngine};
-use kgents_reflex::{Checked, Mistake};
+use kgents_reflex_compiler::{Checked, Mistake};
 use serde::Deserialize;
 
 use super::Finding;
@@ -109,7 +109,9 @@ fn wrong(path: &Path, why: &str) -> Finding {
 }
 
 fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
-    kgents_reflex::check(kgents_reflex::text(bytes).map_err(|mistake| vec![mistake])?)
+    kgents_reflex_compiler::check(
+        kgents_reflex_compiler::text(bytes).map_err(|mistake| vec![mistake])?,
+    )
 }
 
 /// What is wrong in the mesh that runs; but of files that were `misread` here, which is told

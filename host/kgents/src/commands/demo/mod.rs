@@ -22,7 +22,7 @@ use crate::config::values::Address;
 use crate::exit::{Exit, Failure};
 use crate::output::{Format, Style};
 use crate::templates;
-use crate::up::told_to_stop;
+use crate::up::shutdown_signal;
 use folder::Folder;
 use process::MeshProcess;
 use reporter::{Reporter, Step, milliseconds};
@@ -74,7 +74,7 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
     let mut mesh = MeshProcess::start(&folder, &listen)?;
     let result = tokio::select! {
         biased;
-        () = told_to_stop() => Err(interrupted()),
+        () = shutdown_signal() => Err(interrupted()),
         result = scenario::run(&mut reporter, &mut facts, &mut mesh, &own, &folder) => result,
     };
     if result.is_err() {

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use kgents_reflex::build::Built;
-use kgents_reflex::examples::prove;
-use kgents_reflex::{Checked, emit};
+use kgents_reflex_compiler::build::Built;
+use kgents_reflex_compiler::examples::prove;
+use kgents_reflex_compiler::{Checked, emit};
 use serde::Serialize;
 
 use super::build_env::{BuildEnv, not_written};

@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use kgents_engine::reflexes::{Reflex, ReflexConfig, ReflexEngine};
-use kgents_reflex::Checked;
-use kgents_reflex::build::{Builder, Built};
+use kgents_reflex_compiler::Checked;
+use kgents_reflex_compiler::build::{Builder, Built};
 
 use crate::commands::Context;
 use crate::config::paths::make_data_dir;

@@ -1,7 +1,7 @@
 //! `kgents reflex check`: validates reflex files without building them.
 
 use kgents_engine::reflexes::Deed;
-use kgents_reflex::{Checked, Mistake, assumed};
+use kgents_reflex_compiler::{Checked, Mistake, assumed};
 use serde::Serialize;
 
 use super::{FileReport, counted, painted, rules};

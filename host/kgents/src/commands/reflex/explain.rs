@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use kgents_engine::reflexes::{Deed, Least, Manifest, Trigger};
-use kgents_reflex::words;
+use kgents_reflex_compiler::words;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -62,7 +62,7 @@ const RECENT_RUNS_SHOWN: usize = 5;
 pub async fn run(args: &ReflexExplainArgs, context: &Context) -> Result<Exit, Failure> {
     let file = Path::new(&args.what);
     let is_file = is_yaml(file) || context.environment.current_dir.join(file).is_file();
-    if !is_file && kgents_reflex::formats::check("kgents-label", &args.what).is_ok() {
+    if !is_file && kgents_reflex_compiler::formats::check("kgents-label", &args.what).is_ok() {
         return live(&args.what, context).await;
     }
     let explained = if is_yaml(file) {

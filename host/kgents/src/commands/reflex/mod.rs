@@ -13,7 +13,7 @@ mod test;
 
 use std::path::{Path, PathBuf};
 
-use kgents_reflex::{Checked, Mistake};
+use kgents_reflex_compiler::{Checked, Mistake};
 use serde::Serialize;
 
 use super::Context;
@@ -65,14 +65,14 @@ impl Rule {
         };
         let bytes = read
             .map_err(|why| Failure::new(Exit::Usage, "REFLEX_FILE", format!("`{shown}` {why}")))?;
-        let decoded = kgents_document::decode(&bytes);
+        let decoded = kgents_config_yaml::decode(&bytes);
         let bytes = decoded.as_deref().map_or(bytes.as_slice(), str::as_bytes);
         let read_error = if bytes.starts_with(WASM_MAGIC) {
             let message = "expected YAML source, found a compiled reflex";
-            let mistake = Mistake::from(kgents_document::Mistake::whole("", message));
+            let mistake = Mistake::from(kgents_config_yaml::Mistake::whole("", message));
             Some(mistake.hint("to run it, put it in reflexes/ in the mesh folder"))
         } else {
-            kgents_reflex::text(bytes).err()
+            kgents_reflex_compiler::text(bytes).err()
         };
         Ok(Self {
             shown,
@@ -83,7 +83,7 @@ impl Rule {
 
     /// One rule for each reflex of the file.
     fn split(self) -> Vec<Self> {
-        let texts = kgents_reflex::split(self.text.as_bytes());
+        let texts = kgents_reflex_compiler::split(self.text.as_bytes());
         let Some(texts) = texts.filter(|texts| texts.len() > 1 && self.read_error.is_none()) else {
             return vec![self];
         };
@@ -97,7 +97,7 @@ impl Rule {
 
     fn check(&self) -> Result<Checked, Vec<Mistake>> {
         match &self.read_error {
-            None => kgents_reflex::check(&self.text),
+            None => kgents_reflex_compiler::check(&self.text),
             Some(mistake) => Err(vec![mistake.clone()]),
         }
     }
@@ -129,7 +129,7 @@ fn rules(named: &[PathBuf], context: &Context) -> Result<Vec<Rule>, Failure> {
         Err(failure) if files.len() > 1 => Ok(Rule {
             shown: file.display().to_string(),
             text: String::new(),
-            read_error: Some(kgents_document::Mistake::whole("", failure.message).into()),
+            read_error: Some(kgents_config_yaml::Mistake::whole("", failure.message).into()),
         }),
         read => read,
     };

@@ -32,7 +32,7 @@ pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
         Some(name) => name.clone(),
         None => prompt(context, "Reflex name (a-z, 0-9 and `-`):", "NAME")?,
     };
-    kgents_reflex::formats::check("kgents-label", &name)
+    kgents_reflex_compiler::formats::check("kgents-label", &name)
         .map_err(|message| Failure::new(Exit::Usage, "REFLEX_NAME", message))?;
     let on = match args.on {
         Some(on) => on,
@@ -153,7 +153,8 @@ mod tests {
     fn a_name_is_text_whatever_it_looks_like() {
         for name in ["404", "true", "null", "1e3", "0x1f"] {
             let checked =
-                kgents_reflex::check(&rule(template(TriggerKind::Request), name, None)).unwrap();
+                kgents_reflex_compiler::check(&rule(template(TriggerKind::Request), name, None))
+                    .unwrap();
             assert_eq!(checked.program.name, name);
         }
     }
@@ -168,7 +169,7 @@ mod tests {
         ] {
             for description in [None, Some("It \"does\": what\\I want.")] {
                 let text = rule(template(on), "my-rule", description);
-                let checked = kgents_reflex::check(&text).unwrap();
+                let checked = kgents_reflex_compiler::check(&text).unwrap();
                 assert_eq!(checked.program.name, "my-rule");
                 assert!(!checked.examples.is_empty());
                 if let Some(description) = description {

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use kgents_engine::reflexes::{Schedule, Trigger};
-use kgents_evaluation::reflex_replay::{Came, Case, Difference, Rehearsal, rehearse};
+use kgents_evaluation::reflex_replay::{Came, Case, Difference, ReflexReplay, replay_reflex};
 use kgents_evaluation::replay::Span;
 use kgents_nucleus::nucleus::HISTORY;
-use kgents_reflex::examples::Seen;
+use kgents_reflex_compiler::examples::Seen;
 
 use super::build_env::{BuildEnv, failed};
 use super::{Rule, counted};
@@ -42,7 +42,7 @@ pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> 
     let history = context.data_dir.join(HISTORY);
     let progress = Progress::default();
     let reflex = Arc::new(reflex);
-    let told = rehearse(&history, span, &pheromones, reflex, in_force, &progress);
+    let told = replay_reflex(&history, span, &pheromones, reflex, in_force, &progress);
     progress.finish();
     let told = told.map_err(|error| failed(error.code(), &error))?;
     let trigger = &checked.manifest.trigger;
@@ -58,7 +58,7 @@ pub fn run(args: &ReflexReplayArgs, context: &Context) -> Result<Exit, Failure> 
     Ok(Exit::Done)
 }
 
-fn text(told: &Rehearsal, trigger: &Trigger, columns: Option<usize>, style: &Style) -> String {
+fn text(told: &ReflexReplay, trigger: &Trigger, columns: Option<usize>, style: &Style) -> String {
     let what = match trigger {
         Trigger::Sense { .. } => "pheromone check",
         Trigger::Request { .. } => "request",
@@ -202,7 +202,7 @@ mod tests {
                 event: None,
             }
         }
-        let mut told = Rehearsal {
+        let mut told = ReflexReplay {
             since: "2026-01-01T00:00:00.000Z".into(),
             begins: Some("2026-01-01T00:00:00.000Z".into()),
             woken: 70,

@@ -7,8 +7,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use kgents_engine::reflexes::{Ask, Entry, Fault, Reaction, Reflex, worded};
-use kgents_reflex::Checked;
-use kgents_reflex::examples::{Seen, situation};
+use kgents_reflex_compiler::Checked;
+use kgents_reflex_compiler::examples::{Seen, situation};
 use notify::{RecursiveMode, Watcher as _};
 use serde::Serialize;
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use kgents_reflex::spin::{Room, application};
+use kgents_reflex_compiler::spin::{Room, application};
 use serde::Serialize;
 
 use super::build::build_and_test;

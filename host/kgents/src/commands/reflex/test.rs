@@ -1,7 +1,7 @@
 //! `kgents reflex test`: builds reflexes and runs their examples.
 
-use kgents_reflex::examples::{Unmet, prove};
-use kgents_reflex::{Checked, Mistake};
+use kgents_reflex_compiler::examples::{Unmet, prove};
+use kgents_reflex_compiler::{Checked, Mistake};
 use serde::Serialize;
 
 use super::build_env::BuildEnv;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kgents_evaluation::lint::{Finding, Kind, Lint};
-use kgents_evaluation::{Everybody, Plan, Tier, Trial, lint};
+use kgents_evaluation::{AllowAll, Plan, Tier, Trial, lint};
 
 use super::{Progress, agents, count, encoder, failed, mesh_dir, router, share};
 use crate::cli::LintArgs;
@@ -24,7 +24,7 @@ pub async fn run(args: &LintArgs, context: &Context) -> Result<Exit, Failure> {
         tier: Tier::Full,
         encoder: encoder.map_err(|error| failed(&error))?,
         router: router()?,
-        policy: Arc::new(Everybody::default()),
+        policy: Arc::new(AllowAll::default()),
         calibrate: &[],
     };
     let trial = Trial::open(plan, &progress).map_err(|error| failed(&error))?;

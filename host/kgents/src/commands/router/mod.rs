@@ -18,7 +18,7 @@ use kgents_a2a::Card;
 use kgents_encoder::Encoder;
 use kgents_evaluation::figures::check_routes;
 use kgents_evaluation::lines::{Described, Labelled, described, labelled};
-use kgents_evaluation::{Error, Everybody, LINES_MAX, Plan, Said, Tier, Trial, fleet};
+use kgents_evaluation::{AllowAll, Error, LINES_MAX, Plan, Tier, TrainingInput, Trial, fleet};
 use kgents_registry::registry::Encode;
 use kgents_types::Payload;
 use serde_json::Value;
@@ -104,7 +104,7 @@ impl Bench {
             tier,
             encoder: encoder.map_err(|error| failed(&error))?,
             router: router()?,
-            policy: Arc::new(Everybody::default()),
+            policy: Arc::new(AllowAll::default()),
             calibrate: &calibrate,
         };
         let trial = Trial::open(plan, progress).map_err(|error| failed(&error))?;
@@ -157,7 +157,7 @@ async fn agents(
     train: Option<&Path>,
     cards: Option<&Path>,
     context: &Context,
-) -> Result<(Vec<(String, Card)>, Said), Failure> {
+) -> Result<(Vec<(String, Card)>, TrainingInput), Failure> {
     let made = match (train, cards) {
         (Some(train), _) => labelled(train).map_err(Error::from).and_then(|lines| {
             let without = lines.iter().filter(|line| line.route.is_none()).count();
@@ -181,16 +181,16 @@ async fn agents(
         (None, None) => return of_mesh(context).await,
     };
     let agents = made.map_err(|error| failed(&error))?;
-    let said = Said {
+    let said = TrainingInput {
         is_set: train.is_some(),
-        ..Said::default()
+        ..TrainingInput::default()
     };
     Ok((agents, said))
 }
 
 /// The agents of the running mesh with their cards, examples and all, and what people
 /// said beside them.
-async fn of_mesh(context: &Context) -> Result<(Vec<(String, Card)>, Said), Failure> {
+async fn of_mesh(context: &Context) -> Result<(Vec<(String, Card)>, TrainingInput), Failure> {
     let mesh = context.mesh().map_err(|error| {
         let is_none = matches!(error, client::ConnectError::NotRunning(_));
         let failure = Failure::from(error);
@@ -226,8 +226,8 @@ async fn of_mesh(context: &Context) -> Result<(Vec<(String, Card)>, Said), Failu
 
 /// What people taught the mesh beside the cards. What cannot be had is left out, which is
 /// said: not everybody may read feedback.
-async fn said(mesh: &client::Mesh, context: &Context) -> Said {
-    let mut said = Said::default();
+async fn said(mesh: &client::Mesh, context: &Context) -> TrainingInput {
+    let mut said = TrainingInput::default();
     if let Some(folder) = &mesh.run().mesh_dir {
         match read_taught(folder) {
             Ok(files) => said.files = files,

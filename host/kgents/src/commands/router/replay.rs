@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
-use kgents_evaluation::replay::{Anew, Replay, Rights, Span, Tried, replay, rights};
-use kgents_evaluation::{Error, Plan, Said, Tier, Trial};
+use kgents_evaluation::replay::{Replay, Rerouter, Rights, Span, Tried, replay, rights};
+use kgents_evaluation::{Error, Plan, Tier, TrainingInput, Trial};
 use kgents_exchange::ports::Policy;
 use kgents_history::Secrets;
 use kgents_learning::learning::Feedback;
@@ -23,7 +23,7 @@ use crate::commands::{Context, failure_of, no_history};
 use crate::config::candidate::{self, Read};
 use crate::config::paths::STATE_FILE;
 use crate::config::run::{self, Found};
-use crate::config::{Config, FileMistake, PolicyFile, Start};
+use crate::config::{Config, FileError, PolicyFile, Start};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, percent, safe, table};
 use crate::up;
@@ -109,7 +109,7 @@ struct Mesh {
     config: Config,
     agents: Vec<(String, Card)>,
     /// What people taught it beside the cards.
-    said: Said,
+    said: TrainingInput,
     /// The policies in force; none when they do not load.
     policies: Option<Arc<dyn Policy>>,
 }
@@ -148,7 +148,7 @@ impl Mesh {
         tried: &Tried,
         context: &Context,
         progress: &Progress,
-    ) -> Result<Anew, Error> {
+    ) -> Result<Rerouter, Error> {
         let today = self.policies.clone().ok_or(Error::NoPolicies)?;
         let encoder = encoder(Tier::Full, self.config.mesh_dir.as_deref(), context)?;
         let trial = |agents, router, policy, fallback| {
@@ -169,7 +169,7 @@ impl Mesh {
         agents.extend(read.cards.iter().cloned());
         agents.retain(|name, _| !tried.without.contains(name));
         let policy = tried.policies.as_ref().map(|rights| &rights.policy);
-        Ok(Anew {
+        Ok(Rerouter {
             today: trial(
                 self.agents.clone(),
                 up::router()?,
@@ -256,15 +256,18 @@ fn config(context: &Context) -> Result<Config, Failure> {
 }
 
 /// The agents of a mesh that does not run, and what people taught it.
-fn stored(data_dir: &Path, config: &Config) -> Result<(Vec<(String, Card)>, Said), Failure> {
+fn stored(
+    data_dir: &Path,
+    config: &Config,
+) -> Result<(Vec<(String, Card)>, TrainingInput), Failure> {
     let wrong = |error: &dyn std::fmt::Display| {
         let message = format!("cannot read the mesh's agents: {error}");
         Failure::new(Exit::Failed, "STATE", message).hint("kgents check")
     };
     let own = kgents_nucleus::builtin_agents::cards().map_err(|failure| wrong(&failure.message))?;
-    let mut said = Said {
+    let mut said = TrainingInput {
         files: config.taught.clone(),
-        ..Said::default()
+        ..TrainingInput::default()
     };
     let path = data_dir.join(STATE_FILE);
     if !path.is_file() {
@@ -283,7 +286,7 @@ fn stored(data_dir: &Path, config: &Config) -> Result<(Vec<(String, Card)>, Said
     Ok((agents.collect(), said))
 }
 
-fn invalid(mistakes: &[FileMistake]) -> Failure {
+fn invalid(mistakes: &[FileError]) -> Failure {
     let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
     Failure::new(Exit::Failed, "CANDIDATE_INVALID", lines.join("\n"))
         .hint("correct these lines; `kgents schema candidate` prints the schema")

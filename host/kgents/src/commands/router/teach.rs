@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use kgents_learning::learning::Taught;
+use kgents_learning::learning::ExampleFile;
 use kgents_learning::learning::operator_examples::as_learnt;
 use serde_json::{Value, json};
 
@@ -50,7 +50,7 @@ pub async fn run(args: &TeachArgs, context: &Context) -> Result<Exit, Failure> {
 }
 
 /// What the file has already; nothing where there is none.
-fn read(folder: &Path, file: &str, agent: &str) -> Result<Taught, Failure> {
+fn read(folder: &Path, file: &str, agent: &str) -> Result<ExampleFile, Failure> {
     let wrong = |message: String| {
         Failure::new(Exit::Failed, "EXAMPLES_FILE", format!("{file}: {message}"))
             .hint("correct or remove the file")
@@ -58,14 +58,14 @@ fn read(folder: &Path, file: &str, agent: &str) -> Result<Taught, Failure> {
     let bytes = match std::fs::read(folder.join(file)) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Ok(Taught {
+            return Ok(ExampleFile {
                 agent: agent.to_owned(),
-                ..Taught::default()
+                ..ExampleFile::default()
             });
         }
         Err(error) => return Err(wrong(error.to_string())),
     };
-    let text = kgents_document::decode(&bytes).map_err(|mistake| wrong(mistake.to_string()))?;
+    let text = kgents_config_yaml::decode(&bytes).map_err(|mistake| wrong(mistake.to_string()))?;
     taught(file, &text).map_err(|mistakes| {
         let mistakes: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
         wrong(mistakes.join("; "))
@@ -74,7 +74,7 @@ fn read(folder: &Path, file: &str, agent: &str) -> Result<Taught, Failure> {
 
 /// Takes examples in, or counter-examples. What was said of the same words before is
 /// forgotten.
-fn take(taught: &mut Taught, examples: impl Iterator<Item = String>, not: bool) {
+fn take(taught: &mut ExampleFile, examples: impl Iterator<Item = String>, not: bool) {
     for example in examples {
         let words = as_learnt(&example);
         let is_another = |known: &String| as_learnt(known) != words;
@@ -89,7 +89,7 @@ fn take(taught: &mut Taught, examples: impl Iterator<Item = String>, not: bool) 
 }
 
 /// The file. Texts are written as JSON, which YAML reads.
-fn written(taught: &Taught) -> String {
+fn written(taught: &ExampleFile) -> String {
     let agent = json!(taught.agent);
     let mut text = format!(
         "# Written by `kgents router teach`, which keeps `spec`, but not comments or other metadata.\n\
@@ -117,7 +117,7 @@ fn written(taught: &Taught) -> String {
 mod tests {
     use super::*;
 
-    fn told(taught: &mut Taught, example: &str, not: bool) {
+    fn told(taught: &mut ExampleFile, example: &str, not: bool) {
         take(taught, std::iter::once(example.to_owned()), not);
     }
 

@@ -1,8 +1,8 @@
 //! The state of each reflex file, and the part of it that is saved across restarts.
 
 use crate::config::folder::RuleFile;
+use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::Manifest;
-use kgents_engine::sealed::Digest;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -97,7 +97,7 @@ fn name(file: &RuleFile) -> Option<String> {
     if file.is_component {
         return Some(Manifest::read(bytes).ok()?.name);
     }
-    kgents_reflex::name(kgents_reflex::text(bytes).ok()?)
+    kgents_reflex_compiler::name(kgents_reflex_compiler::text(bytes).ok()?)
 }
 
 /// What is in force because of which file.

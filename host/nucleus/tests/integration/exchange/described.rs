@@ -1,7 +1,7 @@
 //! What the mesh answers is what its description says of it.
 
 use super::world::*;
-use kgents_document::{Node, shape};
+use kgents_config_yaml::{Node, shape};
 use kgents_types::{
     FeedbackDraft, Operation, PheromoneDraft, Registration, RouteCall, SenseFilter, Verdict,
 };

@@ -1,0 +1,46 @@
+//! Trains the routing classifier from the agents' cards and labelled examples.
+//!
+//! [`Model::train`] takes a training set ([`TrainingSet`]) and returns a [`Model`], whose
+//! [`Classifier`] is all that routing needs. The caller supplies the sentence encoder
+//! ([`Sentences`]), the router ([`Judge`]) and [`Progress`]. [`measures`] has the
+//! evaluation metrics.
+//!
+//! `encoded_set` tokenizes and embeds the training set. `learner` trains the embeddings
+//! (`tuning`) and the linear heads. `cross_validation` scores held-out lines, to which
+//! `calibration` and `similar` are fitted. `incremental` updates a model after a small
+//! change.
+//!
+//! Invariant: training is pure and deterministic. The same training set, table and sentence
+//! vectors give a bit-identical model on every processor.
+//!
+//! Design:
+//! - A softmax picks the route. The nearest examples tell whether a request is in scope, since
+//!   a softmax is confident about anything.
+//! - In scope and correct are calibrated separately. Held-out skills and shipped generic
+//!   requests stand in for out-of-scope ones, so no mesh has to label any.
+
+mod calibration;
+mod cross_validation;
+mod encoded_set;
+mod head;
+mod incremental;
+mod learner;
+mod logistic;
+pub mod measures;
+mod model;
+mod ports;
+mod random;
+mod sentence_head;
+mod similar;
+mod summary;
+mod training_accuracy;
+mod training_set;
+mod tuning;
+
+pub use kgents_classifier::{
+    Calibrated, Classifier, Error, Features, RANKED_MAX, Report, RouteReport, Table, Tables,
+    TakenBy, TierReport, Vectors, WORDS_DIMENSIONS, tables,
+};
+pub use model::Model;
+pub use ports::{Judge, Judged, Progress, Sentences};
+pub use training_set::{LINES_MAX, Line, ROUTES_MAX, Route, TrainingSet};

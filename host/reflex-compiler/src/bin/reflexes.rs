@@ -1,0 +1,103 @@
+//! `reflexes SPECIFICATIONS OUT`: compiles every `NAME.yaml` in a directory to `OUT/NAME.wasm`
+//! and precompiles it to `OUT/NAME.cwasm`. `cargo xtask build` runs it. A rule that fails one
+//! of its examples fails the build.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use kgents_engine::reflexes::{ReflexConfig, ReflexEngine};
+use kgents_reflex_compiler::build::Builder;
+use kgents_reflex_compiler::{check, examples};
+
+fn main() -> ExitCode {
+    let mut arguments = std::env::args_os().skip(1);
+    let (Some(from), Some(to), None) = (arguments.next(), arguments.next(), arguments.next())
+    else {
+        eprintln!("usage: reflexes SPECIFICATIONS OUT");
+        return ExitCode::from(2);
+    };
+    match folder(Path::new(&from), Path::new(&to)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn folder(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir_all(to).with_context(|| format!("cannot create `{}`", to.display()))?;
+    let engine = ReflexEngine::new(ReflexConfig::default())?;
+    // Beside what it makes: what was compiled before is not compiled again.
+    let builder = Builder::new(to.join("cache"));
+    let mut names = Vec::new();
+    for file in files(from, "yaml")? {
+        let name = file.file_stem().unwrap_or_default().to_owned();
+        one(&file, &to.join(&name), &engine, &builder)
+            .with_context(|| format!("`{}`", file.display()))?;
+        names.push(name);
+    }
+    // What has no specification any more is not shipped.
+    for kind in ["wasm", "cwasm"] {
+        for made in files(to, kind)? {
+            if !names
+                .iter()
+                .any(|name| Some(name.as_os_str()) == made.file_stem())
+            {
+                fs::remove_file(&made)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Files of this kind, sorted.
+fn files(folder: &Path, kind: &str) -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(folder).with_context(|| format!("`{}`", folder.display()))?;
+    let mut files = entries
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<_>>>()?;
+    files.retain(|path| path.extension() == Some(OsStr::new(kind)));
+    files.sort();
+    Ok(files)
+}
+
+fn one(file: &Path, to: &Path, engine: &ReflexEngine, builder: &Builder) -> Result<()> {
+    let checked = match check(&fs::read_to_string(file)?) {
+        Ok(checked) => checked,
+        Err(mistakes) => {
+            let mistakes = mistakes.iter().map(ToString::to_string);
+            bail!("{}", mistakes.collect::<Vec<_>>().join("\n"));
+        }
+    };
+    let built = builder.build(&checked.program, &checked.manifest)?;
+    let code = engine.precompile(&built.component)?;
+    let reflex = engine.load(&built.component, Some(&code))?;
+    if let Some(unmet) = examples::prove(&reflex, &checked.examples).first() {
+        bail!("line {}: {}: {}", unmet.line, unmet.name, unmet.reason);
+    }
+    eprintln!(
+        "{:>8} {:<22} {:>6} bytes of component, {:>6} of machine code",
+        if built.from_cache {
+            "fresh"
+        } else {
+            "compiled"
+        },
+        checked.program.name,
+        built.component.len(),
+        code.len(),
+    );
+    write(&to.with_extension("wasm"), &built.component)?;
+    write(&to.with_extension("cwasm"), &code)
+}
+
+/// Writes only what changed, so that what embeds it is not built again for nothing.
+fn write(path: &Path, bytes: &[u8]) -> Result<()> {
+    if fs::read(path).is_ok_and(|current| current == bytes) {
+        return Ok(());
+    }
+    fs::write(path, bytes).with_context(|| format!("cannot write `{}`", path.display()))
+}

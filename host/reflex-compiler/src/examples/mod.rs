@@ -1,0 +1,120 @@
+//! A rule's examples, which are its tests. Each has a [`Stimulus`] and a memory as input, and
+//! [`Example::unmet`] checks the reaction.
+//!
+//! In reading order: `given` (input), `expected` (assertions), `action_view` (the form in which
+//! actions are compared), `run`.
+
+mod action_view;
+mod expected;
+mod given;
+mod run;
+
+use kgents_config_yaml::{Key, Node, Value, schema_of, shape};
+use kgents_engine::reflexes::{Entry, Stimulus};
+
+pub use run::{Unmet, prove};
+
+use crate::cel::scope::Scope;
+use crate::diagnostic::Mistake;
+use crate::program::Program;
+use crate::rule::Reader;
+use crate::rule::part::Part;
+use crate::{formats, spec};
+pub use action_view::{Seen, Shown};
+
+/// An example, ready to be run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Example {
+    /// What it shows, in a few words.
+    pub name: String,
+    /// Line of the file where it begins, 1-based.
+    pub line: u64,
+    /// What happens.
+    pub stimulus: Stimulus,
+    /// What the rule remembers.
+    pub memory: Vec<Entry>,
+    /// The actions that must occur, each once; none: the rule must not act.
+    wanted: Vec<Seen>,
+}
+
+/// Reads a situation as examples give one, for example `{ group: a, sensed: [ {} ] }`;
+/// and what the rule remembers, if the text says so.
+///
+/// # Errors
+/// Every mistake, with its place in `text`.
+pub fn situation(
+    text: &str,
+    program: &Program,
+) -> Result<(Stimulus, Option<Vec<Entry>>), Vec<Mistake>> {
+    let mut node = Node::parse(text).map_err(|mistake| vec![mistake.into()])?;
+    if node.value == Value::Null {
+        node.value = Value::Map(Vec::new());
+    }
+    let wrong = shape::check(&node, &schema_of::<spec::Given>(), formats::check);
+    let mut reader = Reader::new(text, wrong.into_iter().map(Mistake::from).collect());
+    let given: Option<spec::Given> = reader.typed(&Part::whole(&node));
+    let (line, column) = (node.line, node.column);
+    let key = Key {
+        name: "given".to_owned(),
+        line,
+        column,
+    };
+    let example = Node {
+        value: Value::Map(vec![(key, node)]),
+        line,
+        column,
+    };
+    let part = Part::whole(&example);
+    let scope = Scope {
+        trigger: &program.trigger,
+        memory: &program.memory,
+        lost: &[],
+    };
+    let read = given.and_then(|given| {
+        let remembers = part.get("given")?.get("memory").is_some();
+        let memory = reader.facts(&part, "given.memory", &given.memory, scope);
+        let stimulus = reader.given(&part, given, scope)?;
+        Some((stimulus, remembers.then_some(memory)))
+    });
+    match read {
+        Some(read) if reader.mistakes.is_empty() => Ok(read),
+        _ => Err(reader.mistakes),
+    }
+}
+
+impl Reader<'_> {
+    /// The examples; not all of them if something is wrong with one.
+    pub fn examples(&mut self, spec: &Part<'_>, scope: Scope<'_>) -> Vec<Example> {
+        let Some(part) = spec.get("examples") else {
+            return Vec::new();
+        };
+        let mut examples = Vec::new();
+        for part in part.items() {
+            // Each half by itself: a mistake in one does not hide those in the other.
+            let given: Option<spec::Given> = match part.get("given") {
+                Some(given) => self.typed(&given),
+                None => Some(spec::Given::default()),
+            };
+            let expect = part.get("expect");
+            let expect: Option<spec::Expect> = expect.and_then(|expect| self.typed(&expect));
+            let situation = given.and_then(|given| {
+                let memory = self.facts(&part, "given.memory", &given.memory, scope);
+                Some((self.given(&part, given, scope)?, memory))
+            });
+            let wanted = expect.map(|expect| self.expected(&part, expect, scope));
+            let name = part.get("name");
+            let name = name.as_ref().and_then(|name| name.node.text());
+            if let (Some((stimulus, memory)), Some(wanted), Some(name)) = (situation, wanted, name)
+            {
+                examples.push(Example {
+                    name: name.to_owned(),
+                    line: part.node.line,
+                    stimulus,
+                    memory,
+                    wanted,
+                });
+            }
+        }
+        examples
+    }
+}

@@ -1,0 +1,317 @@
+//! The reflex compiler: compiles a ReflexSpec (a small rule in YAML) to readable Rust, and that
+//! to a WebAssembly component with no imports.
+//!
+//! In reading order:
+//! - [`spec`]: the YAML document;
+//! - [`rule`] and [`cel`]: parsing and type checking, with errors reported by [`diagnostic`];
+//! - [`program`]: the checked, typed rule;
+//! - [`cost`], [`static_analysis`] and [`assumed`]: analyses of a program;
+//! - [`emit`] and [`build`]: code generation and compilation;
+//! - [`examples`]: a rule's tests;
+//! - [`words`]: a human-readable summary of a rule;
+//! - [`spin`]: compiled rules as a Spin application.
+//!
+//! INVARIANT: a reflex's version is a digest of its [`Program`]'s `Debug` output, so renaming a
+//! type, variant or field in it changes every version.
+//!
+//! Design:
+//! - The CEL parser and type checker are our own. The `cel` crate is slow to build and gives no
+//!   source positions. Without `dyn`, every error is found before rustc runs.
+//! - Regular expressions become tables at compile time, so no regex engine is in a component.
+//! - Records lie in memory in the canonical ABI layout, so nothing is converted. Memory is
+//!   reset after each call.
+//! - The component wrapper is stored as bytes and the Spin HTTP adapters are prebuilt, which
+//!   keeps `wit-component` out of the binary.
+
+pub mod assumed;
+pub mod build;
+pub mod cel;
+pub mod cost;
+pub mod diagnostic;
+pub mod emit;
+pub mod examples;
+pub mod formats;
+pub mod program;
+pub mod rule;
+pub mod source_map;
+pub mod spec;
+pub mod spin;
+pub mod static_analysis;
+pub mod time;
+pub mod words;
+
+use std::sync::OnceLock;
+
+use kgents_config_yaml::{Node, Value, schema_of, shape};
+use kgents_engine::reflexes::{Deed, Manifest};
+use sha2::{Digest as _, Sha256};
+
+use cel::scope::Scope;
+pub use diagnostic::{Mistake, MistakeKind};
+pub use examples::Example;
+use program::{Action, Program};
+use rule::part::Part;
+use rule::trigger::meant;
+use rule::{Reader, unsupported};
+
+/// Longest specification, in bytes: a rule that needs more is no small rule.
+pub const TEXT_BYTES_MAX: usize = 256 * 1024;
+
+/// A specification in which nothing is wrong.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Checked {
+    /// The rule, typed throughout.
+    pub program: Program,
+    /// Its tests, in the order of the file.
+    pub examples: Vec<Example>,
+    /// What its component will say of itself.
+    pub manifest: Manifest,
+}
+
+/// Reads a ReflexSpec, in YAML or JSON.
+///
+/// # Errors
+/// Every mistake, in the order of the file; at least one.
+pub fn check(text: &str) -> Result<Checked, Vec<Mistake>> {
+    if text.len() > TEXT_BYTES_MAX {
+        let message = format!(
+            "file is too large ({} bytes, limit {TEXT_BYTES_MAX})",
+            text.len()
+        );
+        return Err(vec![kgents_config_yaml::Mistake::whole("", message).into()]);
+    }
+    let mut hidden = hidden(text);
+    let mut document = match Node::parse(text) {
+        Ok(document) => document,
+        Err(mistake) => {
+            hidden.push(broken(text, mistake));
+            return Err(hidden);
+        }
+    };
+    if document.value == Value::Null {
+        document.value = Value::Map(Vec::new());
+    }
+    kgents_config_yaml::kubernetes::strip_server_fields(&mut document);
+    unsupported::complete(&mut document);
+    let wrong = shape::check(&document, schema(), formats::check);
+    let mut reader = Reader::new(text, wrong.into_iter().map(unsupported::said).collect());
+    let checked = read(&mut reader, &document);
+    reader.mistakes.extend(hidden);
+    let mut mistakes = reader.mistakes;
+    match checked {
+        Some(checked) if mistakes.is_empty() => Ok(checked),
+        _ => {
+            mistakes.sort_by_key(|mistake| (mistake.line, mistake.column));
+            let lines: Vec<&str> = text.lines().collect();
+            for mistake in &mut mistakes {
+                let index = usize::try_from(mistake.line).unwrap_or(0).checked_sub(1);
+                let line = index.and_then(|index| lines.get(index));
+                mistake.widen(line.copied().unwrap_or_default());
+            }
+            Err(mistakes)
+        }
+    }
+}
+
+/// The reflexes of a YAML file, each as a text with the file's line numbers. `None` for a file
+/// that cannot be decoded, is too large or has no document: [`text`] and [`check`] say why.
+pub fn split(file: &[u8]) -> Option<Vec<String>> {
+    let text = kgents_config_yaml::decode(file).ok();
+    let text = text.filter(|text| text.len() <= TEXT_BYTES_MAX)?;
+    let documents = kgents_config_yaml::stream::documents(&text).ok()?;
+    let texts: Vec<String> = documents.iter().map(|one| one.padded()).collect();
+    (!texts.is_empty()).then_some(texts)
+}
+
+/// The name that a text gives its reflex, also where the rest has mistakes.
+pub fn name(text: &str) -> Option<String> {
+    if text.len() > TEXT_BYTES_MAX {
+        return None;
+    }
+    let document = Node::parse(text).ok()?;
+    let name = document.get("metadata")?.get("name")?;
+    name.text().map(str::to_owned)
+}
+
+/// The text of a file.
+///
+/// # Errors
+/// Where it is not UTF-8, which people do not see.
+pub fn text(bytes: &[u8]) -> Result<&str, Mistake> {
+    std::str::from_utf8(bytes).map_err(|error| {
+        let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
+        let good = String::from_utf8_lossy(good);
+        let line = good.rsplit('\n').next().unwrap_or_default();
+        let place = kgents_config_yaml::Mistake {
+            line: good.matches('\n').count() as u64 + 1,
+            column: line.chars().count() as u64 + 1,
+            path: String::new(),
+            message: "invalid UTF-8".to_owned(),
+        };
+        Mistake::from(place).hint("save the file as UTF-8")
+    })
+}
+
+/// The schema of a ReflexSpec, made once.
+fn schema() -> &'static serde_json::Value {
+    static SCHEMA: OnceLock<serde_json::Value> = OnceLock::new();
+    SCHEMA.get_or_init(schema_of::<spec::Reflex>)
+}
+
+/// What makes a text say another thing to a person than to a program.
+fn hidden(text: &str) -> Vec<Mistake> {
+    let turns = |c: &char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let mut found = Vec::new();
+    for (line, written) in text.lines().enumerate() {
+        let Some((column, letter)) = written.chars().enumerate().find(|(_, c)| turns(c)) else {
+            continue;
+        };
+        let code = u32::from(letter);
+        let message = format!(
+            "invisible character U+{code:04X} changes the direction of the surrounding text"
+        );
+        let place = kgents_config_yaml::Mistake {
+            line: line as u64 + 1,
+            column: column as u64 + 1,
+            path: String::new(),
+            message,
+        };
+        found
+            .push(Mistake::from(place).hint(format!("if it is intended, write \"\\u{code:04X}\"")));
+    }
+    found
+}
+
+/// Why a text is no YAML, with what is the usual reason.
+fn broken(text: &str, mistake: kgents_config_yaml::Mistake) -> Mistake {
+    let mistake = Mistake::from(mistake);
+    let index = usize::try_from(mistake.line).unwrap_or(0).saturating_sub(1);
+    let line = text.lines().nth(index).unwrap_or_default();
+    let is_about_tabs = mistake
+        .message
+        .split(' ')
+        .any(|word| matches!(word, "tab" | "tabs"));
+    if line.trim_start_matches(' ').starts_with('\t') || is_about_tabs {
+        return mistake.hint("indent YAML with spaces, not tabs");
+    }
+    if line.contains("${") && !line.contains("\"${") {
+        return mistake.hint("quote values that contain `${…}`: \"${…}\"");
+    }
+    mistake
+}
+
+/// Reads the parts one after another, as far as each goes.
+fn read(reader: &mut Reader<'_>, document: &Node) -> Option<Checked> {
+    let whole = Part::whole(document);
+    let spec = whole.get("spec")?;
+    for mistake in unsupported::needs(&spec) {
+        reader.say(mistake);
+    }
+    let part = spec.get("trigger");
+    let trigger = part.as_ref().and_then(|part| reader.trigger(part));
+    let is_known = trigger.is_some();
+    let (memory, lost) = reader.memory(&spec);
+    let Some(trigger) = trigger.or_else(|| part.as_ref().and_then(meant)) else {
+        reader.grammar(&spec);
+        return None;
+    };
+    let scope = Scope {
+        trigger: &trigger,
+        memory: &memory,
+        lost: &lost,
+    };
+    let when = reader.when(&spec, scope);
+    let then = reader.actions(&spec, scope);
+    if !is_known {
+        // What examples may give depends on all of it.
+        return None;
+    }
+    let examples = reader.examples(&spec, scope);
+    let metadata = whole.get("metadata")?;
+    let text = |part: &Part<'_>, name| {
+        let part = part.get(name)?;
+        part.node.text().map(str::to_owned)
+    };
+    let mut program = Program {
+        name: text(&metadata, "name")?,
+        description: text(&spec, "description").unwrap_or_default(),
+        trigger,
+        memory,
+        when: when?,
+        then,
+        cost: 0,
+    };
+    program.cost = cost::of(&program);
+    if program.cost > cost::STEPS_MAX {
+        let message = format!(
+            "rule is too expensive (up to {} steps per run, limit {})",
+            program.cost,
+            cost::STEPS_MAX
+        );
+        let action = cost::dearest(&program)
+            .and_then(|place| spec.get("then")?.items().into_iter().nth(place));
+        let at = action.or_else(|| spec.get("when")).unwrap_or(spec);
+        reader.say(Mistake::at(at.node, at.path, message).too_complex().hint(
+            "nested macros multiply the cost: `filter` first, then iterate over the result; a \
+             single `matches` with `a|b|c` finds many words at once",
+        ));
+    }
+    let manifest = manifest(&program);
+    Some(Checked {
+        program,
+        examples,
+        manifest,
+    })
+}
+
+/// What the component of a rule will say of itself.
+fn manifest(program: &Program) -> Manifest {
+    let mut may = Vec::new();
+    let mut counts = Vec::new();
+    for step in &program.then {
+        let deed = match &step.action {
+            Action::Emit { .. } => Deed::Emit,
+            Action::Call { .. } => Deed::Call,
+            Action::Route { .. } => Deed::Route,
+            Action::Allow => Deed::Allow,
+            Action::Deny { .. } => Deed::Deny,
+            Action::Limit { .. } => Deed::Limit,
+            Action::Mark { .. } => Deed::Mark,
+            Action::Log { .. } => Deed::Log,
+            Action::Count { name, .. } => {
+                if !counts.contains(name) {
+                    counts.push(name.clone());
+                }
+                Deed::Count
+            }
+            Action::Remember(_) => continue,
+        };
+        if !may.contains(&deed) {
+            may.push(deed);
+        }
+    }
+    // The checked rule, not its text: comments, order of keys and `60s` or `1m` make no
+    // other version.
+    let digest = Sha256::digest(format!("{program:?}").as_bytes());
+    let mut version = hex::encode(digest);
+    version.truncate(32);
+    Manifest {
+        name: program.name.clone(),
+        description: program.description.clone(),
+        version,
+        trigger: program.trigger.clone(),
+        memory: program.memory.clone(),
+        may,
+        counts,
+        least: static_analysis::least(program),
+        pause: static_analysis::pause(program),
+        reads_words: static_analysis::reads_words(program),
+        reads_skill: assumed::reads(program, program::Field::RequestSkill),
+        cost: program.cost,
+    }
+}
+
+#[cfg(test)]
+mod semantics;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,373 @@
+//! Reads and type-checks the actions under `then`.
+
+use kgents_config_yaml::{Node, Value};
+use kgents_engine::reflexes::Trigger;
+
+use super::Reader;
+use super::part::Part;
+use crate::cel::scope::Scope;
+use crate::cel::types::of_literal;
+use crate::cel::value::{ExpectedType, is_code};
+use crate::diagnostic::Mistake;
+use crate::diagnostic::unknown;
+use crate::formats;
+use crate::program::{Action, Allowance, Expr, Kind, Level, Literal, Step, Type};
+
+/// What an agent's health can be.
+const STATUSES: [&str; 4] = ["unknown", "healthy", "degraded", "failed"];
+/// Longest time that the mesh lets a limit or a mark last, in hours: a week.
+const LASTS_HOURS_MAX: i64 = 7 * 24;
+/// Longest half-life and life of a pheromone, in hours: a hundred years.
+const FADES_HOURS_MAX: i64 = 100 * 365 * 24;
+
+impl Reader<'_> {
+    /// The actions, in order; without one of them, if something about it is wrong.
+    pub fn actions(&mut self, spec: &Part<'_>, scope: Scope<'_>) -> Vec<Step> {
+        let Some(then) = spec.get("then") else {
+            return Vec::new();
+        };
+        let reaches = spec.get("io_pattern").and_then(|part| part.node.text());
+        let alone = reaches.is_none_or(|reach| reach == "none");
+        let mut steps = Vec::new();
+        let mut verdict = None;
+        for (place, part) in then.items().into_iter().enumerate() {
+            let named = part.entries();
+            let [(key, of)] = named.as_slice() else {
+                if self.sound(&part) {
+                    let message =
+                        "expected one action per list item; start each action with its own `-`";
+                    self.say(Mistake::at(part.node, part.path, message));
+                }
+                continue;
+            };
+            let name = key.name.as_str();
+            let mut wrong = |message: String, hint: &str| {
+                self.say(Mistake::at(part.node, &*part.path, message).hint(hint));
+            };
+            if alone && matches!(name, "emit" | "call") {
+                let message = format!(
+                    "`{name}` affects other agents, which this rule's `io_pattern` does not allow"
+                );
+                wrong(message, "set `io_pattern: mesh-only` under `spec`");
+            }
+            if matches!(name, "route" | "allow" | "deny") {
+                if !matches!(scope.trigger, Trigger::Request { .. }) {
+                    let message = format!(
+                        "`{name}` requires a request, and this rule is not triggered by one"
+                    );
+                    wrong(message, "use a `request` trigger, or use `limit`");
+                }
+                if let Some(first) = verdict {
+                    let message = format!(
+                        "`{first}` already decides the request, so `{name}` cannot follow it"
+                    );
+                    wrong(
+                        message,
+                        "use only one of `route`, `allow` and `deny` in a rule",
+                    );
+                }
+                verdict = verdict.or(Some(name));
+            }
+            // Where the schema found something the rest is still read, for what is wrong there.
+            if let Some(action) = self.action(name, of, scope)
+                && self.sound(&part)
+            {
+                steps.push(Step { place, action });
+            }
+        }
+        steps
+    }
+
+    fn action(&mut self, name: &str, of: &Part<'_>, scope: Scope<'_>) -> Option<Action> {
+        let mut values = Values {
+            reader: self,
+            of,
+            scope,
+            whole: true,
+        };
+        let action = values.action(name);
+        action.filter(|_| values.whole)
+    }
+}
+
+/// The values of one action.
+struct Values<'r, 'a> {
+    reader: &'r mut Reader<'a>,
+    of: &'r Part<'r>,
+    scope: Scope<'r>,
+    /// Whether all that was asked for is there.
+    whole: bool,
+}
+
+impl Values<'_, '_> {
+    fn action(&mut self, name: &str) -> Option<Action> {
+        Some(match name {
+            "emit" => {
+                let kind = self.checked("type", formats::pheromone);
+                Action::Emit {
+                    target: self.name("target"),
+                    intensity: self.may("intensity", &ExpectedType::Exactly(Type::Double)),
+                    half_life: self.span("half_life", FADES_HOURS_MAX),
+                    ttl: self.span("ttl", FADES_HOURS_MAX),
+                    payload: self.payload(),
+                    kind: kind?,
+                }
+            }
+            "call" => {
+                let (agent, text) = (self.name("agent"), self.may("text", &ExpectedType::Text));
+                Action::Call {
+                    agent: agent?,
+                    text: text?,
+                }
+            }
+            "route" => Action::Route {
+                agent: self.name("agent")?,
+            },
+            "allow" => Action::Allow,
+            "deny" => Action::Deny {
+                reason: self.may("reason", &ExpectedType::Text)?,
+            },
+            "limit" => {
+                let (agent, caller) = (self.name("agent"), self.name("caller"));
+                let (allowance, lasts) = (self.allowance(), self.span("for", LASTS_HOURS_MAX));
+                Action::Limit {
+                    agent,
+                    caller,
+                    allowance: allowance?,
+                    lasts: lasts?,
+                }
+            }
+            "mark" => {
+                let (agent, status) = (self.name("agent"), self.checked("status", status));
+                let (lasts, reason) = (
+                    self.span("for", LASTS_HOURS_MAX),
+                    self.may("reason", &ExpectedType::Text),
+                );
+                Action::Mark {
+                    agent: agent?,
+                    status: status?,
+                    lasts: lasts?,
+                    reason: reason?,
+                }
+            }
+            "remember" => Action::Remember(self.remembered()),
+            "log" => Action::Log {
+                level: self.level(),
+                text: self.may("text", &ExpectedType::Text)?,
+            },
+            "count" => {
+                let by = self.may("by", &ExpectedType::Exactly(Type::Uint));
+                let name = self.of.get("name")?.node.text()?.to_owned();
+                Action::Count {
+                    name,
+                    by: by.unwrap_or_else(|| of_literal(Literal::Uint(1))),
+                }
+            }
+            _ => return None,
+        })
+    }
+
+    /// The value called `name`, if it is there.
+    fn may(&mut self, name: &str, want: &ExpectedType) -> Option<Expr> {
+        let part = self.of.get(name)?;
+        self.value(&part, want)
+    }
+
+    fn value(&mut self, part: &Part<'_>, want: &ExpectedType) -> Option<Expr> {
+        let value = if self.reader.sound(part) {
+            self.reader.value(part, want, self.scope)
+        } else {
+            None
+        };
+        self.whole &= value.is_some();
+        value
+    }
+
+    fn span(&mut self, name: &str, hours_max: i64) -> Option<Expr> {
+        let part = self.of.get(name)?;
+        self.lasting(&part, hours_max)
+    }
+
+    /// A length of time that something can last, where it is written and not computed.
+    fn lasting(&mut self, part: &Part<'_>, hours_max: i64) -> Option<Expr> {
+        let value = self.value(part, &ExpectedType::Exactly(Type::Duration))?;
+        if let Kind::Literal(Literal::Duration(seconds, nanos)) = value.kind
+            && !((0, 1)..=(hours_max * 3_600, 0)).contains(&(seconds, nanos))
+        {
+            let message = format!("must be greater than 0 and at most {hours_max}h");
+            self.reader
+                .say(Mistake::at(part.node, &*part.path, message));
+            self.whole = false;
+            return None;
+        }
+        Some(value)
+    }
+
+    /// The name of an agent or a caller.
+    fn name(&mut self, name: &str) -> Option<Expr> {
+        self.checked(name, formats::name)
+    }
+
+    /// A text that has a form, where it is written and not computed.
+    fn checked(&mut self, name: &str, form: fn(&str) -> Result<(), String>) -> Option<Expr> {
+        let part = self.of.get(name)?;
+        let value = self.value(&part, &ExpectedType::Exactly(Type::String))?;
+        if let Kind::Literal(Literal::String(text)) = &value.kind
+            && let Err(message) = form(text)
+        {
+            self.reader.say(Mistake::at(part.node, part.path, message));
+            self.whole = false;
+            return None;
+        }
+        Some(value)
+    }
+
+    fn payload(&mut self) -> Vec<(String, Expr)> {
+        let entries = self
+            .of
+            .get("payload")
+            .map_or_else(Vec::new, |part| part.entries());
+        let value = |(key, part): (&kgents_config_yaml::Key, Part<'_>)| {
+            Some((key.name.clone(), self.value(&part, &ExpectedType::Scalar)?))
+        };
+        entries.into_iter().filter_map(value).collect()
+    }
+
+    fn remembered(&mut self) -> Vec<(usize, Expr)> {
+        let mut found = Vec::new();
+        for (key, part) in self.of.entries() {
+            if self.scope.lost.contains(&key.name) {
+                self.whole = false;
+                continue;
+            }
+            let Some((place, of)) = self.scope.remembered(&key.name) else {
+                let known = self.scope.memory.iter().map(|cell| cell.name.as_str());
+                let message = if self.scope.memory.is_empty() {
+                    format!("`{}` is not declared in this rule's memory", key.name)
+                } else {
+                    unknown(&key.name, known)
+                };
+                let mut mistake = Mistake::at(part.node, &*self.of.path, message);
+                (mistake.line, mistake.column) = (key.line, key.column);
+                self.reader.say(mistake.hint("declare it under `memory`"));
+                self.whole = false;
+                continue;
+            };
+            let value = self.value(&part, &ExpectedType::Exactly(of));
+            found.extend(value.map(|value| (place, value)));
+        }
+        found
+    }
+
+    fn allowance(&mut self) -> Option<Allowance> {
+        let (factor, rate) = (self.of.get("factor"), self.of.get("rate"));
+        match (factor, rate) {
+            (Some(factor), None) => {
+                let factor = self.value(&factor, &ExpectedType::Exactly(Type::Double))?;
+                Some(Allowance::Factor(factor))
+            }
+            (None, Some(rate)) => self.rate(&rate),
+            // The one that is wanted may be there, misspelt.
+            (None, None) if !self.reader.sound(self.of) => None,
+            _ => {
+                let message = "a limit needs exactly one of `factor` and `rate`";
+                let mistake = Mistake::at(self.of.node, &*self.of.path, message);
+                self.reader.say(mistake);
+                None
+            }
+        }
+    }
+
+    fn rate(&mut self, rate: &Part<'_>) -> Option<Allowance> {
+        if let Some(text) = rate.node.text() {
+            // The schema has looked at it.
+            let (requests, (seconds, nanos)) = formats::rate(text).ok()?;
+            return Some(Allowance::Rate {
+                requests: of_literal(Literal::Uint(requests.into())),
+                per: of_literal(Literal::Duration(seconds, nanos)),
+                burst: None,
+            });
+        }
+        let mut part = |name: &str, of: Type| {
+            let part = rate.get(name)?;
+            self.value(&part, &ExpectedType::Exactly(of))
+        };
+        let requests = part("requests", Type::Uint);
+        let burst = part("burst", Type::Uint);
+        let per = rate.get("per");
+        let per = per.and_then(|per| self.lasting(&per, formats::RATE_HOURS_MAX));
+        Some(Allowance::Rate {
+            requests: requests?,
+            per: per?,
+            burst,
+        })
+    }
+
+    fn level(&self) -> Level {
+        let level = self.of.get("level");
+        match level.as_ref().and_then(|part| part.node.text()) {
+            Some("debug") => Level::Debug,
+            Some("warn") => Level::Warn,
+            Some("error") => Level::Error,
+            _ => Level::Info,
+        }
+    }
+}
+
+/// A state of an agent. All are told: `unhealthy` is spelt like its opposite.
+fn status(text: &str) -> Result<(), String> {
+    if STATUSES.contains(&text) {
+        return Ok(());
+    }
+    let known = STATUSES.join("`, `");
+    Err(format!(
+        "unknown status `{text}`; expected one of `{known}`"
+    ))
+}
+
+impl Reader<'_> {
+    /// A value of an action: as written, or text with `${…}` in it.
+    fn value(&mut self, part: &Part<'_>, want: &ExpectedType, scope: Scope<'_>) -> Option<Expr> {
+        if let Some(text) = part.node.text() {
+            let mut value = self.text(
+                part,
+                |checker| crate::cel::value::value(text, want, checker),
+                scope,
+            )?;
+            if is_code(text) {
+                text.clone_into(&mut value.text);
+            }
+            return Some(value);
+        }
+        let literal = literal(part.node, want);
+        if literal.is_none() {
+            let wanted = match want {
+                ExpectedType::Exactly(of) => format!("a value of type {of}"),
+                ExpectedType::Text | ExpectedType::Scalar => "text".to_owned(),
+            };
+            let message = format!("expected {wanted}, found {}", part.node.kind());
+            self.say(Mistake::at(part.node, &*part.path, message));
+        }
+        literal.map(of_literal)
+    }
+}
+
+/// What YAML itself read, as one of the type that is wanted.
+fn literal(node: &Node, want: &ExpectedType) -> Option<Literal> {
+    let of = match want {
+        ExpectedType::Exactly(of) => Some(of),
+        ExpectedType::Text | ExpectedType::Scalar => None,
+    };
+    Some(match (&node.value, of) {
+        (Value::Truth(truth), None | Some(Type::Bool)) => Literal::Bool(*truth),
+        (Value::Whole(number), Some(Type::Uint)) => Literal::Uint(*number),
+        (Value::Whole(number), None | Some(Type::Int)) => {
+            Literal::Int(i64::try_from(*number).ok()?)
+        }
+        (Value::Negative(number), None | Some(Type::Int)) => Literal::Int(*number),
+        (Value::Whole(number), Some(Type::Double)) => Literal::Double(*number as f64),
+        (Value::Negative(number), Some(Type::Double)) => Literal::Double(*number as f64),
+        (Value::Real(number), None | Some(Type::Double)) => Literal::Double(*number),
+        _ => return None,
+    })
+}
