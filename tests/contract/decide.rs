@@ -1,13 +1,6 @@
 //! Four deciders return the same results in the host's engine, through the `decide`
 //! component, and natively (`components/decide` tests that against the same table).
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test that cannot go on should stop where it stands"
-)]
-
 use std::fs;
 use std::sync::{Arc, LazyLock};
 

@@ -1,12 +1,5 @@
 //! The built deciders keep their WIT contracts when called through the engine.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test that cannot go on should stop where it stands"
-)]
-
 use std::sync::LazyLock;
 
 use kgents_engine::deciders::{agents, health, pheromone, policy, router};

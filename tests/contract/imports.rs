@@ -1,11 +1,5 @@
 //! Every built decider has no imports and exports exactly its WIT world.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test that cannot go on should stop where it stands"
-)]
-
 use std::fs;
 
 use kgents_tests::{DECIDERS, components, root};

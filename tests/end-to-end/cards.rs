@@ -52,7 +52,7 @@ fn where_signatures_are_required_only_cards_of_trusted_signers_are_taken() {
             sdk("plain.json").replace("Finds", "Burns"),
             "the card was changed",
         ),
-        (sdk("ed25519.json"), "nobody's who is trusted here"),
+        (sdk("ed25519.json"), "does not belong to a trusted signer"),
         (unsigned.to_string(), "is not signed"),
     ] {
         let refused = add("bad", &card).ended(1);
@@ -192,13 +192,13 @@ fn an_agent_that_moves_is_found_by_its_card_and_nobody_comes_in_its_place() {
     until("the refusal", || {
         assert!(!answers("taken"));
         mesh.log()
-            .contains("its newest card is refused")
+            .contains("rejected the agent's updated card")
             .then_some(())
     });
     assert!(other.seen().is_empty());
     let said = mesh.cli(&["check"]).stdout;
     assert!(said.contains("the newest card of `taken`"), "{said}");
-    assert!(said.contains("the card of `other` now"), "{said}");
+    assert!(said.contains("now belongs to `other`"), "{said}");
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn a_mesh_refuses_a_damaged_state_and_goes_on_without_it_as_it_said() {
     for damaged in [&whole[..0], &whole[..5_000]] {
         fs::write(&state, damaged).unwrap();
         let refused = mesh.refuses_to_start().ended(1);
-        for expected in ["STATE_DAMAGED", "state.redb", "mv ", "lost are"] {
+        for expected in ["STATE_DAMAGED", "state.redb", "mv ", "you lose"] {
             assert!(refused.stdout.contains(expected), "{expected}: {refused:?}");
         }
         assert!(!refused.stderr.contains("panicked"), "{refused:?}");

@@ -120,7 +120,7 @@ fn files_from_kubernetes_load_and_metadata_labels_count_for_policies() {
         &[card("us", "", &at), card("echo", "", &at)].join("---\n"),
     );
     until_check_says(&mesh, "`us` is defined in");
-    until_check_says(&mesh, "agents/z.yaml: the card is left out");
+    until_check_says(&mesh, "agents/z.yaml: the card was skipped");
     mesh.write("agents/z.yaml", budget);
     until_check_says(&mesh, "move it to budgets/");
 }
@@ -268,7 +268,7 @@ fn reflex_check_rejects_impossible_comparisons_and_warns_of_optional_fields() {
             "request: {}",
             "request.text.lowerAscii().contains('DROP')",
             1,
-            "lower case",
+            "lower-case",
         ),
         (
             "request: {}",
@@ -304,7 +304,7 @@ fn reflex_check_rejects_impossible_comparisons_and_warns_of_optional_fields() {
             "request: {}",
             "now.getHours('Europe/Atlantis') == 1",
             1,
-            "no time zone",
+            "invalid time zone",
         ),
         (
             "request: {}",

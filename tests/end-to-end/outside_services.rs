@@ -174,11 +174,11 @@ fn a_bad_key_gives_no_text_up_and_a_long_text_is_truncated() {
     let status = Arc::new(AtomicU16::new(400));
     let (_encoder, mesh) = with_encoder(&status, &"tides and currents ".repeat(200));
     until("the warning", || {
-        mesh.log().contains("refuses every text").then_some(())
+        mesh.log().contains("rejects every text").then_some(())
     });
     status.store(200, Ordering::SeqCst);
     until_embedded(&mesh);
-    assert!(!mesh.cli(&["check"]).stdout.contains("it refused texts"));
+    assert!(!mesh.cli(&["check"]).stdout.contains("refused texts"));
     let routed = mesh
         .client()
         .post(
@@ -196,7 +196,7 @@ fn check_names_a_card_that_the_encoder_refuses() {
     assert!(
         mesh.cli(&["check"])
             .stdout
-            .contains("it refused texts in the cards of a")
+            .contains("refused texts in the cards of a")
     );
 }
 
@@ -204,7 +204,7 @@ fn check_names_a_card_that_the_encoder_refuses() {
 fn an_encoder_that_says_retry_after_is_left_alone() {
     let (encoder, mesh) = with_encoder(&Arc::new(AtomicU16::new(429)), "tides");
     until("the warning", || {
-        mesh.log().contains("asks to wait 10m").then_some(())
+        mesh.log().contains("retry after 10m").then_some(())
     });
     let asked = || {
         encoder

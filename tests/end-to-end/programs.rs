@@ -73,7 +73,7 @@ fn a_program_that_does_not_start_is_not_added_and_its_last_words_are_shown() {
     let dies = ["sh", "-c", "printf 'API_KEY is not set' >&2; exit 1"];
     for (command, cause) in [
         (&dies[..], "API_KEY is not set"),
-        (&["no-such-program"], "`no-such-program` cannot be started"),
+        (&["no-such-program"], "cannot start `no-such-program`"),
     ] {
         let added = add(&mesh, "dead", command).ended(1);
         assert!(added.stderr.contains(cause), "{added:?}");

@@ -74,7 +74,7 @@ fn a_rule_goes_by_headers_of_the_model_context_protocol_too() {
     });
     let is_refused = |client: Client| {
         let said = client.mcp("/mcp", "tools/call", &wanted).send().text();
-        said.contains("the rule `no-gossip` refuses this")
+        said.contains("the rule `no-gossip` denied the request")
     };
     until("the rule to act", || {
         is_refused(mesh.client().with("x-team", "blue")).then_some(())
@@ -91,9 +91,11 @@ fn a_copy_of_a_rule_takes_over_when_the_first_file_has_another_one() {
     until("the rule to act", || is_refused().then_some(()));
     let is_told = || {
         let check = mesh.cli(&["check"]);
-        ["gossip", "rumours"]
-            .iter()
-            .any(|name| check.stdout.contains(&format!("`no-{name}` is in")))
+        ["gossip", "rumours"].iter().any(|name| {
+            check
+                .stdout
+                .contains(&format!("`no-{name}` is already defined in"))
+        })
     };
     mesh.write("reflexes/a-copy.yaml", &refuses("'gossip'"));
     until("the copy to be told", || is_told().then_some(()));
@@ -120,7 +122,7 @@ fn a_rule_that_is_saved_into_the_folder_acts_and_a_broken_one_leaves_it_in_force
         (said.status == 403).then(|| said.text())
     });
     assert!(
-        refused.contains("the rule `no-gossip` refuses this: no gossip"),
+        refused.contains("the rule `no-gossip` denied the request: no gossip"),
         "{refused}"
     );
     assert_eq!(say("the truth").status, 200);
@@ -131,11 +133,7 @@ fn a_rule_that_is_saved_into_the_folder_acts_and_a_broken_one_leaves_it_in_force
         check.stdout.contains("no-gossip.yaml").then_some(check)
     });
     assert!(check.stdout.contains("line 7"), "{check:?}");
-    assert_eq!(
-        say("some gossip").status,
-        403,
-        "the last good version stays"
-    );
+    assert_eq!(say("some gossip").status, 403, "last valid version");
     fs::remove_file(mesh.dir().join(FILE)).unwrap();
     until("the rule to go with its file", || {
         (say("some gossip").status == 200).then_some(())
@@ -271,7 +269,7 @@ fn a_version_that_erred_stays_out_over_a_restart() {
         mesh.restart();
         assert_eq!(told(&mesh)["version"], good.as_str());
         let check = mesh.cli(&["check"]);
-        assert!(check.stdout.contains("was taken back"), "{check:?}");
+        assert!(check.stdout.contains("was rolled back"), "{check:?}");
     }
     // As it is kept where one that is elsewhere took over again.
     let mut goods: Value = serde_json::from_slice(&fs::read(&kept).unwrap()).unwrap();

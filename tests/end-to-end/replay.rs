@@ -165,7 +165,7 @@ fn a_replay_tells_what_a_mesh_with_those_settings_does() {
     let words = ["router", "replay", "--with", file.to_str().unwrap()];
     let refused = today.cli(&words).ended(1).stderr;
     assert!(
-        refused.contains("the nearest name is `weather`"),
+        refused.contains("the closest name is `weather`"),
         "{refused}"
     );
 
@@ -204,7 +204,7 @@ fn a_mesh_starts_without_a_history_that_cannot_be_written_and_says_so() {
     let routed = mesh.json(&["route", "how many tokens does the mesh have left?"]);
     assert_eq!(routed["agent"], "b-gent", "{routed}");
     let log = mesh.log();
-    assert!(log.contains("history cannot be written"), "{log}");
+    assert!(log.contains("cannot write history"), "{log}");
     let checked = mesh.json(&["check"]);
     let findings = checked["findings"].as_array().unwrap();
     let told = findings.iter().find(|one| one["subject"] == "history");

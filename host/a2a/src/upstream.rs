@@ -69,7 +69,7 @@ pub fn request(
     };
     let params = named.as_ref().unwrap_or(params);
     let (binding, dialect) = (interface.binding, interface.dialect());
-    let (asked, object) = translate::objects(&operation);
+    let (asked, object) = translate::objects(operation);
     let name = match dialect {
         Dialect::Json => operation.name(),
         _ => translate::old_method(operation.name()).ok_or_else(|| not_in_old(operation))?,

@@ -107,21 +107,21 @@ impl Model {
         report.changes += 1;
         report.by_route = difference.reports(&material, &self.classifier.report.by_route);
         let mut model = Model {
-            classifier: Classifier {
+            classifier: Arc::new(Classifier {
                 table: Arc::clone(&self.classifier.table),
                 tuned,
                 tables,
                 report,
-            },
+            }),
             material: Arc::new(material),
             learnt,
             fit: TrainingAccuracy::default(),
         };
         model.fit =
             TrainingAccuracy::measure(&model.material, &model.classifier, judge, Some(&self.fit))?;
-        model.classifier.report.fit = model.fit.share();
-        model.classifier.report.lost = model.fit.lost_since(&self.fit);
-        model.classifier.report.lost_in_all = model.fit.lost_in_all();
+        Arc::make_mut(&mut model.classifier).report.fit = model.fit.share();
+        Arc::make_mut(&mut model.classifier).report.lost = model.fit.lost_since(&self.fit);
+        Arc::make_mut(&mut model.classifier).report.lost_in_all = model.fit.lost_in_all();
         Ok(model)
     }
 

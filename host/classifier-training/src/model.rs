@@ -24,7 +24,7 @@ const BACKGROUND_SENTENCES: usize = 500;
 /// What was learnt from a lesson. Immutable: a change makes another.
 #[derive(Debug, Clone)]
 pub struct Model {
-    pub(crate) classifier: Classifier,
+    pub(crate) classifier: Arc<Classifier>,
     pub(crate) material: Arc<EncodedSet>,
     /// In the form in which learning can go on.
     pub(crate) learnt: Weights,
@@ -65,28 +65,28 @@ impl Model {
         let (tables, tuned) =
             learnt.tables(&material, &choice, cross_validation::bare_calibrations());
         let mut model = Model {
-            classifier: Classifier {
+            classifier: Arc::new(Classifier {
                 report: initial_report(&material, version(&material, &table, None)),
                 table,
                 tuned,
                 tables,
-            },
+            }),
             material: Arc::new(material),
             learnt,
             fit: TrainingAccuracy::default(),
         };
         if split.count > 0 {
             model.see_background(sentences, judge, &mut evidence)?;
-            model.classifier.report.calibrated = Calibrated::Folds;
+            Arc::make_mut(&mut model.classifier).report.calibrated = Calibrated::Folds;
         }
-        (
-            model.classifier.report.similar_probability_min,
-            model.classifier.report.similar_cosine_min,
-        ) = similar::bounds(&evidence.pairs);
+        let similar = similar::bounds(&evidence.pairs);
+        let report = &mut Arc::make_mut(&mut model.classifier).report;
+        (report.similar_probability_min, report.similar_cosine_min) = similar;
         model.take_in(&evidence);
-        model.classifier.report.by_route = summary::by_route(&model.material, evidence.best_tier());
+        Arc::make_mut(&mut model.classifier).report.by_route =
+            summary::by_route(&model.material, evidence.best_tier());
         model.fit = TrainingAccuracy::measure(&model.material, &model.classifier, judge, None)?;
-        model.classifier.report.fit = model.fit.share();
+        Arc::make_mut(&mut model.classifier).report.fit = model.fit.share();
         told.at(parts, parts);
         Ok(model)
     }
@@ -153,7 +153,7 @@ impl Model {
             model.see_background(sentences, judge, &mut evidence)?;
         }
         model.take_in(&evidence);
-        model.classifier.report.calibrated = Calibrated::Lines;
+        Arc::make_mut(&mut model.classifier).report.calibrated = Calibrated::Lines;
         Ok(model)
     }
 
@@ -166,7 +166,7 @@ impl Model {
 
     /// The part of the model that routing needs.
     #[must_use]
-    pub fn classifier(&self) -> &Classifier {
+    pub fn classifier(&self) -> &Arc<Classifier> {
         &self.classifier
     }
 
@@ -203,8 +203,8 @@ impl Model {
     }
 
     pub(crate) fn set_calibrations(&mut self, calibrations: Calibrations) {
-        self.classifier.tables.words_calibration = calibrations.words;
-        if let Some(sentences) = &mut self.classifier.tables.sentences {
+        Arc::make_mut(&mut self.classifier).tables.words_calibration = calibrations.words;
+        if let Some(sentences) = &mut Arc::make_mut(&mut self.classifier).tables.sentences {
             sentences.calibration = calibrations.sentences;
         }
     }
@@ -280,8 +280,8 @@ impl Model {
             words: words.calibration,
             sentences: sentences.calibration,
         });
-        self.classifier.report.words = words_report;
-        self.classifier.report.sentences = self
+        Arc::make_mut(&mut self.classifier).report.words = words_report;
+        Arc::make_mut(&mut self.classifier).report.sentences = self
             .classifier
             .tables
             .sentences

@@ -278,7 +278,7 @@ mod tests {
         assert_eq!(
             told,
             [
-                "candidate.yaml: line 1: `threshold` is not known; did you mean `thresholds`?",
+                "candidate.yaml: line 1: unknown key `threshold`; did you mean `thresholds`?",
                 "candidate.yaml: line 2: thresholds.accept: is 2, must be at most 1",
                 "candidate.yaml: line 3: agents.without[0]: `No Name` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
             ]

@@ -127,13 +127,13 @@ mod tests {
         check(
             &CARD.replace("description", "descripton"),
             &[
-                "line 5: spec: `descripton` is not known; did you mean `description`?",
+                "line 5: spec: unknown key `descripton`; did you mean `description`?",
                 "line 5: spec: `description` is missing",
             ],
         );
         check(
             &format!("{CARD}  credentials: password\n"),
-            &["line 11: spec.credentials: `password` is none of `svid`"],
+            &["line 11: spec.credentials: `password` is not one of `svid`"],
         );
         check(
             &format!("{CARD}  credentials: {{bearerEnv: 3}}\n"),

@@ -125,7 +125,7 @@ mod tests {
             (
                 "counterExamples",
                 "counterexamples",
-                "line 10: spec: `counterexamples` is not known; did you mean `counterExamples`?",
+                "line 10: spec: unknown key `counterexamples`; did you mean `counterExamples`?",
             ),
             (
                 "- take me to Lisbon",
@@ -145,7 +145,7 @@ mod tests {
             (
                 "kind: RoutingExamples",
                 "kind: Examples",
-                "line 2: kind: `Examples` is none of `RoutingExamples`",
+                "line 2: kind: `Examples` is not one of `RoutingExamples`",
             ),
         ] {
             assert_eq!(told(&GOOD.replace(from, to))[0], expected);

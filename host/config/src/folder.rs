@@ -1,5 +1,8 @@
 //! Reads a mesh folder. Each part can be read separately, so a running mesh can reload it.
 
+mod ambiguous;
+mod ignored;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -327,11 +330,7 @@ pub fn read_cards(dir: &Path, mesh: &MeshFile) -> Result<Vec<Card>, Vec<FileErro
 
 /// Warnings for a folder that loads: ignored files and contradictory settings.
 pub fn warnings(dir: &Path, mesh: &MeshFile, cards: &[Card]) -> Vec<String> {
-    [
-        super::ignored::files(dir, mesh),
-        super::ambiguous::cards(cards),
-    ]
-    .concat()
+    [ignored::files(dir, mesh), ambiguous::cards(cards)].concat()
 }
 
 #[cfg(test)]

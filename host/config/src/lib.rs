@@ -6,7 +6,6 @@
 //! Reading order: `mesh_file` and `resources` (the types), `values` (validated strings),
 //! `read` (text to type), `folder` (a whole mesh folder), `paths` and `run` (this machine).
 
-pub mod ambiguous;
 pub mod candidate;
 pub mod cards;
 #[cfg(test)]
@@ -15,7 +14,6 @@ pub mod encoder;
 pub mod examples;
 pub mod files;
 pub mod folder;
-pub mod ignored;
 mod layout;
 pub mod mcp_settings;
 pub mod mesh_file;

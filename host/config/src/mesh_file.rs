@@ -454,9 +454,9 @@ mod tests {
         assert_eq!(
             mistakes("decisions:\n  entires: 5\n  entries: -1\n  shared: http://:secret@host\n"),
             [
-                "line 2: decisions: `entires` is not known; did you mean `entries`?",
+                "line 2: decisions: unknown key `entires`; did you mean `entries`?",
                 "line 3: decisions.entries: is -1, must be at least 0",
-                "line 4: decisions.shared: is not the address of a Redis server; write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`",
+                "line 4: decisions.shared: is not a valid Redis URL; write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`",
             ]
         );
     }
@@ -480,7 +480,7 @@ mod tests {
             [
                 "line 2: encoder.url: `ftp://e` is not a URL; write one like `https://mesh.example.com`",
                 "line 3: encoder.model: must not be empty",
-                "line 4: encoder: `kye_file` is not known; did you mean `key_file`?",
+                "line 4: encoder: unknown key `kye_file`; did you mean `key_file`?",
                 "line 5: encoder.timeout: `0s` must be greater than 0 and at most `1day`",
                 "line 6: encoder.batch: is 0, must be at least 1",
                 "line 7: encoder.dimensions: is 20000, must be at most 16384",
@@ -502,13 +502,13 @@ mod tests {
                  mcp:\n  Bad_Name: {command: [x]}\ncards: {signers: {ACME: a.pem}}\n"
             ),
             [
-                "line 1: `trust_domian` is not known; did you mean `trust_domain`?",
+                "line 1: unknown key `trust_domian`; did you mean `trust_domain`?",
                 "line 2: cluster: `Not A Label` is not a valid name; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
                 "line 3: listen: `here` is not an address; write an IP address and a port like `127.0.0.1:8420`",
-                "line 4: anonymous: `maybe` is none of `deny`, `allow`",
+                "line 4: anonymous: `maybe` is not one of `deny`, `allow`",
                 "line 6: upstreams.allow[0]: `10.0.0.0/99` is not loopback, private, or a range like 10.1.0.0/16",
                 "line 7: upstreams.timeout: `soon` is not a duration; write a duration like `10s` or `2m 30s`",
-                "line 8: upstreams: `conect_timeout` is not known; did you mean `connect_timeout`?",
+                "line 8: upstreams: unknown key `conect_timeout`; did you mean `connect_timeout`?",
                 "line 9: thresholds.accept: is 1.5, must be at most 1",
                 "line 10: limits.body: is 1, must be at least 1024",
                 "line 11: health: must be a mapping, not text",

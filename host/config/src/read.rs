@@ -83,12 +83,12 @@ mod tests {
             (
                 "tokens: 1000",
                 "tokens: 5, window: week",
-                "line 4: spec.window: `week` is none of `day`, `hour`, `total`",
+                "line 4: spec.window: `week` is not one of `day`, `hour`, `total`",
             ),
             (
                 "kind: Budget",
                 "kind: Purse",
-                "line 2: kind: `Purse` is none of `Budget`",
+                "line 2: kind: `Purse` is not one of `Budget`",
             ),
             (
                 "tokens: 1000",

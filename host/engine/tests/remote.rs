@@ -413,11 +413,11 @@ fn an_answer_that_is_none_fails_by_the_name_of_the_decider_and_its_address() {
         ),
         (
             r#"{"judge":1}"#,
-            "invalid response: the body holds `judge`, which is not known; known are `decide`",
+            "invalid response: the body has an unknown field `judge`; known fields: `decide`",
         ),
         (
             r#"{"decide":{"need":"luck"}}"#,
-            "invalid response: `decide.need` holds `luck`, which is not known; known are `exact`, `rule`, `conversation`, `cache`, `similar`, `classifier`, `search`, `fallback`",
+            "invalid response: `decide.need` has an unknown field `luck`; known fields: `exact`, `rule`, `conversation`, `cache`, `similar`, `classifier`, `search`, `fallback`",
         ),
     ] {
         assert_eq!(decide(always(answer)).to_string(), format!("{told}{why}"));

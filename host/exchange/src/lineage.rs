@@ -90,11 +90,14 @@ mod tests {
     fn a_circle_is_cut_and_named() {
         assert_eq!(
             turns(&["a"]),
-            (16, Some("reflexes wake each other: `a` → `a`".into()))
+            (
+                16,
+                Some("reflexes trigger each other in a cycle: `a` → `a`".into())
+            )
         );
         let (turn, circle) = turns(&["a", "b", "c"]);
         assert_eq!(turn, 16);
-        let expected = "reflexes wake each other: `b` → `c` → `a` → `b`";
+        let expected = "reflexes trigger each other in a cycle: `b` → `c` → `a` → `b`";
         assert_eq!(circle.as_deref(), Some(expected));
     }
 

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// How a command ended; scripts rely on the numbers. Source: README, "Exit codes".
+/// How a command ended; scripts rely on the numbers. Source: docs/operations.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Exit {
     /// 0: done.

@@ -101,11 +101,11 @@ fn every_mistake_is_told_with_its_place() {
     assert_eq!(
         mistakes(&text),
         [
-            "line 5, column 3: `descripton` is not known; did you mean `description`?",
+            "line 5, column 3: unknown key `descripton`; did you mean `description`?",
             "line 9, column 45: `1ms` must be between 10ms and 3600s",
             "line 12, column 5: unknown name `sensd`; did you mean `sensed`?",
             "line 17, column 28: unknown name `nwo`; did you mean `now`?",
-            "line 21, column 28: `agnt` is not known; did you mean `agent`?",
+            "line 21, column 28: unknown key `agnt`; did you mean `agent`?",
         ]
     );
 }
@@ -124,7 +124,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
         (
             &[("group_by", "groupby"), ("${now}", "${nwo}")],
             &[
-                "line 9, column 52: `groupby` is not known; did you mean `group_by`?",
+                "line 9, column 52: unknown key `groupby`; did you mean `group_by`?",
                 "line 17, column 28: unknown name `nwo`; did you mean `now`?",
             ],
         ),
@@ -132,7 +132,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
         (
             &[("type: timestamp", "type: time"), ("0.8 }", "\"${1}\" }")],
             &[
-                "line 10, column 27: `time` is none of `bool`, `int`, `uint`, `double`, `string`, `timestamp`, `duration`",
+                "line 10, column 27: `time` is not one of `bool`, `int`, `uint`, `double`, `string`, `timestamp`, `duration`",
                 "line 16, column 65: expected a double, found an int; write `1.0`",
             ],
         ),
@@ -150,7 +150,7 @@ fn a_mistake_does_not_hide_those_that_have_nothing_to_do_with_it() {
                 ("limit: { agent: l-gent }", "remember: { lst: 1 }"),
             ],
             &[
-                "line 20, column 16: `grup` is not known; did you mean `group`?",
+                "line 20, column 16: unknown key `grup`; did you mean `group`?",
                 "line 21, column 36: unknown name `lst`; did you mean `last`?",
             ],
         ),
@@ -233,7 +233,7 @@ fn what_no_reflex_can_do_is_refused_by_name() {
     }
     assert_eq!(
         mistakes(&request("  io_pattern: mesh_only\n  then: [ allow: ]\n")),
-        ["line 6, column 15: `mesh_only` is none of `none`, `mesh-only`, `k8s-api`"]
+        ["line 6, column 15: `mesh_only` is not one of `none`, `mesh-only`, `k8s-api`"]
     );
 }
 
@@ -397,7 +397,7 @@ fn a_rule_is_woken_by_one_thing_at_a_time_that_comes() {
         ),
         (
             "sense: { type: TEST, group_by: kind }",
-            "`kind` is none of `target`, `source`",
+            "`kind` is not one of `target`, `source`",
         ),
         (
             "schedule: {}",
@@ -409,7 +409,7 @@ fn a_rule_is_woken_by_one_thing_at_a_time_that_comes() {
         ),
         (
             "schedule: { cron: 0 0 30 2 * }",
-            "`0 0 30 2 *` names a day that never comes",
+            "cron expression `0 0 30 2 *` never matches a date",
         ),
         (
             "request: {}, health: {}",
@@ -421,7 +421,7 @@ fn a_rule_is_woken_by_one_thing_at_a_time_that_comes() {
         ),
         (
             "requests: {}",
-            "`requests` is not known; did you mean `request`?",
+            "unknown key `requests`; did you mean `request`?",
         ),
     ] {
         let text = request("  then: [ log: { text: a } ]\n").replace("request: {}", trigger);
@@ -469,8 +469,8 @@ fn documents_that_would_do_harm_are_refused() {
             "line 3, column 19: invalid name `../../etc`; use 1 to 63 characters of a-z, 0-9 and `-`, with no `-` at either end (RFC 1123)",
         ),
         (tab, "; indent YAML with spaces, not tabs"),
-        (twice, "line 9, column 3: `description` is there twice"),
-        (negated, "`!` begins a tag in YAML"),
+        (twice, "line 9, column 3: duplicate key `description`"),
+        (negated, "`!` starts a YAML tag"),
         (bare, "; quote values that contain `${…}`: \"${…}\""),
         (String::new(), "`apiVersion` is missing"),
         ("- a\n".into(), "must be a mapping, not a list"),
@@ -638,7 +638,7 @@ fn examples_that_cannot_happen_say_so() {
         ),
         (
             "{ group: a, memory: { last: soon } }",
-            "line 20, column 42: `soon` is no point in time; write one like `2026-01-01T00:00:00Z`",
+            "line 20, column 42: invalid timestamp `soon`; use RFC 3339, like `2026-01-01T00:00:00Z`",
         ),
         (
             "{ group: a, memory: { lst: soon } }",

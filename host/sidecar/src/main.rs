@@ -15,7 +15,6 @@ mod wiring;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser;
-use kgents_server::serve::serve;
 use snapshot::Snapshot;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -68,10 +67,7 @@ async fn main() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let (stop, stopping) = tokio::sync::watch::channel(false);
     let exchange = handler.exchange.clone();
-    let serving = tokio::spawn(serve(listener, stopping, move |request, _| {
-        let handler = Arc::clone(&handler);
-        async move { handler.answer(request).await }
-    }));
+    let serving = tokio::spawn(handler.serve(listener, stopping));
     println!("listening on http://{address}");
     tokio::select! {
         _ = terminate.recv() => {}

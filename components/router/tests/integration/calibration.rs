@@ -7,10 +7,10 @@ use kgents_router::features::{Features, NAMES};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-const CALIBRATION: &str = include_str!("../calibration.json");
-const CARDS: &str = include_str!("../calibration/cards.jsonl");
-const QUERIES: &str = include_str!("../calibration/queries.jsonl");
-const MARKS: &str = include_str!("../calibration/marks.jsonl");
+const CALIBRATION: &str = include_str!("../../calibration.json");
+const CARDS: &str = include_str!("../../calibration/cards.jsonl");
+const QUERIES: &str = include_str!("../../calibration/queries.jsonl");
+const MARKS: &str = include_str!("../../calibration/marks.jsonl");
 
 fn calibration() -> Value {
     serde_json::from_str(CALIBRATION).unwrap()

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use kgents_types::FailureKind;
 
-const API: &str = include_str!("../../../docs/api.md");
+const API: &str = include_str!("../../../../docs/api.md");
 
 /// Rows of the error table by reason: HTTP status, JSON-RPC code, its HTTP status.
 fn documented() -> BTreeMap<&'static str, (u16, i64, u16)> {

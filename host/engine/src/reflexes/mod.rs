@@ -7,7 +7,7 @@
 //! - [`Reflex`]: a loaded reflex;
 //! - [`ComponentCache`]: an LRU cache that loads deployed reflexes on demand;
 //! - [`Elsewhere`]: a reflex that runs in a Spin application;
-//! - [`Cron`]: schedules.
+//! - [`Cron`]: cron schedules.
 
 mod bindings;
 mod canonical_abi;

@@ -74,7 +74,7 @@ pub(crate) fn learn(
     let router = load(router, model.tables())?;
     let revision = fleet.directory().revision;
     let learnt = TrainedModel::first(
-        model.classifier().clone(),
+        Arc::clone(model.classifier()),
         router,
         revision,
         began.elapsed(),

@@ -307,8 +307,8 @@ mod tests {
         assert!(args.not);
         for (wrong, told) in [
             ("router teach planner", "EXAMPLE"),
-            ("router teach planner ?!", "has no word"),
-            ("router teach Planner bike", "is not a name"),
+            ("router teach planner ?!", "contains no words"),
+            ("router teach Planner bike", "is not a valid name"),
         ] {
             assert!(parse(wrong).unwrap_err().contains(told), "{wrong}");
         }

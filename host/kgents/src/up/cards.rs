@@ -101,7 +101,7 @@ mod tests {
                 "acme: gone.pem",
                 "mesh.yaml: `cards.signers.acme`: cannot read `",
             ),
-            ("acme: a.pem", "neither a JWK, a JWKS nor PEM"),
+            ("acme: a.pem", "expected a JWK, a JWKS or PEM"),
             ("mesh: a.pem", "reserved for the mesh"),
         ] {
             let file = parse::<MeshFile>(&format!("cards: {{signers: {{{signers}}}}}\n")).unwrap();

@@ -150,7 +150,7 @@ async fn serve_until_stopped(
     } else {
         None
     };
-    let front = Arc::new(front(&config, &run, &nucleus));
+    let handler = Arc::new(handler(&config, &run, &nucleus));
     let _watcher = match &config.mesh_dir {
         Some(dir) => Some(watch::start(dir, Arc::clone(&nucleus), Arc::clone(&rules))?),
         None => None,
@@ -179,16 +179,12 @@ async fn serve_until_stopped(
         Some(gateway) => gateway.announce(&run, output, &invocation),
         None => announce(&run, output, &invocation, routing),
     }
-    let listened_to = Arc::clone(&front);
-    let serving = tokio::spawn(serve::serve(listener, stopping, move |request, _| {
-        let front = Arc::clone(&front);
-        async move { front.answer(request).await }
-    }));
+    let serving = tokio::spawn(Arc::clone(&handler).serve(listener, stopping));
     shutdown_signal().await;
     tracing::info!("stopping");
     let _ = std::fs::remove_file(data_dir.join(RUN_FILE));
     let _ = stop.send(true);
-    listened_to.mcp.close();
+    handler.mcp.close();
     let finishing = async {
         let _ = serving.await;
         nucleus.exchange.detached_calls_finished().await;
@@ -242,7 +238,7 @@ fn describe(config: &Config, listen: SocketAddr, admin: SocketAddr, gateway_only
     }
 }
 
-fn front(config: &Config, run: &Run, nucleus: &Nucleus) -> HttpHandler {
+fn handler(config: &Config, run: &Run, nucleus: &Nucleus) -> HttpHandler {
     let public_url = config.mesh.public_url.as_ref();
     HttpHandler {
         exchange: nucleus.exchange.clone(),

@@ -94,7 +94,7 @@ mod tests {
         for (file, message) in [
             ("gone.json", "cannot read"),
             ("none.json", "without a key"),
-            ("a.pem", "no JWKS"),
+            ("a.pem", "invalid JWKS"),
         ] {
             let failure = read(file).unwrap_err();
             assert!(failure.message.contains("`oauth.keys`"), "{failure}");

@@ -1,14 +1,7 @@
 //! The audit commands against a trail that the audit crate wrote.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test stops where something is not as it should be"
-)]
-
 #[allow(dead_code, reason = "the fake mesh itself is used by other tests")]
-mod fake;
+use crate::fake;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -153,7 +146,7 @@ fn a_folder_without_a_trail_is_said_to_have_none() {
     assert_eq!(output.status.code(), Some(1));
     let words = String::from_utf8(output.stderr).unwrap();
     assert!(
-        words.contains("holds no audit log") && words.contains("hint:"),
+        words.contains("no audit log in") && words.contains("hint:"),
         "{words}"
     );
 }

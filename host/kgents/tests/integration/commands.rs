@@ -1,14 +1,7 @@
 //! The binary against a mesh that answers as it is told: what is sent, what is
 //! printed, how it ends.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test stops where something is not as it should be"
-)]
-
-mod fake;
+use crate::fake;
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
@@ -83,10 +76,7 @@ fn an_answer_of_the_fallback_is_printed_and_exits_with_3() {
         Reply::result(message("?")).with(&[("kgents-agent", "echo"), ("kgents-fallback", "true")])
     });
     let output = mesh.run(&["ask", "x"]);
-    assert_eq!(
-        stdout(&output),
-        "?\n— echo · the fallback, as nobody else fitted\n"
-    );
+    assert_eq!(stdout(&output), "?\n— echo · fallback, no agent matched\n");
     assert_eq!(code(&output), 3);
 }
 
@@ -332,11 +322,11 @@ fn a_mesh_that_is_not_there_is_5_with_a_hint_whatever_the_reason() {
         .unwrap()
         .port();
     let lock = claim(dir.path(), port, dir.path());
-    check("does not answer");
+    check("cannot reach the mesh");
     drop(lock);
-    check("is gone");
+    check("is no longer running");
     std::fs::write(dir.path().join("run.json"), "{").unwrap();
-    check("cannot be read");
+    check("cannot read");
 }
 
 #[test]
@@ -581,8 +571,8 @@ fn a_rule_that_is_no_text_hides_no_other() {
     let output = kgents(data.path(), &["reflex", "check", "rules"]);
     let told = stdout(&output);
     for part in [
-        "a character here is not UTF-8\n --> rules/a.yaml:1:8",
-        "`knd` is not known; did you mean `kind`?",
+        "invalid UTF-8\n --> rules/a.yaml:1:8",
+        "unknown key `knd`; did you mean `kind`?",
         "`rules/c.yaml` is not a regular file",
         "expected YAML source, found a compiled reflex",
         "`rules/e.yaml` is not a regular file",

@@ -1,14 +1,7 @@
 //! The router commands: over files, and against a mesh that answers as it is told.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test stops where something is not as it should be"
-)]
-
 #[allow(dead_code, reason = "other tests need more of it")]
-mod fake;
+use crate::fake;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -353,11 +346,11 @@ fn what_is_wrong_with_a_file_is_told_with_file_line_and_field() {
         }
     };
     check(b"", &["no lines"]);
-    check(b"{\"query\": \"a\"\n", &["line 1", "not JSON"]);
+    check(b"{\"query\": \"a\"\n", &["line 1", "invalid JSON"]);
     check(b"{\"route\": \"a\"}\n", &["line 1", "`query` is missing"]);
     check(
         b"\n{\"query\": \"a\", \"route\": 1}\n",
-        &["line 2", "`route` is a number"],
+        &["line 2", "`route` must be a string or null, found a number"],
     );
     check(
         b"{\"query\": \"\xff\", \"route\": null}",

@@ -383,7 +383,7 @@ mod tests {
         assert_eq!((told.before, told.after, told.lines), (0.96, 0.78, 1_000));
         let text = told.to_string();
         assert!(
-            text.contains("78.0 % of 1000 lines") && text.contains("96.0 %"),
+            text.contains("78.0 % on 1000 examples") && text.contains("96.0 %"),
             "{text}"
         );
     }

@@ -299,7 +299,7 @@ impl<'a> Training<'a> {
             took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
             "routing model activated"
         );
-        let classifier = model.classifier().clone();
+        let classifier = Arc::clone(model.classifier());
         self.current = Some(Arc::new(model));
         let learnt = TrainedModel::new(
             classifier,

@@ -1,13 +1,6 @@
 //! A client and a server over in-memory HTTP. The caller sees the same behaviour in both
 //! protocol eras.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test that cannot go on should stop where it stands"
-)]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

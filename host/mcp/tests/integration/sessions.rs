@@ -1,12 +1,5 @@
 //! Legacy sessions outlive their callers' tokens.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test that cannot go on should stop where it stands"
-)]
-
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;

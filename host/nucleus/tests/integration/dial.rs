@@ -474,7 +474,7 @@ async fn a_failure_names_the_agent_whose_it_is() {
     let Err(failure) = open(&bare.await.url).dial(&send(), PATIENCE).await else {
         panic!("a failure is expected");
     };
-    let expected = "`helper` answered with a bare HTTP error (HTTP 500)";
+    let expected = "`helper` returned an HTTP error without an A2A error body (HTTP 500)";
     assert_eq!(failure.message, expected);
     let cut = server(
         "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ncontent-length: 8\r\n\r\ndata: x\n",

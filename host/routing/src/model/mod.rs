@@ -41,7 +41,7 @@ pub struct TrainedModel {
     /// and new ones there, since.
     pub revision: AtomicU64,
     /// Turns questions into vectors, and tells how good it is.
-    pub model: Classifier,
+    pub model: Arc<Classifier>,
     /// Ranks and judges.
     pub router: RouterModel,
     /// How long it took to learn.
@@ -56,7 +56,7 @@ pub struct TrainedModel {
 impl TrainedModel {
     /// The model with sequence number `number`, trained at directory revision `revision`.
     pub fn new(
-        model: Classifier,
+        model: Arc<Classifier>,
         router: RouterModel,
         (number, revision): (u64, u64),
         base: Arc<str>,
@@ -76,7 +76,12 @@ impl TrainedModel {
 
     /// A model that was trained in full, by whoever keeps no trainer for it, from
     /// this revision of the directory.
-    pub fn first(model: Classifier, router: RouterModel, revision: u64, took: Duration) -> Self {
+    pub fn first(
+        model: Arc<Classifier>,
+        router: RouterModel,
+        revision: u64,
+        took: Duration,
+    ) -> Self {
         let base = model.report.version.as_str().into();
         Self::new(model, router, (1, revision), base, took)
     }

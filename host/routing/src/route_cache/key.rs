@@ -108,7 +108,7 @@ impl Key {
     /// The key as one number, in hexadecimal digits; tells nothing of the text to
     /// who does not know the rest.
     pub fn digest(&self) -> String {
-        hex::encode(&self.digest)
+        hex::encode(self.digest)
     }
 }
 

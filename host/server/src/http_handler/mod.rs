@@ -6,9 +6,11 @@ mod grpc;
 mod mcp;
 
 use crate::heartbeat::beating;
+use crate::serve::serve;
 use Unread::{Broken, TooLong};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, header};
@@ -24,6 +26,8 @@ use kgents_exchange::exchange::{EventStream, Exchange, InboundCall, Reply, Reply
 use kgents_types::{Failure, FailureKind, ReplyHead};
 use std::convert::Infallible;
 use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 /// The body of an answer: whole, or streamed.
 pub type Body =
@@ -59,8 +63,23 @@ pub struct HttpHandler {
 }
 
 impl HttpHandler {
+    /// Serves `listener` until `stop` turns true.
+    ///
+    /// The future is boxed so that the request path is compiled in this crate, fully optimised,
+    /// and not again in each binary.
+    pub fn serve(
+        self: Arc<Self>,
+        listener: TcpListener,
+        stop: watch::Receiver<bool>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(serve(listener, stop, move |request, _| {
+            let handler = Arc::clone(&self);
+            async move { handler.answer(request).await }
+        }))
+    }
+
     /// Answers one request.
-    pub async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         match request.uri().path() {
             ingress::HEALTH_PATH => return text(StatusCode::OK, "ok\n"),
             ingress::READY_PATH => return self.ready(),
@@ -318,7 +337,7 @@ mod tests {
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(
             words,
-            "no policy is in force, so everybody is denied:\na.cedar:1: no\n"
+            "no policy is loaded, so all requests are denied:\na.cedar:1: no\n"
         );
         let (status, words) = say(1, &["a.cedar:1: no"]);
         assert_eq!(status, StatusCode::OK);

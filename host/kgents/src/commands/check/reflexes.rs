@@ -230,10 +230,7 @@ mod tests {
             told("c.wasm", "reflex `route-by-rule` imports `b`"),
             "{found:?}"
         );
-        assert!(
-            told("d.wasm", "this is no WebAssembly component"),
-            "{found:?}"
-        );
+        assert!(told("d.wasm", "not a WebAssembly component"), "{found:?}");
         assert!(
             told(
                 "e.wasm",

@@ -203,8 +203,8 @@ mod tests {
         assert_eq!(
             live_text(&live, &Style::plain()),
             "check-health\nWarns.\n  wakes     when the health of an agent changes\n  \
-             may       emit pheromones; nothing else, and only what policies permit\n  \
-             costs     at most 1,200 steps a run\n  version   0a\n\n\
+             may       emit pheromones; nothing else, and only as policies permit\n  \
+             costs     at most 1,200 steps per run\n  version   0a\n\n\
              running: 3 runs, fired 1 times, 1 faults\nits condition did not hold\n\
              group limit exceeded: 7 groups were evicted, and start with empty state if they recur\n  \
              2026-01-01T00:00:01Z fault: `when` has no value: no such key\n  \

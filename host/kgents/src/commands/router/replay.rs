@@ -402,7 +402,7 @@ mod tests {
             "5,000 of 5,003 questions replayed: 1,200 would be routed differently\n\
              TIMES  WENT TO  SURE  WOULD GO TO  SURE  BY        FOR EXAMPLE\n\
              1,200  planner  84 %  nobody       0 %   fallback  evt-1\n\
-             3 could not be replayed: what decided them the first time is not in history any more\n\
+             3 could not be replayed: their original decision is no longer in history\n\
              2 were not recorded because of overload\n\
              history begins at 2026-01-02T00:00:00.000Z"
         );

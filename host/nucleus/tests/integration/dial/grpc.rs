@@ -182,7 +182,7 @@ async fn an_answer_that_is_none_is_told_so() {
     let cases: [(Vec<Part>, &str); 11] = [
         (vec![good()], "ended without a status"),
         (vec![], "ended without a status"),
-        (vec![Status("0")], "holds no message"),
+        (vec![Status("0")], "contains no message"),
         (vec![good(), good(), Silence], "more than one message"),
         (
             vec![Data(b"\0\0\0\0\x09ab".to_vec()), Status("0")],
@@ -194,21 +194,21 @@ async fn an_answer_that_is_none_is_told_so() {
         ),
         (
             vec![Data(b"\x01\0\0\0\0".to_vec()), Silence],
-            "a compressed message",
+            "compressed message",
         ),
         (
             vec![Data(b"HTTP/1.1".to_vec()), Silence],
-            "a frame that is none of gRPC",
+            "an invalid gRPC frame",
         ),
         (
             vec![Data(b"\0\0\0\0\x02\x0a\x05".to_vec()), Silence],
-            "no protobuf message",
+            "not a valid protobuf message",
         ),
         (
             vec![Data(b"\0\0\0\0\0".to_vec()), Status("0")],
             "exactly one of `task` and `message`",
         ),
-        (vec![good(), Status("x")], "the agent answered error"),
+        (vec![good(), Status("x")], "returned error"),
     ];
     for (parts, expected) in cases {
         let server = server(parts.clone()).await;

@@ -198,7 +198,7 @@ async fn what_should_have_been_a_deprecated_agents_is_its_successors() {
     // Which was chosen already: nobody would be left.
     let decision = decided(&world, "ada").await;
     let refused = failure(world.ask("", wrong(&decision)).await);
-    assert!(refused.message.ends_with("takes over from"), "{refused:?}");
+    assert!(refused.message.ends_with("predecessors"), "{refused:?}");
     let routed = said(&world, "ada", route("other")).await;
     let given = said(&world, "ada", wrong(routed["id"].as_str().unwrap())).await;
     assert_eq!(given["shouldBe"], "helper");

@@ -302,12 +302,9 @@ async fn what_a_reflex_does_not_declare_or_cannot_do_is_not_done() {
         by: 1,
     });
     for (rule, why) in [
-        (
-            undeclared(emit("WARNING")),
-            "it wants to Emit, which it does not declare",
-        ),
-        (capable(unknown), "it counts what it does not declare"),
-        (capable(Deed::Allow), "there is no request to decide about"),
+        (undeclared(emit("WARNING")), "undeclared action Emit"),
+        (capable(unknown), "undeclared counter"),
+        (capable(Deed::Allow), "require a request trigger"),
         (capable(call("nobody")), "no agent is named `nobody`"),
         (capable(emit("warning")), "`type`"),
     ] {
@@ -367,7 +364,10 @@ async fn no_message_passes_a_rule_by_being_too_much_to_remember() {
         of: Scalar::String,
     }];
     world.deploy(guard);
-    for (length, why) in [(10, "refuses this: no"), (10_000, "a shorter one may be")] {
+    for (length, why) in [
+        (10, "denied the request: no"),
+        (10_000, "try a shorter one"),
+    ] {
         let told = failure(world.ask("helper", send(&"x".repeat(length))).await);
         assert_eq!(told.kind, FailureKind::Denied);
         assert!(told.message.ends_with(why), "{}", told.message);
@@ -720,7 +720,10 @@ async fn reflexes_that_wake_each_other_are_cut_and_their_neighbour_is_not() {
     };
     let told = world.told(cut);
     let why = told["lately"][0]["why"].as_str().unwrap();
-    assert!(why.contains("reflexes wake each other: `"), "{told}");
+    assert!(
+        why.contains("reflexes trigger each other in a cycle: `"),
+        "{told}"
+    );
     assert_eq!(world.told("neighbour")["state"], "running");
 }
 
@@ -740,7 +743,7 @@ async fn who_errs_is_stopped_and_its_neighbour_goes_on() {
         .as_str()
         .unwrap()
         .to_owned();
-    assert_eq!(why, "reflex `bad` trapped: unreachable; it rests for 1s");
+    assert_eq!(why, "reflex `bad` trapped: unreachable; suspended for 1s");
     assert_eq!(world.reflexes.troubles(), [format!("`bad`: {why}")]);
     let never = rule("never", sense("STATE"), move |_, _| {
         Err(Error::Deadline {
@@ -776,7 +779,7 @@ async fn a_new_version_takes_over_and_is_taken_back_if_it_errs() {
     assert_eq!(told["version"], "1", "{told}");
     assert_eq!(told["lately"][0]["came"], "rolled-back");
     let why = told["rolled_back"].as_str().unwrap();
-    assert!(why.starts_with("version 2 was taken back: "), "{told}");
+    assert!(why.starts_with("version 2 was rolled back: "), "{told}");
     assert_eq!(world.reflexes.troubles(), [format!("`r`: {why}")]);
     let again = world.reflexes.took_over("r").unwrap();
     assert_eq!((&*again.manifest().version, again.component()), ("1", None));
@@ -870,7 +873,7 @@ async fn a_rule_refuses_requests_and_says_why_to_those_who_may_see_the_agent() {
         (told.kind, &*told.message),
         (
             FailureKind::Denied,
-            "the rule `night` refuses this: not at night"
+            "the rule `night` denied the request: not at night"
         )
     );
     let event = world.ended(DecisionOutcome::Denied, Some("DENIED")).await;
@@ -911,7 +914,10 @@ async fn a_rule_guards_an_agent_by_whatever_way_a_request_comes_there() {
     ] {
         let told = failure(world.ask(target, operation).await);
         assert_eq!(told.kind, FailureKind::Denied);
-        assert_eq!(told.message, "the rule `night` refuses this: not at night");
+        assert_eq!(
+            told.message,
+            "the rule `night` denied the request: not at night"
+        );
         let last = world.outcomes().pop().unwrap();
         assert_eq!(last.spec.decision.policy, "reflex:night");
     }
@@ -1008,7 +1014,7 @@ async fn a_rule_that_faults_on_requests_stays_in_force_and_is_told_of() {
         assert_eq!(refused.kind, FailureKind::Denied);
     }
     assert_eq!(world.told("guard")["state"], "running");
-    let told = "`guard`: `when` has no value: no such key (such requests are refused)";
+    let told = "`guard`: cannot evaluate `when`: no such key (such requests are refused)";
     assert_eq!(world.reflexes.faults(), [told]);
     assert!(world.reflexes.troubles().is_empty());
     // Another version has not faulted yet.
@@ -1052,7 +1058,7 @@ async fn a_reaction_may_send_much_and_sends_no_more_while_that_is_under_way() {
     let told = world.told("busy");
     let first = told["lately"][1]["did"].as_array().unwrap();
     assert_eq!(first.len(), 100, "{told}");
-    let rest = "nothing that others see: more than 32 things that it sent are under way";
+    let rest = "skipped emit, call and log actions: more than 32 of its calls and pheromones are in flight";
     let then = serde_json::json!(["deny", rest]);
     assert_eq!(told["lately"][0]["did"], then);
 }
@@ -1184,7 +1190,7 @@ async fn who_may_observe_sees_how_reflexes_are_doing_and_why_they_are_quiet() {
             .await
             .as_str()
             .unwrap()
-            .starts_with("nothing has woken it yet")
+            .starts_with("not triggered yet")
     );
     world.beat(1);
     assert!(
@@ -1192,7 +1198,7 @@ async fn who_may_observe_sees_how_reflexes_are_doing_and_why_they_are_quiet() {
             .await
             .as_str()
             .unwrap()
-            .ends_with("no DREAM was in the air")
+            .ends_with("no active DREAM pheromones")
     );
     let path = "/v1/reflexes";
     let list = answered(&world, ("get", path), "", Operation::ListReflexes).await;

@@ -199,7 +199,7 @@ async fn a_stream_that_falls_silent_is_ended() {
     events.next().await.unwrap().unwrap();
     let failed = events.next().await.unwrap().unwrap_err();
     assert_eq!(failed.kind, FailureKind::TimedOut);
-    assert!(failed.message.contains("no whole event"), "{failed:?}");
+    assert!(failed.message.contains("for the next event"), "{failed:?}");
     let code = FailureKind::TimedOut.code();
     world.ended(DecisionOutcome::Failed, Some(code)).await;
     assert_eq!(world.agent.hung_up(), 1);

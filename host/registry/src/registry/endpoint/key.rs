@@ -90,7 +90,7 @@ mod tests {
             (b" \n", 0o600, "is empty"),
             (b"sk-do-not-tell\nmore", 0o600, "characters"),
             (b"sk-do-not-tell\xff", 0o600, "cannot be read"),
-            (&[b'k'; 16 * 1024 + 1], 0o600, "above"),
+            (&[b'k'; 16 * 1024 + 1], 0o600, "larger than"),
         ];
         for (text, mode, word) in cases {
             let told = told(text, mode).unwrap_err();

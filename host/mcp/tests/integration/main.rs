@@ -1,0 +1,13 @@
+//! The integration tests of this crate, in one binary.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test that cannot go on should stop where it stands"
+)]
+
+mod eras;
+mod notification_stream;
+mod sessions;
