@@ -6,11 +6,19 @@ use kgents_audit::{AgentAuditEvent, Config, FsDisk, Intent, Keys, Log, Outcome, 
 use kgents_exchange::clock::{Clock as _, SystemClock};
 use kgents_exchange::ports::{Audit, Effects, LogPosition, Reservation};
 use kgents_types::{Failure, FailureKind};
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
 /// Opens or creates the log and its keys under `data`.
 pub fn open(data: &Path, cluster: &str) -> anyhow::Result<Log> {
+    let mut folder = DirBuilder::new();
+    folder
+        .recursive(true)
+        .mode(0o700)
+        .create(data)
+        .with_context(|| format!("cannot create `{}`", data.display()))?;
     let open = || {
         let keys = Keys::load_or_create(&data.join("identity"))?;
         let disk = Arc::new(FsDisk::open(&data.join("audit"))?);

@@ -15,12 +15,15 @@ mod wiring;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser;
+use kgents_server::serve::GRACE;
 use snapshot::Snapshot;
+use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 
 /// Route, authorize and audit the outbound calls of one agent (preview)
 #[derive(Parser)]
@@ -45,6 +48,7 @@ async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
+        .with_ansi(std::io::stderr().is_terminal())
         .init();
     ensure!(
         args.listen.ip().is_loopback(),
@@ -67,15 +71,17 @@ async fn main() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let (stop, stopping) = tokio::sync::watch::channel(false);
     let exchange = handler.exchange.clone();
-    let serving = tokio::spawn(handler.serve(listener, stopping));
+    let mut serving = tokio::spawn(handler.serve(listener, stopping));
     println!("listening on http://{address}");
     tokio::select! {
         _ = terminate.recv() => {}
         _ = tokio::signal::ctrl_c() => {}
     }
     stop.send_replace(true);
-    exchange.cut_off();
-    serving.await?;
+    if timeout(GRACE, &mut serving).await.is_err() {
+        exchange.cut_off();
+        serving.await?;
+    }
     exchange.dial.close_servers().await;
     log.close().await.context("cannot close the audit log")
 }

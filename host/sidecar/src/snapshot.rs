@@ -27,8 +27,12 @@ pub struct Snapshot {
     /// Cedar policies by file name.
     pub policies: BTreeMap<String, String>,
     /// Address ranges that may be called besides public ones, as in `upstreams.allow`.
-    #[serde(default)]
+    #[serde(default = "loopback")]
     pub allow: Vec<String>,
+}
+
+fn loopback() -> Vec<String> {
+    vec!["loopback".to_owned()]
 }
 
 impl Snapshot {
@@ -54,6 +58,11 @@ impl Snapshot {
             );
             let card =
                 Card::parse(card.clone()).with_context(|| format!("`cards.{name}` is invalid"))?;
+            // A snapshot must not be able to run programs here or send this machine's secrets.
+            ensure!(
+                card.program.is_none() && card.credentials.is_empty(),
+                "`cards.{name}` names a program or credentials, which a snapshot may not; remove them"
+            );
             let origin = Origin::Registered {
                 source: "snapshot".to_owned(),
             };

@@ -33,7 +33,7 @@ impl Drop for Killed {
 fn snapshot(cards: &Value, policy: &str) -> Value {
     json!({
         "trust_domain": "mesh.local", "cluster": "local", "agent": "planner",
-        "cards": cards, "policies": { "planner.cedar": policy }, "allow": ["loopback"],
+        "cards": cards, "policies": { "planner.cedar": policy },
     })
 }
 
@@ -96,7 +96,21 @@ fn a_request_is_routed_authorized_forwarded_and_audited() {
 #[test]
 fn it_refuses_to_start_with_invalid_input() {
     let folder = tempfile::tempdir().unwrap();
+    let with_secret = json!({ "weather": {
+        "apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": { "name": "weather" },
+        "spec": {
+            "description": "Tells the weather",
+            "interfaces": [{ "url": "http://127.0.0.1:9/", "binding": "JSONRPC", "version": "1.0" }],
+                "skills": [{ "id": "forecast", "name": "forecast", "description": "forecast", "tags": ["weather"] }],
+            "credentials": { "bearerEnv": "SECRET" },
+        },
+    }});
     let cases = [
+        (
+            snapshot(&with_secret, POLICY),
+            "127.0.0.1:0",
+            "a snapshot may not",
+        ),
         (snapshot(&json!({}), POLICY), "0.0.0.0:0", "loopback"),
         (
             snapshot(&json!({}), "permit ("),
