@@ -26,6 +26,12 @@ impl Source {
         let newlines = self.text.bytes().take(offset).filter(|byte| *byte == b'\n');
         u32::try_from(newlines.count() + 1).unwrap_or(u32::MAX)
     }
+
+    /// 1-based column, in characters, of the byte at `offset`.
+    fn column_at(&self, offset: usize) -> usize {
+        let before = self.text.get(..offset).unwrap_or_default();
+        before.chars().rev().take_while(|c| *c != '\n').count() + 1
+    }
 }
 
 /// One reason why a set of policies is refused.
@@ -79,6 +85,10 @@ impl Problem {
         // what was expected there.
         if let Some(label) = first.as_ref().and_then(|label| label.label()) {
             message = format!("{message}: {label}");
+        }
+        // The released WIT record has no field for the column.
+        if let Some(label) = &first {
+            message = format!("{message} (column {})", source.column_at(label.offset()));
         }
         Self {
             source: source.name.clone(),
