@@ -3,7 +3,7 @@
 
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use crate::name::is_label;
+use crate::name::{is_account, is_label};
 use crate::operation::{Amount, CONSUMERS_DEFAULT, CONSUMERS_MAX, Operation, Unclear};
 use crate::usage::unclear;
 
@@ -190,7 +190,9 @@ fn limit(fields: &[(String, Value)]) -> Result<u32, String> {
 
 fn label(fields: &[(String, Value)], key: &str) -> Result<String, String> {
     match field(fields, key) {
-        Some(Value::Text(name)) if is_label(name) => Ok(name.clone()),
+        Some(Value::Text(name)) if is_label(name) || (key == "account" && is_account(name)) => {
+            Ok(name.clone())
+        }
         Some(Value::Text(name)) => Err([
             "`",
             key,

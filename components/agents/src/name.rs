@@ -13,6 +13,11 @@ pub fn is_label(name: &str) -> bool {
         && !name.ends_with('-')
 }
 
+/// Is `name` a label, or `NAME.NAMESPACE`, the account of a Kubernetes tenant?
+pub fn is_account(name: &str) -> bool {
+    name.splitn(2, '.').all(is_label)
+}
+
 /// The label that people mean by `Data Science`: `data-science`. `None` when
 /// what is left is not a label.
 pub fn label(words: &str) -> Option<String> {
@@ -41,6 +46,7 @@ mod tests {
         ] {
             assert_eq!(label(words).as_deref(), expected, "{words:?}");
         }
+        assert!(is_account("crew.team-a") && !is_account("a.b.c") && !is_account("a."));
         assert!(is_label(&"x".repeat(63)) && !is_label(&"x".repeat(64)));
     }
 }

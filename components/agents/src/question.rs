@@ -246,7 +246,8 @@ fn account(tokens: &[Token]) -> Result<Option<String>, Unclear> {
             ));
         }
     };
-    label(name).map(Some).ok_or_else(|| {
+    let qualified = || crate::name::is_account(name).then(|| name.clone());
+    label(name).or_else(qualified).map(Some).ok_or_else(|| {
         unclear_to_budget_agent(
             &[
                 "`",

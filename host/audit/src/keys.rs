@@ -84,7 +84,8 @@ fn secret(dir: &Path, name: &str) -> Result<[u8; 32], Error> {
     let text = loaded.map_err(|error| fail(format!("cannot be read: {error}")))?;
     let mode = fs::metadata(&path).map(|meta| meta.permissions().mode());
     let mode = mode.map_err(|error| fail(format!("cannot be read: {error}")))?;
-    if mode & 0o077 != 0 {
+    // A Kubernetes Secret is mounted read-only for the pod's group, with mode 0440.
+    if mode & 0o077 != 0 && mode & 0o777 != 0o440 {
         return Err(fail(format!(
             "is accessible to other users (mode {:o}); run `chmod 600 {}`",
             mode & 0o777,

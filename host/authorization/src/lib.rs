@@ -3,8 +3,13 @@
 //! When a new policy set fails to load, the last good one stays active and the errors are kept.
 //! Decisions are pure functions of their inputs, so they are cached until the set or the agent
 //! changes.
+//!
+//! Policies from Kubernetes form one more set per `namespace`.
 
+mod namespace;
 mod query;
+
+pub use namespace::{NamespacePolicies, Scope};
 
 use arc_swap::ArcSwap;
 use kgents_engine::deciders::policy::{Query, Source, Verdict};
@@ -14,6 +19,7 @@ use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -43,10 +49,20 @@ pub struct PolicyStore {
 
 struct Generation {
     number: u64,
-    /// Of the files in force, whatever order they were read in.
+    /// Of all sets.
+    digest: [u8; 32],
+    /// The policies of the mesh folder.
+    folder: Arc<LoadedSet>,
+    namespaces: BTreeMap<Scope, Arc<LoadedSet>>,
+}
+
+struct LoadedSet {
+    /// Of its files, whatever order they were read in.
     digest: [u8; 32],
     set: PolicySet,
     ids: Vec<Arc<str>>,
+    /// What its ids start with.
+    prefix: String,
 }
 
 /// What an answer depends on. Looked up with borrowed names, so that a call
@@ -98,17 +114,17 @@ impl PolicyStore {
         cluster: &str,
         trust_domain: &str,
     ) -> Result<Self, LoadError> {
-        let (generation, problems) = match decider.load(sources) {
-            Ok(set) => (Generation::new(1, set, sources), Vec::new()),
+        let (folder, problems) = match decider.load(sources) {
+            Ok(set) => (LoadedSet::new("", set, sources), Vec::new()),
             Err(LoadError::Problems(problems)) => {
-                let nothing = Generation::new(1, decider.load(&[])?, &[]);
+                let nothing = LoadedSet::new("", decider.load(&[])?, &[]);
                 (nothing, problems.iter().map(describe).collect())
             }
             Err(error) => return Err(error),
         };
         Ok(Self {
             decider,
-            current: ArcSwap::from_pointee(generation),
+            current: ArcSwap::from_pointee(Generation::new(1, Arc::new(folder), BTreeMap::new())),
             next: AtomicU64::new(2),
             cluster: cluster.to_owned(),
             trust_domain: trust_domain.to_owned(),
@@ -128,7 +144,9 @@ impl PolicyStore {
         match self.decider.load(sources) {
             Ok(set) => {
                 let number = self.next.fetch_add(1, Ordering::Relaxed);
-                let generation = Generation::new(number, set, sources);
+                let folder = Arc::new(LoadedSet::new("", set, sources));
+                let namespaces = self.current.load().namespaces.clone();
+                let generation = Generation::new(number, folder, namespaces);
                 self.current.store(Arc::new(generation));
                 self.problems.lock().clear();
                 Ok(())
@@ -150,20 +168,24 @@ impl PolicyStore {
 
     /// Ids of the policies in force, sorted.
     pub fn ids(&self) -> Vec<Arc<str>> {
-        self.current.load().ids.clone()
+        let current = self.current.load();
+        let sets = current.namespaces.values().chain([&current.folder]);
+        let mut ids: Vec<Arc<str>> = sets.flat_map(|set| set.ids.iter().cloned()).collect();
+        ids.sort();
+        ids
     }
 
     /// What is in force and what is not.
     pub fn status(&self) -> PolicyStatus {
         PolicyStatus {
-            in_force: self.current.load().ids.len(),
+            in_force: self.ids().len(),
             problems: self.problems.lock().clone(),
         }
     }
 
     fn evaluate(
         &self,
-        current: &Generation,
+        current: &LoadedSet,
         who: &Principal,
         queries: &[Query],
     ) -> Result<Vec<PolicyDecision>, Failure> {
@@ -208,7 +230,12 @@ impl kgents_exchange::ports::Policy for PolicyStore {
                 .filter_map(|(number, _)| asks.get(*number))
                 .map(|ask| self.query(ask))
                 .collect();
-            let judged = self.evaluate(&current, who, &queries)?;
+            let mut judged = self.evaluate(&current.folder, who, &queries)?;
+            if !current.namespaces.is_empty() {
+                let asked = open.iter().filter_map(|(number, _)| asks.get(*number));
+                let asked: Vec<&PolicyRequest<'_>> = asked.collect();
+                self.apply_namespaces(&current, who, &asked, &mut judged)?;
+            }
             for ((number, key), judgement) in open.into_iter().zip(judged) {
                 if let Some(key) = key {
                     self.answers.insert(key.owned(), judgement.clone());
@@ -247,6 +274,7 @@ fn key<'a>(
         tokens: None,
         target: None,
         intensity_percent: None,
+        replicas: None,
     } = ask
     else {
         return None;
@@ -266,14 +294,32 @@ fn key<'a>(
 }
 
 impl Generation {
-    fn new(number: u64, set: PolicySet, sources: &[Source]) -> Self {
-        let ids = set.ids().iter().map(|id| Arc::from(id.as_str())).collect();
-        let digest = digest(sources);
+    fn new(
+        number: u64,
+        folder: Arc<LoadedSet>,
+        namespaces: BTreeMap<Scope, Arc<LoadedSet>>,
+    ) -> Self {
+        let chain = |digest: [u8; 32], set: &Arc<LoadedSet>| {
+            let chained = Sha256::new_with_prefix(digest).chain_update(set.digest);
+            chained.chain_update(&set.prefix).finalize().into()
+        };
         Self {
             number,
-            digest,
+            digest: namespaces.values().fold(folder.digest, chain),
+            folder,
+            namespaces,
+        }
+    }
+}
+
+impl LoadedSet {
+    fn new(prefix: &str, set: PolicySet, sources: &[Source]) -> Self {
+        let prefixed = |id: &String| Arc::from(format!("{prefix}{id}"));
+        Self {
+            digest: digest(sources),
+            ids: set.ids().iter().map(prefixed).collect(),
             set,
-            ids,
+            prefix: prefix.to_owned(),
         }
     }
 
@@ -285,7 +331,10 @@ impl Generation {
                 "a policy failed to evaluate, so the request is denied"
             );
         }
-        let known = self.ids.iter().find(|id| ***id == *verdict.policy);
+        let known = self
+            .ids
+            .iter()
+            .find(|id| id.strip_prefix(&self.prefix) == Some(&verdict.policy));
         PolicyDecision {
             allowed: verdict.allowed,
             policy: known.cloned().unwrap_or_else(|| verdict.policy.into()),

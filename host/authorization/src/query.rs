@@ -30,6 +30,9 @@ impl PolicyStore {
             let number = Value::Number(i64::from(percent));
             context.push(attribute("intensity_percent", number));
         }
+        if let Some(replicas) = ask.replicas {
+            context.push(attribute("replicas", Value::Number(i64::from(replicas))));
+        }
         let action = ask.action.name().to_owned();
         Query {
             action,
@@ -101,5 +104,7 @@ fn agent_attributes(agent: &Agent) -> Vec<Attribute> {
     ];
     let signer = agent.standing.signer();
     attributes.extend(signer.map(|signer| attribute("signer", Value::Text(signer.to_owned()))));
+    let namespace = agent.origin.namespace();
+    attributes.extend(namespace.map(|name| attribute("namespace", Value::Text(name.to_owned()))));
     attributes
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, StatusCode, header};
+use kgents_a2a::passthrough;
 use kgents_tls::Roots;
 use reqwest::{RequestBuilder, Response, Url, redirect};
 use serde::de::DeserializeOwned;
@@ -24,6 +25,7 @@ pub struct Client {
     /// Without a trailing slash.
     url: String,
     token: Option<String>,
+    gateway_token: Option<String>,
     http: reqwest::Client,
 }
 
@@ -48,6 +50,7 @@ impl Client {
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
             token: None,
+            gateway_token: None,
             http,
         })
     }
@@ -56,6 +59,15 @@ impl Client {
     #[must_use]
     pub fn with_token(self, token: Option<String>) -> Self {
         Self { token, ..self }
+    }
+
+    /// The same client, acting as its own gateway: for a mesh that serves only gateways.
+    #[must_use]
+    pub fn with_gateway_token(self, gateway_token: Option<String>) -> Self {
+        Self {
+            gateway_token,
+            ..self
+        }
     }
 
     /// Gets a resource.
@@ -165,7 +177,13 @@ impl Client {
             let cause = format!("invalid request path `{path}`");
             return Err(Error::unreachable(&self.url, cause));
         }
-        let request = self.http.request(method, url);
+        let host = url.authority().to_owned();
+        let mut request = self.http.request(method, url);
+        if let Some(token) = &self.gateway_token {
+            request = request
+                .header(passthrough::GATEWAY, format!("Bearer {token}"))
+                .header(passthrough::CALLED, host);
+        }
         Ok(match &self.token {
             Some(token) => request.bearer_auth(token),
             None => request,

@@ -10,6 +10,7 @@ mod events;
 mod headers;
 mod mcp;
 mod message;
+pub mod sync;
 
 pub use a2a::{Answer, Stream};
 pub use client::Client;

@@ -14,6 +14,8 @@ use std::time::Instant;
 /// Names of the mesh's own agents, which no card may take.
 pub const BUILTIN_AGENTS: [&str; 3] = ["b-gent", "l-gent", "echo"];
 
+const KUBERNETES: &str = "kubernetes:";
+
 /// Where an agent comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -21,7 +23,7 @@ pub enum Origin {
     Own,
     /// A registered card.
     Registered {
-        /// A URL, `api`, or `file:` and a file in the mesh folder.
+        /// A URL, `api`, `file:` and a file in the mesh folder, or `kubernetes:NAMESPACE`.
         source: String,
     },
 }
@@ -32,6 +34,19 @@ impl Origin {
         match self {
             Self::Own => None,
             Self::Registered { source } => source.strip_prefix("file:"),
+        }
+    }
+
+    /// The `source` of an AgentCard resource in this Kubernetes namespace.
+    pub fn source_in(namespace: &str) -> String {
+        format!("{KUBERNETES}{namespace}")
+    }
+
+    /// The Kubernetes namespace of its AgentCard resource.
+    pub fn namespace(&self) -> Option<&str> {
+        match self {
+            Self::Own => None,
+            Self::Registered { source } => source.strip_prefix(KUBERNETES),
         }
     }
 

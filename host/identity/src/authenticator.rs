@@ -2,6 +2,7 @@
 
 use crate::authority::Authority;
 use crate::issuer::Issuer;
+use crate::kubernetes::ServiceAccounts;
 use kgents_exchange::ports::Identity;
 use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, Payload};
@@ -13,12 +14,17 @@ pub struct Authenticator {
     pub authority: Arc<Authority>,
     /// Somebody else whose tokens count.
     pub issuer: Option<Arc<Issuer>>,
+    /// Verifies the tokens of pods.
+    pub service_accounts: Arc<ServiceAccounts>,
     /// Whether those are let in who show nothing.
     pub anonymous: bool,
 }
 
 impl Identity for Authenticator {
     fn identify(&self, token: Option<&str>, now_ms: u64) -> Result<Principal, Failure> {
+        if let Some(pod) = token.and_then(|token| self.service_accounts.verify(token, now_ms)) {
+            return pod;
+        }
         match (token, &self.issuer) {
             (Some(token), Some(issuer)) if issuer.is_claimed(token) => issuer.verify(token, now_ms),
             (Some(token), issuer) => self.authority.verify(token, now_ms).map_err(|failure| {
@@ -56,6 +62,7 @@ mod tests {
             prefix: "oauth.".to_owned(),
         };
         let door = Authenticator {
+            service_accounts: Arc::default(),
             authority: Arc::new(Authority::open(dir.path(), "mesh.local").unwrap()),
             issuer: Some(Arc::new(Issuer::new(settings, "mesh.local"))),
             anonymous: false,

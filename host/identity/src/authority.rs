@@ -105,6 +105,8 @@ struct Claims {
     nbf: Option<u64>,
     #[serde(default)]
     iat: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -159,6 +161,11 @@ impl Authority {
         self.is_new
     }
 
+    /// The id of its key.
+    pub fn key_id(&self) -> &str {
+        &self.key_id
+    }
+
     /// The JWKS that verifies its tokens.
     pub fn key_set(&self) -> Payload {
         self.key_set.clone()
@@ -170,6 +177,19 @@ impl Authority {
     /// When the path is not that of a user, agent or gateway, or the life is
     /// out of range.
     pub fn issue(&self, grant: &Grant, now_ms: u64) -> Result<String, Error> {
+        self.issue_in_groups(grant, Vec::new(), now_ms)
+    }
+
+    /// Issues a token whose subject is a member of these Cedar groups.
+    ///
+    /// # Errors
+    /// As [`Self::issue`].
+    pub fn issue_in_groups(
+        &self,
+        grant: &Grant,
+        groups: Vec<String>,
+        now_ms: u64,
+    ) -> Result<String, Error> {
         if grant.ttl.as_secs() == 0 || grant.ttl > TTL_MAX {
             return Err(Error::Ttl);
         }
@@ -182,6 +202,7 @@ impl Authority {
             exp: now.saturating_add(grant.ttl.as_secs()),
             nbf: None,
             iat: now,
+            groups,
         };
         let header = Header {
             kid: Some(self.key_id.clone()),
@@ -231,7 +252,8 @@ impl Authority {
             return Err(refuse("the token is not valid yet"));
         }
         let principal = Principal::parse(&claims.sub, &self.trust_domain)
-            .map_err(|_| refuse("the token's subject is not a user, agent or gateway"))?;
+            .map_err(|_| refuse("the token's subject is not a user, agent or gateway"))?
+            .in_groups(claims.groups);
         if principal.trust_domain() != self.trust_domain {
             return Err(refuse(
                 "the token's subject belongs to another trust domain",

@@ -91,10 +91,15 @@ pub struct Issuer {
     trust_domain: String,
     keys: ArcSwap<JwkSet>,
     /// Told when a token names a key that is not known.
-    missed: Notify,
+    pub(crate) missed: Notify,
     /// By the token's digest, since a token may have 32 KiB.
     verified: quick_cache::sync::Cache<[u8; 32], Verified>,
+    /// Maps verified claims to a caller, in place of the OAuth rules.
+    pub(crate) mapping: Option<Mapping>,
 }
+
+/// Takes a token's claims and the trust domain.
+type Mapping = fn(&Map<String, Value>, &str) -> Result<Principal, Failure>;
 
 impl Issuer {
     /// An issuer whose users are users of this trust domain.
@@ -108,6 +113,7 @@ impl Issuer {
             trust_domain: trust_domain.to_owned(),
             keys: ArcSwap::from_pointee(keys),
             missed: Notify::new(),
+            mapping: None,
             verified: quick_cache::sync::Cache::new(VERIFIED_CAPACITY),
         }
     }
@@ -165,11 +171,10 @@ impl Issuer {
         if time("nbf").is_some_and(|begins_ms| now_ms.saturating_add(LEEWAY_MS) < begins_ms) {
             return Err(refuse("the token is not valid yet"));
         }
-        let groups =
-            groups::of(&claims, self.settings.groups.as_deref()).map_err(|why| refuse(&why))?;
-        let prefixed = |group: &String| format!("{}{group}", self.settings.prefix);
-        let principal = self.user(claims.get(&self.settings.subject))?;
-        let principal = principal.in_groups(groups.iter().map(prefixed).collect());
+        let principal = match self.mapping {
+            Some(mapping) => mapping(&claims, &self.trust_domain)?,
+            None => self.user_in_groups(&claims)?,
+        };
         let known = Verified {
             principal: principal.clone(),
             expires_ms,
@@ -274,6 +279,14 @@ impl Issuer {
             || self.settings.addresses.iter().any(is_below)
     }
 
+    fn user_in_groups(&self, claims: &Map<String, Value>) -> Result<Principal, Failure> {
+        let groups =
+            groups::of(claims, self.settings.groups.as_deref()).map_err(|why| refuse(&why))?;
+        let prefixed = |group: &String| format!("{}{group}", self.settings.prefix);
+        let principal = self.user(claims.get(&self.settings.subject))?;
+        Ok(principal.in_groups(groups.iter().map(prefixed).collect()))
+    }
+
     /// The user that a subject is here.
     fn user(&self, subject: Option<&Value>) -> Result<Principal, Failure> {
         let IssuerSettings {
@@ -368,7 +381,7 @@ fn named(token: &str) -> Option<String> {
 
 /// A subject as part of a SPIFFE path: letters, digits, `.` and `-` stay, any other byte is
 /// `_` and its two hexadecimal digits, so that no two subjects come to one name.
-fn segment(subject: &str) -> String {
+pub(crate) fn segment(subject: &str) -> String {
     let written = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' => char::from(byte).to_string(),
         _ => format!("_{byte:02x}"),

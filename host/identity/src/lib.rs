@@ -15,6 +15,7 @@ mod groups;
 mod issuer;
 mod key_endpoint;
 pub mod keyring;
+pub mod kubernetes;
 
 pub use authenticator::Authenticator;
 pub use authority::{Authority, Error, Grant, TTL_MAX};

@@ -2,10 +2,12 @@
 //!
 //! Stored rows never change. The pheromone decider computes the current intensity on each read.
 
+mod declared;
 mod record;
 mod rows;
 mod views;
 
+pub use declared::{Declared, DeclaredBy};
 pub use views::{PheromoneList, ShownPheromone};
 
 use kgents_engine::Pheromones as Decider;
@@ -52,6 +54,8 @@ pub struct Pheromones {
     /// Held by whoever emits, so that nobody who senses waits for the disk.
     emitting: Mutex<()>,
     history: Option<History>,
+    /// The rows of Pheromone resources, by their numbers.
+    declared: Mutex<Vec<(DeclaredBy, Declared, u64)>>,
 }
 
 impl Pheromones {
@@ -76,6 +80,7 @@ impl Pheromones {
             rows: RwLock::new(rows),
             emitting: Mutex::new(()),
             history: None,
+            declared: Mutex::default(),
         })
     }
 

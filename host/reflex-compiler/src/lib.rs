@@ -270,7 +270,12 @@ fn manifest(program: &Program) -> Manifest {
     let mut counts = Vec::new();
     for step in &program.then {
         let deed = match &step.action {
-            Action::Emit { .. } => Deed::Emit,
+            Action::Emit { kind, .. } => match &kind.kind {
+                program::Kind::Literal(program::Literal::String(kind)) => {
+                    kgents_engine::reflexes::kubernetes::deed(kind).unwrap_or(Deed::Emit)
+                }
+                _ => Deed::Emit,
+            },
             Action::Call { .. } => Deed::Call,
             Action::Route { .. } => Deed::Route,
             Action::Allow => Deed::Allow,

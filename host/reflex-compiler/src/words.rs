@@ -98,6 +98,9 @@ const fn may(deed: Deed) -> &'static str {
         Deed::Mark => "set an agent's health",
         Deed::Log => "write to the log",
         Deed::Count => "increment counters",
+        Deed::Event => "record Kubernetes Events",
+        Deed::Annotate => "annotate Deployments",
+        Deed::Scale => "scale Deployments",
     }
 }
 

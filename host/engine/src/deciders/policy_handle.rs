@@ -1,6 +1,7 @@
 //! Handle of the policy decider. Loading policies is expensive, so each policy set has its
 //! own instance pool, which lives as long as a caller holds the set.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use wasmtime::component::ResourceAny;
@@ -102,6 +103,18 @@ impl Policy {
     /// [`LoadError::Problems`] with everything that is wrong, or the failure of
     /// the decider.
     pub fn load(&self, sources: &[Source]) -> Result<PolicySet, LoadError> {
+        self.load_limited(sources, NonZeroUsize::MAX)
+    }
+
+    /// As [`Self::load`], with at most this many warm instances.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub fn load_limited(
+        &self,
+        sources: &[Source],
+        instances_max: NonZeroUsize,
+    ) -> Result<PolicySet, LoadError> {
         let maker = match &self.0 {
             Backing::Warm(maker) => maker,
             Backing::Remote(client) => {
@@ -115,7 +128,8 @@ impl Policy {
             move || maker.another(&sources)
         };
         let limits = maker.engine.config().policy;
-        let pool = Pool::new(
+        let pool = Pool::of(
+            maker.engine.config().instances.min(instances_max),
             &maker.engine,
             &maker.decider,
             limits,

@@ -230,6 +230,12 @@ pub enum Deed {
     Log,
     /// Add to counters.
     Count,
+    /// Record Kubernetes Events.
+    Event,
+    /// Annotate Deployments.
+    Annotate,
+    /// Scale Deployments.
+    Scale,
 }
 
 /// A component that is no reflex, or a broken one.

@@ -17,6 +17,7 @@ mod cron;
 mod engine;
 mod error;
 mod instance;
+pub mod kubernetes;
 pub mod manifest;
 mod reflex;
 mod remote;

@@ -52,6 +52,12 @@ pub enum Action {
     Mark,
     /// As a reflex: write into the log, and count.
     Report,
+    /// As a reflex: record a Kubernetes Event on an agent's AgentCard.
+    RecordEvent,
+    /// As a reflex: annotate an agent's Deployment.
+    Annotate,
+    /// As a reflex: scale an agent's Deployment.
+    Scale,
 }
 
 impl Action {
@@ -80,6 +86,9 @@ impl Action {
             Self::Limit => "limit",
             Self::Mark => "mark",
             Self::Report => "report",
+            Self::RecordEvent => "record-event",
+            Self::Annotate => "annotate",
+            Self::Scale => "scale",
         }
     }
 }
@@ -112,6 +121,8 @@ pub struct PolicyRequest<'a> {
     pub target: Option<&'a str>,
     /// How strong a pheromone is meant to be, 0 to 100.
     pub intensity_percent: Option<u8>,
+    /// How many pods, for `scale`.
+    pub replicas: Option<u16>,
 }
 
 impl<'a> PolicyRequest<'a> {
@@ -123,6 +134,7 @@ impl<'a> PolicyRequest<'a> {
             tokens: None,
             target: None,
             intensity_percent: None,
+            replicas: None,
         }
     }
 

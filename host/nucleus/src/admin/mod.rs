@@ -5,6 +5,7 @@
 mod builtin;
 mod extended;
 mod feedback;
+mod kubernetes;
 pub mod openapi;
 mod operation;
 mod push;
@@ -14,6 +15,7 @@ mod rights;
 mod views;
 mod watch;
 
+pub use kubernetes::{ClusterAction, ClusterActions};
 pub(crate) use views::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 
 use crate::builtin_agents::BuiltinAgents;
@@ -33,7 +35,7 @@ use kgents_registry::health::Health;
 use kgents_registry::registry::Registry;
 use kgents_routing::routing::Routing;
 use kgents_types::{Call, Failure, Message, Payload};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The subsystems that admin operations work on. Cheap to clone.
 #[derive(Clone)]
@@ -58,6 +60,8 @@ pub struct Services {
     pub reflexes: Arc<Reflexes>,
     /// Push notification configs and deliveries.
     pub push: Arc<Push>,
+    /// Set where the mesh runs in Kubernetes.
+    pub cluster: Arc<OnceLock<Box<dyn ClusterActions>>>,
 }
 
 /// The services together with the exchange that authorizes and audits their operations.

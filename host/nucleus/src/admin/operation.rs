@@ -8,6 +8,7 @@ use crate::admin::openapi;
 use kgents_a2a::Address;
 use kgents_directory::Agent;
 use kgents_directory::SignatureStatus;
+use kgents_engine::reflexes::kubernetes;
 use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::blocking;
 use kgents_exchange::exchange::rule;
@@ -15,7 +16,7 @@ use kgents_exchange::exchange::{Done, bug};
 use kgents_exchange::ports::Route;
 use kgents_exchange::ports::RouteRequest;
 use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest, Resource};
-use kgents_exchange::principal::Principal;
+use kgents_exchange::principal::{Principal, PrincipalKind};
 use kgents_types::{
     Call, Failure, FailureKind, Operation, Payload, PheromoneDraft, RouteCall, SenseFilter, Target,
 };
@@ -106,6 +107,16 @@ impl Admin {
         who: &Principal,
         draft: &PheromoneDraft,
     ) -> Result<Payload, Failure> {
+        let payload = draft.payload.as_ref().map(|payload| &**payload.as_bytes());
+        if who.kind() == PrincipalKind::Reflex
+            && let Some(operation) =
+                kubernetes::Operation::decode(&draft.kind, payload.unwrap_or_default())
+        {
+            let operation = operation
+                .map_err(|why| Failure::new(kgents_types::FailureKind::InvalidParams, why))?;
+            let agent = draft.target.as_deref().unwrap_or_default();
+            return self.act_in_kubernetes(it, who, agent, &operation).await;
+        }
         let ask = PolicyRequest::emit(&draft.kind, draft.target.as_deref(), draft.intensity);
         self.authorize(it, who, ask, &draft.kind)?;
         self.intend(it).await?;

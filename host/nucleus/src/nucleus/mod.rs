@@ -23,6 +23,7 @@ use kgents_exchange::ports::{Audit, Catalog, Policy};
 use kgents_history::{History, Limits as HistoryLimits};
 use kgents_identity as identity;
 use kgents_identity::Authenticator;
+use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_identity::{Authority, Issuer, IssuerSettings};
 use kgents_learning::learning::Trainer;
 use kgents_push::metrics::PushMetrics;
@@ -168,6 +169,8 @@ pub struct Nucleus {
     pub admin: Admin,
     /// Issues and verifies tokens.
     pub authority: Arc<Authority>,
+    /// Verifies the tokens of pods, once it is given a cluster's keys.
+    pub service_accounts: Arc<ServiceAccounts>,
     /// The policies in force.
     pub policies: Arc<PolicyStore>,
     /// The agents.
@@ -280,10 +283,12 @@ impl Nucleus {
         )?;
         let issuer = settings.issuer;
         let issuer = issuer.map(|issuer| Arc::new(Issuer::new(issuer, &settings.trust_domain)));
+        let service_accounts = Arc::new(ServiceAccounts::default());
         let services = Services {
             identity: Arc::new(Authenticator {
                 authority: Arc::clone(&state.authority),
                 issuer: issuer.clone(),
+                service_accounts: Arc::clone(&service_accounts),
                 anonymous: settings.anonymous,
             }),
             cards,
@@ -295,6 +300,7 @@ impl Nucleus {
             health: Arc::clone(&health),
             reflexes: Arc::clone(&reflexes),
             push: Arc::new(push),
+            cluster: Arc::default(),
         };
         let exchange = Exchange::new(Parts {
             identity: Arc::clone(&services.identity),
@@ -320,6 +326,7 @@ impl Nucleus {
             admin: services.with(&exchange),
             exchange,
             authority: state.authority,
+            service_accounts,
             policies: state.policies,
             registry: state.registry,
             journal: state.journal,

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use kgents_engine::reflexes::{Action, Allowance, Entry, Level, Moment, Status, Value};
+use kgents_engine::reflexes::{Action, Allowance, Entry, Level, Moment, Status, Value, kubernetes};
 
 /// An action, or what matters of one.
 #[derive(Clone, Debug, PartialEq)]
@@ -92,17 +92,25 @@ impl From<&Action> for Seen {
     fn from(action: &Action) -> Self {
         match action {
             Action::Emit(emission) => {
-                let seen = Self::of("emit")
-                    .with("type", Some(&*emission.kind))
-                    .with("target", emission.target.as_deref())
-                    .with("intensity", emission.intensity)
-                    .with("half_life", emission.half_life.map(Shown::Span))
-                    .with("ttl", emission.ttl.map(Shown::Span));
+                let action = emission.kind.strip_prefix(kubernetes::PREFIX);
+                let mut names = ["event", "annotate", "scale"].into_iter();
+                let (seen, prefix) = match names.find(|name| Some(*name) == action) {
+                    Some(name) => (Self::of(name).with("agent", emission.target.as_deref()), ""),
+                    None => {
+                        let seen = Self::of("emit")
+                            .with("type", Some(&*emission.kind))
+                            .with("target", emission.target.as_deref())
+                            .with("intensity", emission.intensity)
+                            .with("half_life", emission.half_life.map(Shown::Span))
+                            .with("ttl", emission.ttl.map(Shown::Span));
+                        (seen, "payload.")
+                    }
+                };
                 let payload = emission.payload.as_deref().unwrap_or_default();
                 let facts: serde_json::Map<String, serde_json::Value> =
                     serde_json::from_str(payload).unwrap_or_default();
                 facts.into_iter().fold(seen, |seen, (name, fact)| {
-                    seen.with(format!("payload.{name}"), Some(fact))
+                    seen.with(format!("{prefix}{name}"), Some(fact))
                 })
             }
             Action::Call(message) => Self::of("call")

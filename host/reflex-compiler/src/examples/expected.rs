@@ -151,6 +151,16 @@ fn seen(expected: Expected) -> Option<Seen> {
         let seen = Seen::of("log").with("text", text(&log.text));
         return Some(seen.with("level", level));
     }
+    for (action, fields) in [
+        ("event", expected.event),
+        ("annotate", expected.annotate),
+        ("scale", expected.scale),
+    ] {
+        if let Some(fields) = fields {
+            let with = |seen: Seen, (name, fact): (String, Fact)| seen.with(name, Some(fact));
+            return Some(fields.into_iter().fold(Seen::of(action), with));
+        }
+    }
     let count = expected.count?;
     let seen = Seen::of("count").with("name", text(&count.name));
     Some(seen.with("by", count.by.map(|by| Shown::Whole(by.into()))))

@@ -1,7 +1,7 @@
 //! Reads and type-checks the actions under `then`.
 
 use kgents_config_yaml::{Node, Value};
-use kgents_engine::reflexes::Trigger;
+use kgents_engine::reflexes::{Trigger, kubernetes};
 
 use super::Reader;
 use super::part::Part;
@@ -49,6 +49,13 @@ impl Reader<'_> {
                     "`{name}` affects other agents, which this rule's `io_pattern` does not allow"
                 );
                 wrong(message, "set `io_pattern: mesh-only` under `spec`");
+            }
+            if reaches != Some("k8s-api") && matches!(name, "event" | "annotate" | "scale") {
+                let message = format!(
+                    "`{name}` calls the Kubernetes API, which this rule's `io_pattern` does not \
+                     allow"
+                );
+                wrong(message, "set `io_pattern: k8s-api` under `spec`");
             }
             if matches!(name, "route" | "allow" | "deny") {
                 if !matches!(scope.trigger, Trigger::Request { .. }) {
@@ -163,7 +170,34 @@ impl Values<'_, '_> {
                     by: by.unwrap_or_else(|| of_literal(Literal::Uint(1))),
                 }
             }
+            "event" | "annotate" | "scale" => self.kubernetes(name)?,
             _ => return None,
+        })
+    }
+
+    /// A Kubernetes action, as the emission that carries it.
+    fn kubernetes(&mut self, name: &str) -> Option<Action> {
+        let fields = [
+            ("reason", ExpectedType::Text),
+            ("text", ExpectedType::Text),
+            ("warning", ExpectedType::Exactly(Type::Bool)),
+            ("key", ExpectedType::Text),
+            ("value", ExpectedType::Text),
+            ("replicas", ExpectedType::Exactly(Type::Uint)),
+        ];
+        let agent = self.name("agent");
+        let payload = fields
+            .iter()
+            .filter_map(|(field, want)| Some(((*field).to_owned(), self.may(field, want)?)))
+            .collect();
+        let kind = format!("{}{name}", kubernetes::PREFIX);
+        Some(Action::Emit {
+            kind: of_literal(Literal::String(kind)),
+            target: Some(agent?),
+            intensity: None,
+            half_life: None,
+            ttl: None,
+            payload,
         })
     }
 

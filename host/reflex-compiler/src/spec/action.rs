@@ -40,6 +40,15 @@ pub struct Action {
     /// Increments a counter that is exported as a metric.
     #[serde(default)]
     pub count: Option<Count>,
+    /// Records a Kubernetes Event on an agent's AgentCard.
+    #[serde(default)]
+    pub event: Option<Event>,
+    /// Sets an annotation on an agent's Deployment.
+    #[serde(default)]
+    pub annotate: Option<Annotate>,
+    /// Scales an agent's Deployment.
+    #[serde(default)]
+    pub scale: Option<Scale>,
 }
 
 /// A literal value, or a string in which `${…}` is CEL.
@@ -218,4 +227,41 @@ pub struct Count {
     /// The increment. Default: 1.
     #[serde(default)]
     pub by: Option<Whole>,
+}
+
+/// A Kubernetes Event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Event {
+    /// The agent's name.
+    pub agent: String,
+    /// One word in upper camel case, for example `Overloaded`.
+    pub reason: String,
+    /// The message.
+    pub text: String,
+    /// If true, its type is `Warning` instead of `Normal`.
+    #[serde(default)]
+    pub warning: bool,
+}
+
+/// An annotation on the Deployment that has the agent's name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Annotate {
+    /// The agent's name.
+    pub agent: String,
+    /// The annotation's key.
+    pub key: String,
+    /// Its value.
+    pub value: String,
+}
+
+/// The size of the Deployment that has the agent's name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Scale {
+    /// The agent's name.
+    pub agent: String,
+    /// The number of pods.
+    pub replicas: Whole,
 }

@@ -187,6 +187,12 @@ pub struct Expected {
     pub log: Option<ExpectedLog>,
     #[serde(default)]
     pub count: Option<ExpectedCount>,
+    #[serde(default)]
+    pub event: Option<BTreeMap<String, Fact>>,
+    #[serde(default)]
+    pub annotate: Option<BTreeMap<String, Fact>>,
+    #[serde(default)]
+    pub scale: Option<BTreeMap<String, Fact>>,
 }
 
 /// The fields to check on an `emit` action.

@@ -78,6 +78,9 @@ pub struct Spec {
     /// The I/O that the rule may do. `emit` and `call` require `mesh-only`.
     #[serde(default)]
     pub io_pattern: IoPattern,
+    /// Where the rule runs in Kubernetes. A mesh folder's rules are always embedded.
+    #[serde(default)]
+    pub runtime: Runtime,
     /// The event that runs the rule: one of `sense`, `request`, `schedule`, `health`.
     pub trigger: Trigger,
     /// Values kept between runs, read as `memory.NAME`. Each is unset at first, so check
@@ -106,8 +109,19 @@ pub enum IoPattern {
     None,
     /// The rule may also emit pheromones and call agents.
     MeshOnly,
-    /// The same as `mesh-only`, for a mesh whose agents run in Kubernetes.
+    /// The rule may also record Events, and annotate and scale Deployments.
     K8sApi,
+}
+
+/// Where a rule runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Runtime {
+    /// In the nucleus.
+    #[default]
+    Embedded,
+    /// In a SpinApp that the controller deploys.
+    Spinkube,
 }
 
 /// The event that runs a rule. Set exactly one field.

@@ -3,6 +3,7 @@
 
 mod authorize;
 
+pub use self::authorize::kubernetes_request;
 use self::authorize::{declared, denial_message, policy_requests};
 use super::deployed::{Activation, Deployed, Now, Refusal};
 use super::limits::{Allowance, Limits, Origin, Scope};
@@ -210,6 +211,9 @@ impl Executor {
         let mut calls = Vec::new();
         for action in actions {
             let call = match action {
+                Action::Emit(emission) if wit::kubernetes::deed(&emission.kind).is_some() => {
+                    outbox::emit(outbox::draft(emission)?)
+                }
                 Action::Emit(emission) => {
                     let draft = outbox::draft(emission)?;
                     let accepted = self

@@ -28,6 +28,7 @@ mod views;
 pub use deploy::{DEPLOYED_MAX, Deployment, Error};
 pub use deployed::Now;
 pub use dry_run::{DryRun, PheromoneReplay};
+pub use executor::kubernetes_request;
 pub use limits::LATELY;
 pub use outbox::ReflexCall;
 pub use rule::{Rule, moment};

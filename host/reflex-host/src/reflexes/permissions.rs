@@ -39,6 +39,13 @@ impl Reflexes {
         found.take(REPORTED_MAX).collect()
     }
 
+    /// The Cedar actions that the reflex of this name needs and no policy permits it.
+    pub fn unpermitted_actions(&self, name: &str) -> Vec<&'static str> {
+        let reflex = self.deployed.read().get(name).cloned();
+        let directory = self.executor.registry.directory();
+        reflex.map_or_else(Vec::new, |one| self.missing_actions(&one, &directory))
+    }
+
     fn missing_actions(&self, reflex: &Deployed, directory: &Directory) -> Vec<&'static str> {
         let version = reflex.version();
         let manifest = version.manifest();
@@ -67,6 +74,12 @@ impl Reflexes {
                     is_allowed(PolicyRequest::new(*action, Resource::Agent(agent)))
                 })
             }
+            (Action::Scale, _) => directory.agents().any(|agent| {
+                is_allowed(PolicyRequest {
+                    replicas: Some(1),
+                    ..PolicyRequest::new(*action, Resource::Agent(agent))
+                })
+            }),
             (Action::Report, _) => on_mesh(*action),
             (Action::Screen | Action::Limit, _) => on_mesh(*action) || on_an_agent(*action),
             _ => on_an_agent(*action),
@@ -88,5 +101,8 @@ const fn action(deed: Deed) -> Action {
         Deed::Limit => Action::Limit,
         Deed::Mark => Action::Mark,
         Deed::Log | Deed::Count => Action::Report,
+        Deed::Event => Action::RecordEvent,
+        Deed::Annotate => Action::Annotate,
+        Deed::Scale => Action::Scale,
     }
 }

@@ -226,7 +226,13 @@ pub(super) fn summary(action: &Action) -> String {
         None => String::new(),
     };
     match action {
-        Action::Emit(emission) => format!("emit {}{}", emission.kind, to(&emission.target)),
+        Action::Emit(emission) => {
+            let prefix = kgents_engine::reflexes::kubernetes::PREFIX;
+            match emission.kind.strip_prefix(prefix) {
+                Some(action) => format!("{action}{}", to(&emission.target)),
+                None => format!("emit {}{}", emission.kind, to(&emission.target)),
+            }
+        }
         Action::Call(message) => format!("call {}", message.agent),
         Action::Route(agent) => format!("route to {agent}"),
         Action::Allow => "allow".to_owned(),

@@ -280,9 +280,15 @@ impl Registry {
     /// Whether callers may replace or remove the agent of this name, if there is one.
     ///
     /// # Errors
-    /// `Refused` for one that a file of the mesh folder would bring back.
+    /// `Refused` for one that a file of the mesh folder or a Kubernetes resource defines.
     pub fn check_unfiled(&self, name: &str) -> Result<(), Failure> {
         let directory = self.directory();
+        if let Some(namespace) = directory.agent(name).and_then(|a| a.origin.namespace()) {
+            let message =
+                format!("`{name}` is defined in Kubernetes and cannot be changed through the API");
+            return Err(Failure::new(FailureKind::Refused, message)
+                .hint(format!("kubectl -n {namespace} edit agentcard {name}")));
+        }
         let Some(file) = directory.agent(name).and_then(|agent| agent.origin.file()) else {
             return Ok(());
         };

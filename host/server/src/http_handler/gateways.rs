@@ -74,6 +74,13 @@ pub fn unpacked(
     Ok(request)
 }
 
+/// Whether a request carries a gateway's token beside its caller's. The command line does this
+/// to reach a mesh that serves only gateways.
+pub fn is_from_gateway(handler: &HttpHandler, headers: &http::HeaderMap) -> bool {
+    let token = bearer_in(headers, passthrough::GATEWAY);
+    token.is_some() && admit(handler, token.as_deref()).is_ok()
+}
+
 fn admit(handler: &HttpHandler, token: Option<&str>) -> Result<(), Failure> {
     let now = handler.exchange.clock.now_ms();
     let who = handler.exchange.identity.identify(token, now)?;

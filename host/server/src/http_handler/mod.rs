@@ -86,7 +86,10 @@ impl HttpHandler {
             exchange_wire::PATH => return gateways::answer(self, request).await,
             path if passthrough::is_passed(path) => return mcp::answer(self, request).await,
             // Agents tell of tasks where the mesh itself is.
-            path if self.gateway_only && !path.starts_with(ingress::NOTIFICATIONS_PATH) => {
+            path if self.gateway_only
+                && !path.starts_with(ingress::NOTIFICATIONS_PATH)
+                && !gateways::is_from_gateway(self, request.headers()) =>
+            {
                 return refused(&elsewhere());
             }
             // No browser speaks it, so there are no pages to look for.
@@ -278,7 +281,7 @@ pub(super) fn whole(head: &ReplyHead, encoded: Encoded) -> Response<Body> {
 }
 
 /// A refusal in the words of REST.
-pub(super) fn refused(failure: &Failure) -> Response<Body> {
+pub fn refused(failure: &Failure) -> Response<Body> {
     let shape = ReplyShape {
         binding: ReplyBinding::Rest,
         stream: false,

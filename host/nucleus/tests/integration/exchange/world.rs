@@ -208,6 +208,7 @@ impl World {
         let signer = push::Signer::open(dir.path(), "mesh.local", clock.clone()).unwrap();
         let push = push(&store, &mailbox, &pushed, setup.ask, signer);
         let services = Services {
+            cluster: Arc::default(),
             identity: identity.clone(),
             cards: cards(&dir, &agent),
             routing: routing(&evidence, &policy, &trainer),

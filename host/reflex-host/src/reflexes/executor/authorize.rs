@@ -3,6 +3,7 @@
 use super::length;
 use crate::reflexes::deployed::{Activation, Refusal};
 use kgents_directory::{Agent, Directory};
+use kgents_engine::reflexes::kubernetes::{self, Operation};
 use kgents_engine::reflexes::{self as wit, Action, Deed, Manifest};
 use kgents_exchange::ports::{Action as PolicyAction, PolicyRequest, Resource};
 use std::sync::Arc;
@@ -24,9 +25,9 @@ pub(super) fn declared(manifest: &Manifest, actions: &[Action]) -> Result<(), Re
     Ok(())
 }
 
-const fn deed(action: &Action) -> Deed {
+fn deed(action: &Action) -> Deed {
     match action {
-        Action::Emit(_) => Deed::Emit,
+        Action::Emit(emission) => kubernetes::deed(&emission.kind).unwrap_or(Deed::Emit),
         Action::Call(_) => Deed::Call,
         Action::Route(_) => Deed::Route,
         Action::Allow => Deed::Allow,
@@ -82,11 +83,16 @@ fn standalone_policy_requests<'a>(
     match action {
         Action::Emit(emission) => {
             let target = emission.target.as_deref();
-            asks.push(PolicyRequest::emit(
-                &emission.kind,
-                target,
-                emission.intensity,
-            ));
+            let payload = emission.payload.as_deref().unwrap_or_default();
+            asks.push(
+                match Operation::decode(&emission.kind, payload.as_bytes()) {
+                    Some(operation) => {
+                        let operation = operation.map_err(Refusal::new)?;
+                        kubernetes_request(&operation, agent(target.unwrap_or_default())?)
+                    }
+                    None => PolicyRequest::emit(&emission.kind, target, emission.intensity),
+                },
+            );
         }
         Action::Call(message) => {
             asks.push(PolicyRequest::new(
@@ -116,6 +122,18 @@ fn standalone_policy_requests<'a>(
         Action::Route(_) | Action::Allow | Action::Deny(_) => {}
     }
     Ok(())
+}
+
+/// The policy request that authorizes a Kubernetes action on an agent.
+pub fn kubernetes_request<'a>(operation: &Operation, agent: Resource<'a>) -> PolicyRequest<'a> {
+    match operation {
+        Operation::Event { .. } => PolicyRequest::new(PolicyAction::RecordEvent, agent),
+        Operation::Annotate { .. } => PolicyRequest::new(PolicyAction::Annotate, agent),
+        Operation::Scale { replicas } => PolicyRequest {
+            replicas: Some(*replicas),
+            ..PolicyRequest::new(PolicyAction::Scale, agent)
+        },
+    }
 }
 
 /// Why not, and the policy that would permit it.

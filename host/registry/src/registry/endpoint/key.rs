@@ -25,7 +25,8 @@ pub(super) fn bearer(path: &Path) -> Result<HeaderValue, EncodeError> {
     }
     let file = File::open(path).map_err(unreadable)?;
     let mode = mode(&file.metadata().map_err(unreadable)?);
-    if mode & 0o077 != 0 {
+    // A Kubernetes Secret is mounted read-only for the pod's group, with mode 0440.
+    if mode & 0o077 != 0 && mode != 0o440 {
         let what =
             format!("is accessible to other users (mode {mode:03o}); run `chmod 600 {shown}`");
         return Err(wrong(what));

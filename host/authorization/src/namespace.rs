@@ -1,0 +1,142 @@
+//! Policies from Kubernetes namespaces. Each namespace has a policy set of its own, which is
+//! consulted only for requests in its scope, so no policy text can reach beyond it. Across
+//! sets, as within one, a `forbid` wins and a single `permit` is enough.
+
+use super::{Generation, LoadedSet, PolicyStore};
+use kgents_engine::LoadError;
+use kgents_engine::deciders::policy::{Query, Source};
+use kgents_exchange::ports::{PolicyDecision, PolicyRequest, Resource};
+use kgents_exchange::principal::Principal;
+use kgents_types::Failure;
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The requests that a namespace's policies apply to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// All requests: the policies of the mesh's own namespace.
+    Mesh,
+    /// Requests about the agents and budget accounts of this namespace.
+    Tenant(String),
+}
+
+/// The validated policies of one namespace, ready to be installed.
+#[derive(Clone)]
+pub struct NamespacePolicies(Arc<LoadedSet>);
+
+impl PolicyStore {
+    /// Validates and loads a namespace's policies. Their ids get the prefix `NAMESPACE/`.
+    ///
+    /// # Errors
+    /// The problems of the policies, or the decider's failure.
+    pub fn load_namespace(
+        &self,
+        namespace: &str,
+        sources: &[Source],
+    ) -> Result<NamespacePolicies, LoadError> {
+        // Decisions are cached and there may be hundreds of sets, so one instance each.
+        let set = self.decider.load_limited(sources, NonZeroUsize::MIN)?;
+        let set = LoadedSet::new(&format!("{namespace}/"), set, sources);
+        Ok(NamespacePolicies(Arc::new(set)))
+    }
+
+    /// Replaces the policies of a scope; `None` removes them.
+    pub fn install(&self, scope: Scope, policies: Option<NamespacePolicies>) {
+        let _one_at_a_time = self.loading.lock();
+        let current = self.current.load();
+        let mut namespaces = current.namespaces.clone();
+        match policies {
+            Some(NamespacePolicies(set)) => namespaces.insert(scope, set),
+            None => namespaces.remove(&scope),
+        };
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let generation = Generation::new(number, Arc::clone(&current.folder), namespaces);
+        self.current.store(Arc::new(generation));
+    }
+
+    /// Combines `decisions`, one for each request, with those of the namespaces in scope.
+    pub(super) fn apply_namespaces(
+        &self,
+        current: &Generation,
+        who: &Principal,
+        asks: &[&PolicyRequest<'_>],
+        decisions: &mut [PolicyDecision],
+    ) -> Result<(), Failure> {
+        let mut by_scope: BTreeMap<Scope, Vec<usize>> = BTreeMap::new();
+        for (index, ask) in asks.iter().enumerate() {
+            let tenant = tenant(&ask.resource).map(|name| Scope::Tenant(name.to_owned()));
+            for scope in tenant.into_iter().chain([Scope::Mesh]) {
+                by_scope.entry(scope).or_default().push(index);
+            }
+        }
+        for (scope, indices) in by_scope {
+            let Some(set) = current.namespaces.get(&scope) else {
+                continue;
+            };
+            let asked = indices.iter().filter_map(|index| asks.get(*index));
+            let queries: Vec<Query> = asked.map(|ask| self.query(ask)).collect();
+            let mut answers = self.evaluate(set, who, &queries)?.into_iter();
+            for index in indices {
+                if let Some(decision) = decisions.get_mut(index) {
+                    *decision = match answers.next() {
+                        Some(answer) => combine(decision, &answer),
+                        None => PolicyDecision::none(),
+                    };
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The namespace that owns a resource. A tenant's account is named `NAME.NAMESPACE`.
+fn tenant<'a>(resource: &Resource<'a>) -> Option<&'a str> {
+    match resource {
+        Resource::Agent(agent) => agent.origin.namespace(),
+        Resource::Account(name) => name.rsplit_once('.').map(|(_, namespace)| namespace),
+        Resource::AgentName(_) | Resource::Pheromone(_) | Resource::Mesh => None,
+    }
+}
+
+fn combine(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
+    let no_match = PolicyDecision::none().policy;
+    let forbids = |one: &&PolicyDecision| !one.allowed && one.policy != no_match;
+    let both = [first, second];
+    let permit = || both.into_iter().find(|one| one.allowed);
+    let deciding = both.into_iter().find(forbids).or_else(permit);
+    let checked = first.checked.iter().chain(&*second.checked);
+    PolicyDecision {
+        checked: checked.cloned().collect(),
+        ..deciding.unwrap_or(first).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forbid_or_an_error_in_either_set_wins() {
+        let decision = |policy: &str| PolicyDecision {
+            allowed: policy == "permit",
+            policy: policy.into(),
+            checked: Arc::new([policy.into()]),
+        };
+        for (one, other, expected) in [
+            ("permit", "default-deny", "permit"),
+            ("permit", "forbid", "forbid"),
+            ("permit", "policy-error", "policy-error"),
+            ("default-deny", "forbid", "forbid"),
+            ("default-deny", "default-deny", "default-deny"),
+        ] {
+            for (first, second) in [(one, other), (other, one)] {
+                let combined = combine(&decision(first), &decision(second));
+                assert_eq!(&*combined.policy, expected);
+                assert_eq!(combined.allowed, expected == "permit");
+                assert_eq!(combined.checked.len(), 2);
+            }
+        }
+    }
+}

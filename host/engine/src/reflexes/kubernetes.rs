@@ -1,0 +1,76 @@
+//! The Kubernetes actions of reflexes. The released WIT variant `action` cannot grow, so they
+//! travel as emissions with a reserved type: the target is the agent, the payload has the rest.
+
+use serde::Deserialize;
+
+use super::manifest::Deed;
+
+/// The start of the reserved types; the action's YAML key follows. No pheromone type has a colon.
+pub const PREFIX: &str = "kubernetes:";
+
+/// What a reflex does to an agent's Kubernetes objects.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase", deny_unknown_fields)]
+pub enum Operation {
+    /// Records an Event on the AgentCard.
+    Event {
+        /// One word in upper camel case.
+        reason: String,
+        /// The message.
+        text: String,
+        /// Whether its type is `Warning` rather than `Normal`.
+        #[serde(default)]
+        warning: bool,
+    },
+    /// Sets an annotation on the Deployment.
+    Annotate {
+        /// The annotation's key.
+        key: String,
+        /// Its value.
+        value: String,
+    },
+    /// Scales the Deployment.
+    Scale {
+        /// The number of pods.
+        replicas: u16,
+    },
+}
+
+/// The action that an emission of this type stands for; `None` for a pheromone.
+pub fn deed(kind: &str) -> Option<Deed> {
+    match kind.strip_prefix(PREFIX)? {
+        "event" => Some(Deed::Event),
+        "annotate" => Some(Deed::Annotate),
+        "scale" => Some(Deed::Scale),
+        _ => None,
+    }
+}
+
+impl Operation {
+    /// Decodes an emission's type and JSON payload; `None` for a pheromone.
+    pub fn decode(kind: &str, payload: &[u8]) -> Option<Result<Self, String>> {
+        let name = kind.strip_prefix(PREFIX)?;
+        let decoded = serde_json::from_slice::<serde_json::Value>(payload)
+            .and_then(|fields| serde_json::from_value(serde_json::json!({ name: fields })));
+        Some(decoded.map_err(|error| format!("invalid `{name}` action: {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_reserved_types_are_operations() {
+        let scale = Operation::decode("kubernetes:scale", br#"{"replicas":3}"#);
+        assert_eq!(scale, Some(Ok(Operation::Scale { replicas: 3 })));
+        assert_eq!(Operation::decode("WARNING", b"{}"), None);
+        let negative = Operation::decode("kubernetes:scale", br#"{"replicas":-1}"#);
+        assert!(negative.unwrap().unwrap_err().contains("`scale`"));
+        assert!(
+            Operation::decode("kubernetes:delete", b"{}")
+                .unwrap()
+                .is_err()
+        );
+    }
+}

@@ -1,0 +1,106 @@
+//! Kubernetes identities. A pod's projected ServiceAccount token is verified offline, against
+//! the cluster's keys, so callers do not depend on the API server.
+//!
+//! | Caller | Principal | Groups |
+//! |---|---|---|
+//! | ServiceAccount `NAME` in `NAMESPACE` | `Agent::"NAME.NAMESPACE"` | `namespace.NAMESPACE` |
+//! | Kubernetes user | `User::"k8s.NAME"` | `k8s.GROUP` |
+
+use crate::issuer::{Issuer, IssuerKeys, IssuerSettings, key_set, segment};
+use arc_swap::ArcSwapOption;
+use kgents_exchange::principal::Principal;
+use kgents_types::{Failure, FailureKind};
+use serde_json::{Map, Value};
+use std::sync::Arc;
+
+/// The `aud` of ServiceAccount tokens for the mesh. Tokens for the API server are refused.
+pub const AUDIENCE: &str = "kgents";
+/// What the names of Kubernetes users and groups start with in policies.
+pub const PREFIX: &str = "k8s.";
+
+/// Verifies the ServiceAccount tokens of one cluster, once its keys are known.
+#[derive(Default)]
+pub struct ServiceAccounts(ArcSwapOption<Issuer>);
+
+impl ServiceAccounts {
+    /// Accepts tokens of this issuer that a key of this JWKS signed, and no others.
+    ///
+    /// # Errors
+    /// Why `jwks` is not a key set.
+    pub fn trust(&self, issuer: &str, jwks: &[u8], trust_domain: &str) -> Result<(), String> {
+        let settings = IssuerSettings {
+            issuer: issuer.to_owned(),
+            keys: IssuerKeys::Known(key_set(jwks)?),
+            audience: Some(AUDIENCE.to_owned()),
+            addresses: Vec::new(),
+            subject: String::new(),
+            groups: None,
+            prefix: String::new(),
+        };
+        let mut issuer = Issuer::new(settings, trust_domain);
+        issuer.mapping = Some(service_account);
+        self.0.store(Some(Arc::new(issuer)));
+        Ok(())
+    }
+
+    /// Resolves when a token names a key that is not known.
+    pub async fn unknown_key(&self) {
+        match self.0.load_full() {
+            Some(issuer) => issuer.missed.notified().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// `None` for a token that does not claim to be from this cluster.
+    pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Option<Result<Principal, Failure>> {
+        let issuer = self.0.load();
+        let issuer = issuer.as_ref().filter(|issuer| issuer.is_claimed(token))?;
+        Some(issuer.verify(token, now_ms).map_err(|failure| {
+            failure.hint(format!(
+                "send a projected ServiceAccount token with `audience: {AUDIENCE}`"
+            ))
+        }))
+    }
+}
+
+/// The SPIFFE path of a Kubernetes user.
+pub fn user_path(username: &str) -> String {
+    format!("/users/{PREFIX}{}", segment(username))
+}
+
+fn service_account(claims: &Map<String, Value>, trust_domain: &str) -> Result<Principal, Failure> {
+    let refuse = |message| Failure::new(FailureKind::Unauthenticated, message);
+    let subject = claims.get("sub").and_then(Value::as_str);
+    let (namespace, name) = subject
+        .and_then(|subject| subject.strip_prefix("system:serviceaccount:"))
+        .and_then(|account| account.split_once(':'))
+        .ok_or_else(|| refuse("the token's subject is not a ServiceAccount"))?;
+    let svid = format!("spiffe://{trust_domain}/agents/{name}.{namespace}");
+    let principal = Principal::parse(&svid, trust_domain)
+        .map_err(|_| refuse("the ServiceAccount's name and namespace exceed 127 characters"))?;
+    Ok(principal.in_groups(vec![format!("namespace.{namespace}")]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn map(subject: &str) -> Result<Principal, Failure> {
+        let claims = Map::from_iter([("sub".to_owned(), subject.into())]);
+        service_account(&claims, "mesh.local")
+    }
+
+    #[test]
+    fn a_service_account_is_an_agent_of_its_namespace() {
+        let pod = map("system:serviceaccount:team-a:planner").unwrap();
+        assert_eq!(pod.svid(), "spiffe://mesh.local/agents/planner.team-a");
+        assert_eq!(pod.groups(), ["namespace.team-a"]);
+        assert!(map("ada").is_err());
+        assert!(map("system:serviceaccount:a:../users/ada").is_err());
+    }
+
+    #[test]
+    fn a_user_name_is_escaped() {
+        assert_eq!(user_path("ada@acme.io"), "/users/k8s.ada_40acme.io");
+    }
+}
