@@ -2,6 +2,8 @@
 
 mod ambiguous;
 mod ignored;
+mod pheromones;
+mod policies;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,6 +21,8 @@ use crate::values::CardSource;
 use crate::walk::has_extension;
 use kgents_config_yaml::Mistake;
 use kgents_learning::learning::ExampleFile;
+pub use pheromones::read_pheromones;
+pub use policies::{read_policies, readable_policies};
 
 /// One policy file; its text is judged by the policy decider.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,6 +127,7 @@ pub fn read(dir: &Path) -> Result<Content, Problems> {
     let budgets = keep(read_budgets(dir), &mut mistakes);
     let cards = keep(read_cards(dir, &mesh), &mut mistakes);
     let taught = keep(read_taught(dir), &mut mistakes);
+    keep(read_pheromones(dir), &mut mistakes);
     if mistakes.is_empty() {
         return Ok(Content {
             mesh,
@@ -170,31 +175,6 @@ pub fn built_in(operator: &str) -> Result<Content, Problems> {
 pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileError>> {
     let file = mesh_file(dir).unwrap_or_else(|| MESH_FILE.into());
     parse(&text_of(dir, &file)?).map_err(|found| placed(&file, found))
-}
-
-/// Reads policies/*.cedar; none is no mistake, and denies everything.
-///
-/// # Errors
-/// Every file that cannot be read.
-pub fn read_policies(dir: &Path) -> Result<Vec<PolicyFile>, Vec<FileError>> {
-    each(dir, POLICIES, endings(POLICIES), |file, text| {
-        Ok(policy_file(file, text))
-    })
-}
-
-/// Those of policies/*.cedar that can be read, whatever is wrong with the others.
-pub fn readable_policies(dir: &Path) -> Vec<PolicyFile> {
-    let files = files(dir, POLICIES, endings(POLICIES)).unwrap_or_default();
-    let read = |file: &PathBuf| Some(policy_file(file, text_of(dir, file).ok()?));
-    files.iter().filter_map(read).collect()
-}
-
-fn policy_file(file: &Path, text: String) -> PolicyFile {
-    let name = file.strip_prefix(POLICIES).unwrap_or(file);
-    PolicyFile {
-        name: name.to_string_lossy().into_owned(),
-        text,
-    }
 }
 
 /// Reads budgets/*.yaml.

@@ -14,9 +14,13 @@ pub const AGENTS: &str = "agents";
 pub const ROUTING: &str = "routing";
 /// Where reflexes lie: specifications, and compiled ones.
 pub const REFLEXES: &str = "reflexes";
+/// The folder of Pheromone resources.
+pub const PHEROMONES: &str = "pheromones";
 
 /// The kinds of resources, each with the subfolder that holds them.
-pub const KINDS: [(&str, &str); 4] = [
+pub const KINDS: [(&str, &str); 6] = [
+    ("Policy", POLICIES),
+    ("Pheromone", PHEROMONES),
     ("AgentCard", AGENTS),
     ("Budget", BUDGETS),
     ("RoutingExamples", ROUTING),
@@ -47,8 +51,8 @@ pub fn mesh_file(dir: &Path) -> Option<PathBuf> {
 /// How the files end that are read in a subfolder; none of one that is not read.
 pub fn endings(subfolder: &str) -> &'static [&'static str] {
     match subfolder {
-        POLICIES => &["cedar"],
-        BUDGETS | ROUTING => &["yaml", "yml"],
+        POLICIES => &["cedar", "yaml", "yml"],
+        BUDGETS | ROUTING | PHEROMONES => &["yaml", "yml"],
         AGENTS => &["yaml", "yml", "json"],
         REFLEXES => &["yaml", "yml", "wasm"],
         _ => &[],

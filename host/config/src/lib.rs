@@ -14,6 +14,7 @@ pub mod encoder;
 pub mod examples;
 pub mod files;
 pub mod folder;
+pub mod kubernetes;
 mod layout;
 pub mod mcp_settings;
 pub mod mesh_file;

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::encoder::EncoderFile;
+use crate::kubernetes::Kubernetes;
 use crate::oauth::OAuth;
 use crate::servers::Server;
 use crate::values::{
@@ -103,6 +104,8 @@ pub struct MeshFile {
     pub reflexes: Reflexes,
     /// The history that `kgents router replay` and `kgents reflex replay` test changes against.
     pub history: History,
+    /// Connects the mesh to the Kubernetes cluster that it runs in; the Helm chart sets this.
+    pub kubernetes: Option<Kubernetes>,
 }
 
 /// How unauthenticated callers are treated.
@@ -301,6 +304,7 @@ impl Default for MeshFile {
             decisions: Decisions::default(),
             reflexes: Reflexes::default(),
             history: History::default(),
+            kubernetes: None,
         }
     }
 }

@@ -173,6 +173,13 @@ pub fn close_to_others(data_dir: &Path) -> std::io::Result<()> {
             closed?;
         }
     }
+    // With `fsGroup`, the kubelet makes a volume's files group-readable at every mount.
+    for key in data_dir.join("identity").read_dir()? {
+        let key = key?;
+        if key.file_type()?.is_file() {
+            close(&key.path(), 0o600)?;
+        }
+    }
     match close(&data_dir.join(STATE_FILE), 0o600) {
         // Who opens it makes it, closed to others.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),

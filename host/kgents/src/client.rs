@@ -44,11 +44,13 @@ pub enum ConnectError {
         /// The process it was.
         pid: u32,
     },
-    /// It serves gateways only.
-    #[error("the mesh at {url} has no public listener: it was started with --gateway-only")]
-    GatewayOnly {
-        /// Its address.
-        url: String,
+    /// The file of `--token-file` cannot be read.
+    #[error("cannot read the token file `{}`: {why}", path.display())]
+    TokenFile {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        why: String,
     },
     /// run.json cannot be read.
     #[error("cannot read `{}`: {why}", path.display())]
@@ -111,28 +113,33 @@ impl Mesh {
                 });
             }
         };
-        let grant = Grant {
-            path: principal.to_owned(),
-            audience: run.trust_domain.clone(),
-            ttl: TOKEN_LIFE,
+        let authority = authority(data_dir, &run.trust_domain)?;
+        let issue = |path: &str| {
+            let grant = Grant {
+                path: path.to_owned(),
+                audience: run.trust_domain.clone(),
+                ttl: TOKEN_LIFE,
+            };
+            authority.issue(&grant, now_ms).map_err(ConnectError::Token)
         };
-        let token = authority(data_dir, &run.trust_domain)?
-            .issue(&grant, now_ms)
-            .map_err(ConnectError::Token)?;
-        let client = Client::new(&run.listen)?.with_token(Some(token));
-        Ok(Self { run, client })
+        let gateway = run.gateway_only.then(|| issue("/gateways/cli"));
+        let (token, gateway) = (issue(principal)?, gateway.transpose()?);
+        Self::new(run, Some(token), gateway)
     }
 
-    /// This mesh, if callers can speak with it.
+    /// A client of the mesh that `run` describes. One that serves only gateways needs a
+    /// gateway's token too.
     ///
     /// # Errors
-    /// When only gateways can.
-    pub fn for_callers(self) -> Result<Self, ConnectError> {
-        if self.run.gateway_only {
-            let url = self.run.listen;
-            return Err(ConnectError::GatewayOnly { url });
-        }
-        Ok(self)
+    /// When TLS cannot be set up.
+    pub fn new(
+        run: Run,
+        token: Option<String>,
+        gateway: Option<String>,
+    ) -> Result<Self, ConnectError> {
+        let client = Client::new(&run.listen)?.with_token(token);
+        let client = client.with_gateway_token(gateway);
+        Ok(Self { run, client })
     }
 
     /// The same mesh, as it is for somebody who shows no token.
@@ -153,6 +160,13 @@ impl Mesh {
     /// # Errors
     /// When the listener is unreachable or returns an error status.
     pub async fn admin(&self, path: &str) -> Result<String, Error> {
+        if self.run.admin.is_empty() {
+            return Err(Error::Unreachable {
+                url: self.run.listen.clone(),
+                source: "this command needs the admin listener, which --server does not reach"
+                    .into(),
+            });
+        }
         Client::new(&self.run.admin)?.text(path).await
     }
 }
@@ -216,12 +230,7 @@ impl From<ConnectError> for Failure {
                 .hint("start one with `kgents up`, or set its data folder with --data"),
             ConnectError::Gone { .. } => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
                 .hint("start it again with `kgents up`"),
-            ConnectError::GatewayOnly { .. } => {
-                Self::new(Exit::Unavailable, "GATEWAY_ONLY", message).hint(
-                    "use its gateway: curl GATEWAY/v1/agents -H \"Authorization: Bearer \
-                     $(kgents token)\"",
-                )
-            }
+            ConnectError::TokenFile { .. } => Self::new(Exit::Usage, "TOKEN", message),
             ConnectError::RunFile { .. } => {
                 Self::new(Exit::Unavailable, "RUN_FILE", message).hint(CHECK)
             }
@@ -283,29 +292,5 @@ mod tests {
                 "{reason}"
             );
         }
-    }
-
-    #[test]
-    fn a_mesh_that_serves_gateways_only_is_found_and_not_spoken_to() {
-        let dir = tempfile::tempdir().unwrap();
-        let lock = std::fs::File::create(dir.path().join(run::LOCK_FILE)).unwrap();
-        lock.try_lock().unwrap();
-        let find = |gateway_only| {
-            let run = Run {
-                listen: "http://127.0.0.1:1".into(),
-                admin: "http://127.0.0.1:2".into(),
-                pid: 3,
-                mesh_dir: None,
-                trust_domain: "mesh.local".into(),
-                cluster: "local".into(),
-                version: "0.1.0".into(),
-                gateway_only,
-            };
-            run.write(dir.path()).unwrap();
-            Mesh::find(dir.path(), "/users/ada", 0).unwrap()
-        };
-        assert!(find(false).for_callers().is_ok());
-        let refused = find(true).for_callers().err();
-        assert!(matches!(refused, Some(ConnectError::GatewayOnly { .. })));
     }
 }

@@ -12,6 +12,7 @@ mod clock;
 mod commands;
 mod exit;
 mod output;
+mod remote;
 mod up;
 
 use std::io::IsTerminal as _;
@@ -26,6 +27,7 @@ use crate::commands::Context;
 use crate::config::{Config, Environment, Start};
 use crate::exit::{Exit, Failure};
 use crate::output::{Colour, Format, Output, Style, cut};
+use crate::remote::Target;
 
 /// Columns of a wrong argument that are repeated before what is wrong with it.
 const REPEATED_MAX: usize = 80;
@@ -52,7 +54,12 @@ fn main() -> ExitCode {
         output,
         data_dir,
         environment,
+        remote: None,
     };
+    if let Command::Controller(args) = cli.command {
+        let ended = commands::controller::run(args, &context, cli.global.verbose);
+        return ended.unwrap_or_else(|error| failed_to_start(error, &context));
+    }
     if let Command::Up(args) = cli.command {
         let ended = match &args.spin.from {
             Some(app) => commands::spin_up::run(&args, app, &context, cli.global.verbose),
@@ -60,7 +67,9 @@ fn main() -> ExitCode {
         };
         return ended.unwrap_or_else(|error| failed_to_start(error, &context));
     }
-    let ended = run(cli.command, &context);
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let ended =
+        Target::of(&cli.remote, variable).and_then(|target| run(cli.command, context, target));
     ended.unwrap_or_else(|failure| output.fail(&failure)).into()
 }
 
@@ -92,12 +101,12 @@ fn failed_to_start(error: anyhow::Error, context: &Context) -> ExitCode {
 }
 
 /// Runs any other command on a small runtime; Ctrl-C ends it at once.
-fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
+fn run(command: Command, context: Context, target: Option<Target>) -> Result<Exit, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::new(Exit::Failed, "RUNTIME", error.to_string()))?;
-    let ended = runtime.block_on(commands::run(command, context));
+    let ended = runtime.block_on(commands::run(command, context, target));
     // A name lookup or connection attempt still under way must not hold us up.
     runtime.shutdown_background();
     ended

@@ -37,7 +37,13 @@ pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
     // A folder that the mesh reads and cannot list is reported where it is read.
     let all = files_below(dir, enter).unwrap_or_default();
     let unread = all.iter().filter(|file| {
-        !read.contains(&dir.join(file)) && !has_extension(file, folder::endings(top_folder(file)))
+        let is_other_yaml = || {
+            let text = crate::files::text_of(dir, file).unwrap_or_default();
+            !super::policies::is_read(file, &text)
+        };
+        let is_read = has_extension(file, folder::endings(top_folder(file)))
+            && !(top_folder(file) == POLICIES && is_other_yaml());
+        !read.contains(&dir.join(file)) && !is_read
     });
     let message = |file: &PathBuf| {
         let fix = fix(file, || head(&dir.join(file)))?;
@@ -67,16 +73,21 @@ fn fix(file: &Path, head: impl FnOnce() -> String) -> Option<String> {
     }
     let here = top_folder(file);
     let is_in_read_folder = !folder::endings(here).is_empty();
+    let head_text = match has_mesh_suffix || is_in_read_folder {
+        true => head(),
+        false => String::new(),
+    };
     let belongs = if suffixes.contains(&"cedar") {
         Some(POLICIES)
     } else if has_mesh_suffix || is_in_read_folder {
-        folder_by_content(&head())
+        folder_by_content(&head_text)
     } else {
         None
     };
     let is_misnamed = is_in_read_folder && (has_mesh_suffix || here == POLICIES);
     let belongs = belongs.or(is_misnamed.then_some(here))?;
-    let extension = folder::endings(belongs).first()?;
+    let is_resource = belongs == POLICIES && head_text.contains("kgents.io/");
+    let extension = folder::endings(belongs).get(usize::from(is_resource))?;
     Some(format!(
         "to use it, put it in {belongs}/ with the extension .{extension}"
     ))
@@ -87,7 +98,7 @@ fn folder_by_content(head: &str) -> Option<&'static str> {
     let compact = head.replace([' ', '"', '\''], "");
     let has = |text: &str| compact.contains(text);
     let mut kinds = folder::KINDS.iter();
-    let kind = kinds.find(|(kind, _)| has(".kgents.io/") && has(&format!("kind:{kind}")));
+    let kind = kinds.find(|(kind, _)| has("kgents.io/") && has(&format!("kind:{kind}")));
     if let Some((_, folder)) = kind {
         Some(folder)
     } else if has("forbid(") || has("permit(") {

@@ -61,3 +61,18 @@ pub enum Window {
     /// Never.
     Total,
 }
+
+impl Budget {
+    /// The budget as the ledger takes it.
+    pub fn for_ledger(&self) -> kgents_budget::Budget {
+        kgents_budget::Budget {
+            account: self.spec.account.get().to_owned(),
+            tokens: self.spec.tokens,
+            window: match self.spec.window {
+                Window::Day => kgents_budget::Window::Day,
+                Window::Hour => kgents_budget::Window::Hour,
+                Window::Total => kgents_budget::Window::Total,
+            },
+        }
+    }
+}

@@ -2,6 +2,8 @@
 //! JSON schemas. This module uses no other module of the crate.
 
 mod budget;
+mod pheromone;
+mod policy;
 mod routing_examples;
 mod text;
 
@@ -12,6 +14,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use budget::{Budget, BudgetKind, BudgetSpec, BudgetVersion, Window};
+pub use pheromone::Pheromone;
+pub use policy::Policy;
 pub use routing_examples::{ExamplesKind, ExamplesSpec, ExamplesVersion, RoutingExamples};
 pub(crate) use text::written_as_text;
 pub use text::{Example, Label};

@@ -64,6 +64,9 @@ pub struct DemoArgs {
     /// Listen address of the demo mesh [default: a free local port]
     #[arg(long, value_name = "ADDR")]
     pub listen: Option<Address>,
+    /// Only serve the demo's calculator agent at --listen, as a sample A2A agent
+    #[arg(long, requires = "listen", conflicts_with = "keep")]
+    pub agent: bool,
 }
 
 /// `kgents agents …`
@@ -304,6 +307,12 @@ pub struct CheckArgs {
     /// The mesh folder [default: the running mesh's folder, or the current folder]
     #[arg(value_name = "MESH_DIR")]
     pub mesh_dir: Option<PathBuf>,
+    /// Check the installation in this context of the kubeconfig instead
+    #[arg(long, value_name = "NAME", conflicts_with = "mesh_dir")]
+    pub context: Option<String>,
+    /// The mesh's namespace in that cluster [default: kgents]
+    #[arg(long, value_name = "NAME", requires = "context")]
+    pub namespace: Option<String>,
 }
 
 /// `kgents schema`
@@ -323,6 +332,12 @@ pub enum SchemaName {
     AgentCard,
     /// budgets/*.yaml
     Budget,
+    /// policies/*.yaml
+    Policy,
+    /// pheromones/*.yaml
+    Pheromone,
+    /// The Kubernetes CRDs, for `kubectl apply -f -`
+    Crds,
     /// routing/*.yaml
     RoutingExamples,
     /// reflexes/*.yaml

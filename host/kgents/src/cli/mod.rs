@@ -4,6 +4,7 @@
 mod add;
 mod args;
 mod card;
+mod cluster;
 mod reflex;
 mod router;
 mod spin;
@@ -16,6 +17,7 @@ use clap::{Args, Parser, Subcommand};
 pub use add::*;
 pub use args::*;
 pub use card::*;
+pub use cluster::*;
 pub use reflex::*;
 pub use router::*;
 pub use spin::*;
@@ -47,6 +49,9 @@ pub struct Cli {
     /// Options of every command.
     #[command(flatten)]
     pub global: Global,
+    /// The mesh to use, if it is not the local one.
+    #[command(flatten)]
+    pub remote: RemoteArgs,
     /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
@@ -120,6 +125,11 @@ pub enum Command {
         after_help = "Examples:\n  kgents up my-mesh\n  kgents up --listen 127.0.0.1:0 --data /tmp/mesh-data\n  kgents up -f my-app/spin.toml --listen 127.0.0.1:3000"
     )]
     Up(UpArgs),
+    /// Run the Kubernetes controller; the Helm chart starts it
+    #[command(
+        after_help = "Examples:\n  kgents controller --nucleus http://kgents-admin:8421 --token-file token --identity pod-1"
+    )]
+    Controller(ControllerArgs),
     /// Push and pull Spin applications
     #[command(
         subcommand,

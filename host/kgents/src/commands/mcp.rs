@@ -36,9 +36,17 @@ pub async fn run(command: McpCommand, context: &Context) -> Result<Exit, Failure
     }
     let url = format!("{}{MCP_PATH}", mesh.run().listen);
     let program = context.environment.program.clone();
+    let mut args = match &context.remote {
+        Some(remote) => remote.target.arguments(),
+        None => Vec::new(),
+    };
+    args.extend(["mcp", "serve", "--stdio"].map(str::to_owned));
+    if context.remote.is_none() {
+        args.extend(["--data".to_owned(), context.data_dir.display().to_string()]);
+    }
     let config = json!({ "mcpServers": { "kgents": {
         "command": program.unwrap_or_else(|| "kgents".into()),
-        "args": ["mcp", "serve", "--stdio", "--data", context.data_dir],
+        "args": args,
     }}});
     let told = json!({ "url": url, "config": config });
     context.output.show(&told, |style| {

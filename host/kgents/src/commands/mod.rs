@@ -9,6 +9,7 @@ mod ask;
 mod audit;
 mod card;
 mod check;
+pub mod controller;
 mod demo;
 mod init;
 mod mcp;
@@ -33,6 +34,7 @@ use crate::clock;
 use crate::config::{Environment, Problems};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
+use crate::remote::{Remote, Target};
 
 /// What every command knows.
 pub struct Context {
@@ -42,21 +44,74 @@ pub struct Context {
     pub data_dir: PathBuf,
     /// What the environment says.
     pub environment: Environment,
+    /// The mesh to use instead of the local one.
+    pub remote: Option<Remote>,
 }
 
 impl Context {
     /// The running mesh, as the local operator sees it.
     fn mesh(&self) -> Result<Mesh, client::ConnectError> {
+        if let Some(remote) = &self.remote {
+            return remote.mesh();
+        }
         let operator = format!("/users/{}", self.environment.operator());
-        Mesh::find(&self.data_dir, &operator, clock::now_ms())?.for_callers()
+        Mesh::find(&self.data_dir, &operator, clock::now_ms())
     }
 }
 
-/// Runs any command but `up`.
-pub async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
+/// What a command does with a remote mesh.
+pub enum Reach {
+    /// It calls the mesh.
+    Remote,
+    /// It reads the data folder of a mesh on this machine.
+    DataFolder,
+    /// It needs no running mesh.
+    Nothing,
+}
+
+/// What a command does with a remote mesh.
+pub const fn reach(command: &Command) -> Reach {
+    use crate::cli::{ReflexCommand as Reflex, RouterCommand as Router};
+    match command {
+        Command::Audit(_)
+        | Command::Router(Router::Replay(_) | Router::Forget(_))
+        | Command::Reflex(Reflex::Replay(_)) => Reach::DataFolder,
+        Command::Router(Router::Eval(_) | Router::Fit(_))
+        | Command::Card(crate::cli::CardCommand::Sign(_)) => Reach::Nothing,
+        Command::Agents(_)
+        | Command::Card(_)
+        | Command::Route(_)
+        | Command::Router(_)
+        | Command::Ask(_)
+        | Command::Call(_)
+        | Command::Tasks(_)
+        | Command::Token(_)
+        | Command::Pheromones(_)
+        | Command::Reflex(Reflex::Explain(_) | Reflex::Forget(_))
+        | Command::Mcp(_) => Reach::Remote,
+        _ => Reach::Nothing,
+    }
+}
+
+/// Runs any command but `up` and `controller`, on the local mesh or on `target`.
+pub async fn run(
+    command: Command,
+    mut context: Context,
+    target: Option<Target>,
+) -> Result<Exit, Failure> {
+    match (reach(&command), target.clone()) {
+        (Reach::Remote, Some(target)) => context.remote = Some(Box::pin(target.connect()).await?),
+        (Reach::DataFolder, Some(_)) => {
+            let message = "this command reads the data folder, so it cannot use a remote mesh";
+            return Err(Failure::new(Exit::Usage, "USAGE", message)
+                .hint("run it there: kubectl -n kgents exec kgents-0 -- kgents COMMAND"));
+        }
+        _ => {}
+    }
+    let context = &context;
     match command {
         Command::Init(args) => init::run(&args, context),
-        Command::Up(_) => Err(Failure::new(
+        Command::Up(_) | Command::Controller(_) => Err(Failure::new(
             Exit::Failed,
             "UP",
             "internal error: `up` must be handled before other commands",
@@ -77,7 +132,7 @@ pub async fn run(command: Command, context: &Context) -> Result<Exit, Failure> {
         Command::Reflex(command) => reflex::run(command, context).await,
         Command::Mcp(command) => mcp::run(command, context).await,
         Command::Model(command) => model::run(command, context).await,
-        Command::Check(args) => check::run(args, context).await,
+        Command::Check(args) => check::run(args, context, target).await,
         Command::Schema(args) => schema::schema(&args, context),
         Command::Completions(args) => schema::completions(&args, context),
     }

@@ -26,6 +26,8 @@ use crate::up::{bind, logs, serve, shutdown_signal};
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 3000);
 /// Where spin-operator says where to listen, beside the argument.
 const LISTEN_VARIABLE: &str = "SPIN_HTTP_LISTEN_ADDR";
+/// Where spin-operator passes on a pod's memory limit for one instance, in bytes.
+const MEMORY_VARIABLE: &str = "SPIN_MAX_INSTANCE_MEMORY";
 /// Folder of applications below the data folder.
 const APPS_DIR: &str = "apps";
 /// Folder of compiled components in it.
@@ -79,9 +81,14 @@ pub fn run(
 
 async fn serve_until_stopped(args: &UpArgs, from: &str, context: &Context) -> anyhow::Result<()> {
     let packed = packed(from, &args.spin, context).await?;
-    let app = App::open(&packed, &args.spin.component_ids)
+    let mut app = App::open(&packed, &args.spin.component_ids)
         .map_err(|error| app::failure_of_app(&error))?;
     drop(packed);
+    if let Some(bytes_max) = memory_max(std::env::var(MEMORY_VARIABLE).ok().as_deref())? {
+        for limits in app.components.iter_mut().map(|one| &mut one.limits) {
+            limits.memory_bytes = limits.memory_bytes.min(bytes_max);
+        }
+    }
     let listener = bind(listen(args)?, "listen").await?;
     let address = listener.local_addr()?;
     let serving = serving(&app, address);
@@ -118,6 +125,19 @@ async fn packed(from: &str, spin: &SpinArgs, context: &Context) -> Result<Packed
     let pulled = app::fetch(&reference, spin.insecure, context).await?;
     tracing::info!(%reference, digest = %pulled.digest, "pulled");
     Ok(pulled.packed)
+}
+
+fn memory_max(text: Option<&str>) -> Result<Option<u64>, Failure> {
+    let parse = |text: &str| {
+        text.trim().parse().map_err(|_| {
+            let message = format!(
+                "{MEMORY_VARIABLE}: `{}` is not a number of bytes",
+                safe(text)
+            );
+            Failure::new(Exit::Usage, "APP_MEMORY", message).hint("use the form 134217728")
+        })
+    };
+    text.map(parse).transpose()
 }
 
 fn listen(args: &UpArgs) -> Result<SocketAddr, Failure> {

@@ -13,6 +13,7 @@ use crate::clock;
 use crate::config::run::{self, Found};
 use crate::config::{self, MeshFile, folder};
 use crate::exit::{Exit, Failure};
+use crate::remote::Remote;
 
 #[derive(Serialize)]
 struct Token {
@@ -23,6 +24,9 @@ struct Token {
 }
 
 pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
+    if let Some(remote) = &context.remote {
+        return of_login(args, remote, context);
+    }
     let now_ms = clock::now_ms();
     let trust_domain = trust_domain(context)?;
     let path = match (&args.user, &args.agent, &args.gateway) {
@@ -60,6 +64,26 @@ pub fn run(args: &TokenArgs, context: &Context) -> Result<Exit, Failure> {
         subject,
         audience,
         expires_at,
+    };
+    context.output.show(&token, |_| token.token.clone());
+    Ok(Exit::Done)
+}
+
+/// A remote mesh gives users their own token only.
+fn of_login(args: &TokenArgs, remote: &Remote, context: &Context) -> Result<Exit, Failure> {
+    let chosen = [&args.user, &args.agent, &args.gateway, &args.audience];
+    let is_own = chosen.iter().all(|one| one.is_none());
+    let Some(login) = remote.login.as_ref().filter(|_| is_own) else {
+        let message = "a remote mesh issues only your own token, and only with --context";
+        return Err(Failure::new(Exit::Usage, "TOKEN", message)
+            .hint("for others: kubectl -n kgents exec kgents-0 -- kgents token --user NAME"));
+    };
+    let expires = UNIX_EPOCH + Duration::from_millis(login.user.expires_ms);
+    let token = Token {
+        token: login.user.token.clone(),
+        subject: login.user.subject.clone(),
+        audience: login.trust_domain.clone(),
+        expires_at: humantime::format_rfc3339_seconds(expires).to_string(),
     };
     context.output.show(&token, |_| token.token.clone());
     Ok(Exit::Done)

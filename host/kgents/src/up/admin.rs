@@ -27,11 +27,22 @@ pub(super) struct Admin {
     /// Of the applications that `reflexes.elsewhere` names.
     pub elsewhere: Problems,
     pub inspector: Inspector,
+    /// Serves `/v1/` in Kubernetes.
+    pub cluster: Option<Arc<kgents_cluster::Cluster>>,
 }
 
 impl Admin {
-    /// Answers a request for this path.
-    pub fn answer(&self, path: &str) -> Response<Body> {
+    /// Answers a request.
+    pub async fn answer(&self, request: http::Request<hyper::body::Incoming>) -> Response<Body> {
+        match &self.cluster {
+            Some(cluster) if request.uri().path().starts_with("/v1/") => {
+                cluster.answer(request).await
+            }
+            _ => self.page(request.uri().path()),
+        }
+    }
+
+    fn page(&self, path: &str) -> Response<Body> {
         match path {
             "/metrics" => self.encode_metrics(),
             "/model" => front::json(&self.model()),

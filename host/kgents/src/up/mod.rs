@@ -6,12 +6,14 @@ mod cards;
 mod deciders;
 mod encoder;
 mod gateway_only;
+mod kubernetes;
 pub mod logs;
 mod oauth;
 mod poll;
 mod problems;
 mod reflexes;
 mod remote_reflexes;
+mod settings;
 mod watch;
 
 pub use cards::trusted;
@@ -24,7 +26,7 @@ pub use reflexes::in_force;
 
 use crate::cli::UpArgs;
 use crate::config::run::{LOCK_FILE, RUN_FILE, Run};
-use crate::config::{Config, MeshFile, mesh_file::Anonymous, paths, values::Range};
+use crate::config::{Config, paths};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use admin::Admin;
@@ -32,10 +34,9 @@ use anyhow::Context as _;
 use gateway_only::GatewayEnv;
 use kgents_exchange::exchange::Exchange;
 use kgents_nucleus::nucleus;
-use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings};
+use kgents_nucleus::nucleus::Nucleus;
 use kgents_server::http_handler::HttpHandler;
 use kgents_server::serve;
-use kgents_upstream::dial::{Allow, Timeouts};
 use prometheus_client::registry::Registry as Metrics;
 use reflexes::ReflexLoader;
 use std::fs::{File, TryLockError};
@@ -107,7 +108,8 @@ async fn serve_until_stopped(
     let admin = bind(config.mesh.admin.get(), "admin").await?;
     let mut metrics = Metrics::default();
     let own = [listener.local_addr()?, admin.local_addr()?];
-    let settings = settings(&config, own)?;
+    let mut settings = settings::of(&config, own)?;
+    let stored = tokio::task::block_in_place(|| kubernetes::open(&config, &mut settings))?;
     let opened = tokio::task::block_in_place(|| -> anyhow::Result<Nucleus> {
         let elsewhere = config.mesh.deciders.as_ref();
         let deciders = deciders::load(elsewhere.map(|url| url.get()))?;
@@ -135,7 +137,10 @@ async fn serve_until_stopped(
         );
     }
     tokio::task::block_in_place(|| watch::register(&nucleus, &config.cards));
-    nucleus.trainer.teach(config.taught.clone());
+    if let Some(dir) = &config.mesh_dir {
+        watch::declare_pheromones(dir, &nucleus);
+    }
+    let cluster = kubernetes::start(stored, &nucleus, &config, gateway_only).await?;
     nucleus.trainer.begin();
     let listen = listener.local_addr()?;
     let run = describe(&config, listen, admin.local_addr()?, gateway_only);
@@ -152,7 +157,12 @@ async fn serve_until_stopped(
     };
     let handler = Arc::new(handler(&config, &run, &nucleus));
     let _watcher = match &config.mesh_dir {
-        Some(dir) => Some(watch::start(dir, Arc::clone(&nucleus), Arc::clone(&rules))?),
+        Some(dir) => Some(watch::start(
+            dir,
+            Arc::clone(&nucleus),
+            Arc::clone(&rules),
+            cluster.clone(),
+        )?),
         None => None,
     };
     let (stop, stopping) = signal::channel(false);
@@ -163,14 +173,20 @@ async fn serve_until_stopped(
         policies: Arc::clone(&nucleus.policies),
         rules,
         elsewhere,
+        cluster: cluster.clone(),
         inspector: problems::Inspector::new(&nucleus, config.mesh_dir.as_deref()),
     });
     tokio::spawn(serve::serve(admin, stopping.clone(), move |request, _| {
         let told = Arc::clone(&told);
-        async move { told.answer(request.uri().path()) }
+        async move { told.answer(request).await }
     }));
     let tending = Arc::clone(&nucleus);
-    let tend = tokio::spawn(async move { tending.tend().await });
+    let tend = tokio::spawn(async move {
+        match cluster {
+            Some(cluster) => drop(tokio::join!(tending.tend(), cluster.tend())),
+            None => tending.tend().await,
+        }
+    });
     let fetch = tokio::spawn(watch::fetch(Arc::clone(&nucleus), config.cards));
     run.write(&data_dir)
         .with_context(|| format!("cannot write `{RUN_FILE}`"))?;
@@ -267,6 +283,9 @@ fn handler(config: &Config, run: &Run, nucleus: &Nucleus) -> HttpHandler {
 /// # Errors
 /// When the address cannot be used.
 pub async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListener> {
+    if (1..1024).contains(&address.port()) {
+        raise_bind_capability();
+    }
     TcpListener::bind(address).await.map_err(|error| {
         let message = format!("`{which}`: cannot listen on {address}: {error}");
         Failure::new(Exit::Failed, "ADDRESS", message)
@@ -277,73 +296,15 @@ pub async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListene
     })
 }
 
-fn decisions(config: &Config) -> kgents_routing::route_cache::Settings {
-    let decisions = &config.mesh.decisions;
-    kgents_routing::route_cache::Settings {
-        entries: usize::try_from(decisions.entries).unwrap_or(usize::MAX),
-        shared: decisions.shared.as_ref().map(|server| server.get().clone()),
+/// spin-operator has executors listen on port 80. The image's binary is permitted
+/// `CAP_NET_BIND_SERVICE` but does not get it by itself, so that it also starts in pods that
+/// drop all capabilities. Where this fails, binding reports it.
+fn raise_bind_capability() {
+    #[cfg(target_os = "linux")]
+    if let Ok(mut sets) = rustix::thread::capabilities(None) {
+        sets.effective |= sets.permitted & rustix::thread::CapabilitySet::NET_BIND_SERVICE;
+        let _ = rustix::thread::set_capabilities(None, sets);
     }
-}
-
-/// What is kept of the past; none when that is nothing.
-fn history(config: &Config) -> Option<HistorySettings> {
-    let history = &config.mesh.history;
-    let seconds = u64::from(history.days) * 24 * 60 * 60;
-    (seconds > 0).then_some(HistorySettings {
-        limits: kgents_history::Limits {
-            age: Duration::from_secs(seconds),
-            bytes: history.bytes,
-        },
-        has_text: history.text,
-    })
-}
-
-fn settings(config: &Config, own: [SocketAddr; 2]) -> anyhow::Result<Settings> {
-    let [own_address, _] = own;
-    let MeshFile {
-        upstreams,
-        thresholds,
-        ..
-    } = &config.mesh;
-    let rules = |ranges: &[Range]| ranges.iter().map(Range::rule).collect();
-    Ok(Settings {
-        data_dir: config.data_dir.clone(),
-        trust_domain: config.mesh.trust_domain.get().to_owned(),
-        cluster: config.mesh.cluster.get().to_owned(),
-        anonymous: config.mesh.anonymous == Anonymous::Allow,
-        issuer: oauth::settings(config, own_address)?,
-        reached_at: reached_at(config, &own),
-        notify: Allow::new(rules(&config.mesh.notifications.allow)).except(own.to_vec()),
-        allow: Allow::new(rules(&upstreams.allow)).except(own.to_vec()),
-        timeouts: Timeouts {
-            connect: upstreams.connect_timeout.get(),
-            answer: upstreams.timeout.get(),
-            probe: config.mesh.health.timeout.get(),
-        },
-        accept: thresholds.accept as f32,
-        fallback: config
-            .mesh
-            .fallback
-            .as_ref()
-            .map(|name| name.get().to_owned()),
-        strict: config.mesh.audit.strict,
-        probe_every: config.mesh.health.every.get(),
-        cards: cards::settings(config, own_address)?,
-        policies: deciders::sources(&config.policies),
-        budgets: watch::budgets(&config.budgets),
-        encoder: encoder::open(config)?,
-        decisions: decisions(config),
-        history: history(config),
-    })
-}
-
-/// How agents reach this mesh, as far as can be told.
-fn reached_at(config: &Config, own: &[SocketAddr]) -> Option<String> {
-    if let Some(url) = &config.mesh.public_url {
-        return Some(url.get().to_owned());
-    }
-    let listen = own.first().filter(|listen| !listen.ip().is_unspecified());
-    listen.map(|listen| format!("http://{listen}"))
 }
 
 /// Says where the mesh listens, and how to talk to it.

@@ -1,7 +1,7 @@
 //! Notices changes in the mesh folder that cause no file system event there: edits behind a
 //! symbolic link, a link that is pointed elsewhere (git-sync), and network file systems.
 
-use crate::config::folder::{self, AGENTS, BUDGETS, POLICIES, REFLEXES, ROUTING};
+use crate::config::folder::{self, AGENTS, BUDGETS, PHEROMONES, POLICIES, REFLEXES, ROUTING};
 use crate::config::walk::{files_below, has_extension};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ pub async fn run(dir: PathBuf, changed: UnboundedSender<()>) {
 /// A hash of the path, size and times of each file that the mesh reads.
 fn fingerprint(dir: &Path) -> u64 {
     let mut files: Vec<PathBuf> = folder::mesh_file(dir).into_iter().collect();
-    for subfolder in [POLICIES, BUDGETS, AGENTS, ROUTING, REFLEXES] {
+    for subfolder in [POLICIES, BUDGETS, AGENTS, ROUTING, REFLEXES, PHEROMONES] {
         // A folder that cannot be listed counts as empty; reading it reports why.
         let all = files_below(&dir.join(subfolder), |_| true).unwrap_or_default();
         let read = all

@@ -70,6 +70,14 @@ impl Remote for CircuitBreaker {
     }
 }
 
+/// A client of the application at `url`, with a short timeout for reactions.
+///
+/// # Errors
+/// When the URL cannot be used.
+pub fn client(url: &str) -> Result<Arc<dyn Remote>, String> {
+    Ok(Arc::new(CircuitBreaker::new(url)?))
+}
+
 /// An application of reflexes, as it was last seen.
 struct Application {
     remote: Arc<dyn Remote>,

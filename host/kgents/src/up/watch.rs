@@ -7,10 +7,11 @@ use crate::config::folder;
 use crate::config::values::CardSource;
 use crate::config::walk::has_extension;
 use crate::config::{Card, FileError, MeshFile};
-use kgents_budget as ledger;
 use kgents_budget::Budget;
+use kgents_cluster::Cluster;
 use kgents_directory::BUILTIN_AGENTS;
 use kgents_nucleus::nucleus::Nucleus;
+use kgents_pheromone_store::DeclaredBy;
 use kgents_reflex_host::reflexes::Reflexes;
 use kgents_registry::registry::Entry;
 use kgents_types::{Failure, FailureKind};
@@ -35,6 +36,7 @@ pub fn start(
     dir: &Path,
     nucleus: Arc<Nucleus>,
     rules: Arc<ReflexLoader>,
+    cluster: Option<Arc<Cluster>>,
 ) -> notify::Result<impl Sized> {
     let (changed, mut changes) = mpsc::unbounded_channel();
     let mesh = folder::read_mesh(dir).unwrap_or_default();
@@ -63,7 +65,10 @@ pub fn start(
             tokio::time::sleep(DEBOUNCE).await;
             while changes.try_recv().is_ok() {}
             let (dir, nucleus, mesh) = (dir.clone(), Arc::clone(&nucleus), mesh.clone());
-            let reloading = tokio::task::spawn_blocking(move || reload(&dir, &nucleus, &mesh));
+            let cluster = cluster.clone();
+            let reloading = tokio::task::spawn_blocking(move || {
+                reload(&dir, &nucleus, &mesh, cluster.as_deref())
+            });
             if let Err(error) = reloading.await {
                 tracing::error!(%error, "cannot reload the mesh folder");
             }
@@ -153,7 +158,9 @@ async fn reload_rules(
     }
 }
 
-fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
+/// In a cluster, budgets and examples are merged with the resources.
+fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile, cluster: Option<&Cluster>) {
+    declare_pheromones(dir, nucleus);
     match folder::read_policies(dir) {
         Ok(files) => match nucleus.policies.reload(&sources(&files)) {
             Ok(()) => tracing::info!(policies = nucleus.policies.status().in_force, "policies"),
@@ -173,7 +180,10 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
         }
     }
     match folder::read_budgets(dir) {
-        Ok(files) => nucleus.journal.configure(&budgets(&files)),
+        Ok(files) => match cluster {
+            Some(cluster) => cluster.update_folder(|folder| folder.budgets = budgets(&files)),
+            None => nucleus.journal.configure(&budgets(&files)),
+        },
         Err(mistakes) => {
             tracing::error!(
                 mistakes = listed(&mistakes),
@@ -192,7 +202,10 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
         ),
     }
     match folder::read_taught(dir) {
-        Ok(files) => nucleus.trainer.teach(files),
+        Ok(files) => match cluster {
+            Some(cluster) => cluster.update_folder(|folder| folder.examples = files),
+            None => nucleus.trainer.teach(files),
+        },
         Err(mistakes) => {
             tracing::error!(
                 mistakes = listed(&mistakes),
@@ -209,6 +222,16 @@ fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile) {
             }
         }
         Err(mistakes) => tracing::error!(mistakes = listed(&mistakes), "mesh.yaml"),
+    }
+}
+
+/// Brings the Pheromone resources of the folder into force.
+pub fn declare_pheromones(dir: &Path, nucleus: &Nucleus) {
+    let pheromones = &nucleus.admin.services.pheromones;
+    let read = folder::read_pheromones(dir).map_err(|mistakes| listed(&mistakes));
+    let declare = |all: Vec<_>| pheromones.declare(DeclaredBy::Folder, &all);
+    if let Err(mistakes) = read.and_then(|all| declare(all).map_err(|failure| failure.message)) {
+        tracing::error!(mistakes, "invalid pheromones; keeping the active ones");
     }
 }
 
@@ -343,18 +366,9 @@ fn admitted(nucleus: &Nucleus, card: kgents_a2a::Card, source: String) -> Result
 
 /// Budgets as the ledger takes them.
 pub fn budgets(files: &[crate::config::Budget]) -> Vec<Budget> {
-    use crate::config::resources::Window;
     files
         .iter()
-        .map(|budget| Budget {
-            account: budget.spec.account.get().to_owned(),
-            tokens: budget.spec.tokens,
-            window: match budget.spec.window {
-                Window::Day => ledger::Window::Day,
-                Window::Hour => ledger::Window::Hour,
-                Window::Total => ledger::Window::Total,
-            },
-        })
+        .map(crate::config::Budget::for_ledger)
         .collect()
 }
 

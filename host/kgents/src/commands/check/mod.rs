@@ -1,6 +1,7 @@
 //! `kgents check`: diagnoses an installation. Each finding has a level (ok, warn or fail), a
 //! subject, a message and, for a problem, a suggested fix.
 
+mod cluster;
 mod deciders;
 mod encoder;
 mod files;
@@ -21,6 +22,7 @@ use crate::config;
 use crate::config::run::{self, Found};
 use crate::exit::{Exit, Failure};
 use crate::output::{Style, safe};
+use crate::remote::{NAMESPACE, Target};
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -83,7 +85,33 @@ impl Finding {
     }
 }
 
-pub async fn run(args: CheckArgs, context: &Context) -> Result<Exit, Failure> {
+pub async fn run(
+    args: CheckArgs,
+    context: &Context,
+    target: Option<Target>,
+) -> Result<Exit, Failure> {
+    let named = args.context.clone().map(|name| Target::Cluster {
+        context: name,
+        namespace: args
+            .namespace
+            .clone()
+            .unwrap_or_else(|| NAMESPACE.to_owned()),
+    });
+    let findings = match named.or(target.filter(|_| args.mesh_dir.is_none())) {
+        Some(target) => Box::pin(cluster::findings(target)).await,
+        None => local(args, context).await,
+    };
+    let report = Report {
+        ok: findings.iter().all(|one| one.level != Level::Fail),
+        findings,
+    };
+    context
+        .output
+        .show(&report, |style| text(&report.findings, style));
+    Ok(if report.ok { Exit::Done } else { Exit::Failed })
+}
+
+async fn local(args: CheckArgs, context: &Context) -> Vec<Finding> {
     let found = run::find(&context.data_dir);
     let mesh_dir = args.mesh_dir.or_else(|| match &found {
         Found::Running(run) => run.mesh_dir.clone(),
@@ -127,14 +155,7 @@ pub async fn run(args: CheckArgs, context: &Context) -> Result<Exit, Failure> {
         findings.extend(files::state(&context.data_dir));
     }
     findings.push(files::audit(&context.data_dir));
-    let report = Report {
-        ok: findings.iter().all(|one| one.level != Level::Fail),
-        findings,
-    };
-    context
-        .output
-        .show(&report, |style| text(&report.findings, style));
-    Ok(if report.ok { Exit::Done } else { Exit::Failed })
+    findings
 }
 
 fn text(findings: &[Finding], style: &Style) -> String {

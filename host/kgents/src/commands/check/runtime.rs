@@ -189,7 +189,7 @@ fn compared(wanted: &BTreeSet<String>, known: &ActivePolicies) -> Finding {
 }
 
 /// A mesh that takes requests, perhaps with something to say about itself.
-fn ready(body: &str) -> Finding {
+pub(super) fn ready(body: &str) -> Finding {
     match body.trim() {
         "" | "ready" => Finding::ok("readiness", "accepting requests"),
         remark => Finding::warn(

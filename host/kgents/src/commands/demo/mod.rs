@@ -45,12 +45,33 @@ struct Report<'a> {
     folder: Option<String>,
 }
 
+async fn serve_agent(listen: Address, context: &Context) -> Result<Exit, Failure> {
+    let failed = |error: std::io::Error| {
+        let message = format!("cannot listen on {}: {error}", listen.get());
+        Failure::new(Exit::Failed, "ADDRESS", message)
+    };
+    let listener = tokio::net::TcpListener::bind(listen.get()).await;
+    let agent = std::sync::Arc::new(agents::Calc);
+    let server = agents::open_on(agent, listener.map_err(failed)?).map_err(failed)?;
+    let card = server.card_url();
+    let shown = serde_json::json!({ "card": card });
+    context
+        .output
+        .show_next(&shown, |_| format!("the agent's card is at {card}"));
+    shutdown_signal().await;
+    server.close().await;
+    Ok(Exit::Done)
+}
+
 /// Runs the demo.
 ///
 /// # Errors
 /// When no mesh comes up, or it was interrupted; a failed step is not an
 /// error but exit code 1.
 pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
+    if let Some(listen) = args.listen.filter(|_| args.agent) {
+        return serve_agent(listen, context).await;
+    }
     let began = Instant::now();
     let folder = Folder::make(args.keep).map_err(|error| {
         let message = format!("cannot create the demo folder: {error}");
@@ -66,6 +87,7 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
     let own = Context {
         output: context.output,
         data_dir: folder.data(),
+        remote: None,
         environment: context.environment.clone(),
     };
     let mut reporter = Reporter::new(context.output);

@@ -11,6 +11,8 @@ mod run;
 mod spin;
 mod test;
 
+pub use spin::FACES;
+
 use std::path::{Path, PathBuf};
 
 use kgents_reflex_compiler::{Checked, Mistake};

@@ -288,6 +288,7 @@ mod tests {
     fn a_file_that_is_gone_is_told_once_and_so_is_its_return() {
         let folder = tempfile::tempdir().unwrap();
         let context = Context {
+            remote: None,
             output: Output {
                 format: Format::Text,
                 style: Style::plain(),

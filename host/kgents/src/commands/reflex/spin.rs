@@ -15,7 +15,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
 /// The HTTP faces that the build made, one for each number of reflexes.
-const FACES: &[u8] = include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/reflexes.faces"));
+pub const FACES: &[u8] = include_bytes!(concat!(env!("KGENTS_COMPONENTS"), "/reflexes.faces"));
 /// The application's manifest.
 const MANIFEST: &str = "spin.toml";
 /// What a manifest of ours begins with; another is not written over.

@@ -8,7 +8,7 @@ mod text_stats;
 use serde_json::{Value, json};
 
 pub use calc::Calc;
-pub use server::{AgentServer, open};
+pub use server::{AgentServer, open, open_on};
 pub use text_stats::TextStats;
 
 /// A demo agent: its card and its logic.

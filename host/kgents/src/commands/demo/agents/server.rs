@@ -54,6 +54,14 @@ impl AgentServer {
 /// When the system has no port for it.
 pub async fn open(agent: Arc<dyn Agent>) -> std::io::Result<AgentServer> {
     let listener = TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).await?;
+    open_on(agent, listener)
+}
+
+/// Serves an agent on a listener.
+///
+/// # Errors
+/// When the listener has no address.
+pub fn open_on(agent: Arc<dyn Agent>, listener: TcpListener) -> std::io::Result<AgentServer> {
     let url = format!("http://{}/", listener.local_addr()?);
     let (stop, stopping) = watch::channel(false);
     let store = Arc::new(TaskStore::default());

@@ -1,0 +1,31 @@
+//! The part of the nucleus that runs in Kubernetes. It stores the resources that the controller
+//! sends, puts them in force, authenticates pods and users, and performs the Kubernetes actions
+//! of reflexes.
+//!
+//! Invariants:
+//! - Resources are stored before they take effect. A nucleus starts and serves without the
+//!   controller and without the API server.
+//! - A version that cannot be used leaves the last good one in force.
+//! - A tenant's resources affect only its own agents. `tenancy` has the rules; the nucleus
+//!   enforces them, whatever the controller sends.
+//!
+//! Reading order: `store`, `parse` and `tenancy` (one resource), `policies`, `cards`, `reflexes`
+//! and `resources` (all of them), `api` (HTTP), `keys` and `actions` (the Kubernetes API).
+
+mod actions;
+mod api;
+mod cards;
+mod keys;
+mod offload;
+mod parse;
+mod policies;
+mod reflexes;
+mod resources;
+mod store;
+mod tenancy;
+
+pub use api::Cluster;
+pub use cards::withdraw_all;
+pub use offload::Connect;
+pub use resources::{Folder, Resources, Stored};
+pub use store::{Error, FILE};

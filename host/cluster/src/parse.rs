@@ -1,0 +1,87 @@
+//! Validates one resource with the parsers of the mesh folder, and converts it to what the
+//! nucleus runs.
+
+use kgents_a2a::Card;
+use kgents_budget::Budget;
+use kgents_client::sync::{Content, Key, Problem};
+use kgents_config::read::parse_node;
+use kgents_config::resources;
+use kgents_config_yaml::{Mistake, Node};
+use kgents_engine::deciders::policy::Source;
+use kgents_learning::learning::ExampleFile;
+use kgents_pheromone_store::Declared;
+use kgents_types::{Failure, Payload};
+
+use crate::tenancy::Tenancy;
+
+pub(crate) fn card(content: &Content, tenancy: Tenancy<'_>) -> Result<Card, Problem> {
+    let Content::Document(document) = content else {
+        return Err(not_a_document());
+    };
+    let card = Card::parse(Payload::of(document)).map_err(|failure| invalid(&failure))?;
+    tenancy.check_card(&card)?;
+    Ok(card)
+}
+
+pub(crate) fn policy(key: &Key, content: &Content) -> Result<Source, Problem> {
+    let policy: resources::Policy = parse_node(node(content)?).map_err(mistaken)?;
+    Ok(Source {
+        name: key.name.clone(),
+        text: policy.spec.cedar,
+    })
+}
+
+pub(crate) fn budget(content: &Content, tenancy: Tenancy<'_>) -> Result<Budget, Problem> {
+    let budget: resources::Budget = parse_node(node(content)?).map_err(mistaken)?;
+    let account = budget.spec.account.get();
+    tenancy.check_account(account)?;
+    Ok(Budget {
+        account: tenancy.qualify(account),
+        ..budget.for_ledger()
+    })
+}
+
+pub(crate) fn examples(key: &Key, content: &Content) -> Result<ExampleFile, Problem> {
+    kgents_config::examples::taught_by(&key.to_string(), node(content)?).map_err(mistaken)
+}
+
+pub(crate) fn pheromone(
+    content: &Content,
+    created_ms: u64,
+    tenancy: Tenancy<'_>,
+) -> Result<Declared, Problem> {
+    let pheromone: resources::Pheromone = parse_node(node(content)?).map_err(mistaken)?;
+    let declared = pheromone.declared(created_ms).map_err(Problem::invalid)?;
+    Ok(Declared {
+        source: tenancy.qualify(&declared.source),
+        ..declared
+    })
+}
+
+/// A failure's message and hint as the problem of an invalid resource.
+pub(crate) fn invalid(failure: &Failure) -> Problem {
+    Problem::invalid(match &failure.hint {
+        Some(hint) => format!("{}; {hint}", failure.message),
+        None => failure.message.clone(),
+    })
+}
+
+fn node(content: &Content) -> Result<Node, Problem> {
+    match content {
+        Content::Document(document) => {
+            Node::parse(&document.to_string()).map_err(|mistake| mistaken(vec![mistake]))
+        }
+        Content::Reflex { .. } => Err(not_a_document()),
+    }
+}
+
+fn not_a_document() -> Problem {
+    Problem::invalid("the controller sent a compiled reflex for another kind")
+}
+
+/// Lines would be those of our own JSON, so only the fields are named.
+fn mistaken(mistakes: Vec<Mistake>) -> Problem {
+    let line = |mistake: Mistake| Mistake { line: 0, ..mistake }.to_string();
+    let lines: Vec<String> = mistakes.into_iter().map(line).collect();
+    Problem::invalid(lines.join("; "))
+}

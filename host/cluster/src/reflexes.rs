@@ -1,0 +1,212 @@
+//! Keeps the deployed reflexes in line with the Reflex resources.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kgents_client::sync::{App, Content, Key, Problem};
+use kgents_config::kubernetes::Kubernetes;
+use kgents_config::mesh_file::Shipped;
+use kgents_engine::checksummed::Digest;
+use kgents_engine::reflexes::{
+    self, ComponentCache, ComponentCacheConfig, Deployed, ReflexConfig, ReflexEngine, Trigger,
+};
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_reflex_host::reflexes::Rule;
+
+use crate::offload::{Connect, Offloaded};
+use crate::store::Record;
+use crate::tenancy::Tenancy;
+
+/// Where their machine code is cached, in the data folder.
+const FOLDER: &str = "reflexes/kubernetes";
+
+/// A reflex that is deployed because of a resource.
+struct Active {
+    name: String,
+    version: String,
+    component: Digest,
+    app: Option<App>,
+    offloaded: Option<Arc<Offloaded>>,
+}
+
+pub(crate) struct Reflexes {
+    cache: ComponentCache,
+    connect: Connect,
+    active: BTreeMap<Key, Active>,
+}
+
+impl Reflexes {
+    pub fn open(data_dir: &Path, connect: Connect) -> Result<Self, reflexes::Error> {
+        let engine = ReflexEngine::new(ReflexConfig::default())?;
+        let config = ComponentCacheConfig::new(&data_dir.join(FOLDER));
+        Ok(Self {
+            cache: ComponentCache::open(&engine, &config)?,
+            connect,
+            active: BTreeMap::new(),
+        })
+    }
+
+    /// Loads a component, and checks that it has the name that its resource gives it.
+    pub fn load(
+        &self,
+        key: &Key,
+        content: &Content,
+        settings: &Kubernetes,
+    ) -> Result<(Deployed, Option<App>), Problem> {
+        let Content::Reflex { component, app } = content else {
+            return Err(Problem::invalid("the reflex was not compiled"));
+        };
+        let unusable = |error: &dyn std::fmt::Display| Problem::invalid(error.to_string());
+        let component = STANDARD.decode(component).map_err(|e| unusable(&e))?;
+        let rule = self.cache.deploy(&component, None);
+        let rule = rule.map_err(|error| unusable(&error))?;
+        let name = key.reflex_name(settings.namespace.get());
+        if rule.manifest().name != name.map_err(Problem::invalid)? {
+            return Err(Problem::invalid("the component has another name"));
+        }
+        Ok((rule, app.clone()))
+    }
+
+    /// Deploys and withdraws reflexes; returns the problems of those that are not in force.
+    pub fn activate(
+        &mut self,
+        nucleus: &Nucleus,
+        settings: &Kubernetes,
+        records: &[&Record],
+    ) -> BTreeMap<Key, Problem> {
+        let mut problems = BTreeMap::new();
+        let mut before = std::mem::take(&mut self.active);
+        let directory = nucleus.registry.directory();
+        for Record { key, good, .. } in records {
+            let Some(content) = good else {
+                continue;
+            };
+            let deployed = self.load(key, content, settings).and_then(|(rule, app)| {
+                let named = match &rule.manifest().trigger {
+                    Trigger::Request { to, .. } => Some(("spec.trigger.request.to", to)),
+                    Trigger::Health { agent } => Some(("spec.trigger.health.agent", agent)),
+                    Trigger::Sense { .. } | Trigger::Schedule(_) => None,
+                };
+                if let Some((field, agent)) = named {
+                    let namespace = &key.namespace;
+                    Tenancy {
+                        settings,
+                        namespace,
+                    }
+                    .check_agent(field, agent.as_deref(), &directory)?;
+                }
+                self.deploy(nucleus, rule, app, before.get(key))
+            });
+            match deployed {
+                Ok(active) => {
+                    let kept = before.remove(key);
+                    self.active
+                        .extend(active.or(kept).map(|one| (key.clone(), one)));
+                }
+                Err(problem) => drop(problems.insert(key.clone(), problem)),
+            }
+        }
+        for gone in before.into_values() {
+            nucleus.reflexes.withdraw(&gone.name);
+        }
+        problems
+    }
+
+    /// Deletes the cached code of versions that are not deployed. Call it at the start only,
+    /// since a running reflex can be rolled back to its previous version.
+    pub fn prune(&self) -> Result<(), reflexes::Error> {
+        let is_used = |digest: &Digest| self.active.values().any(|one| one.component == *digest);
+        self.cache.retain(is_used)
+    }
+
+    /// `None` if `current` is this version already.
+    fn deploy(
+        &self,
+        nucleus: &Nucleus,
+        rule: Deployed,
+        app: Option<App>,
+        current: Option<&Active>,
+    ) -> Result<Option<Active>, Problem> {
+        let (name, version) = (
+            rule.manifest().name.clone(),
+            rule.manifest().version.clone(),
+        );
+        let component = *rule.digest();
+        let is_deployed = nucleus.reflexes.version(&name).is_some();
+        let is_built_in = Shipped::ALL.iter().any(|one| one.name() == name);
+        match current {
+            Some(current) if is_deployed && current.version == version => {
+                if current.app == app {
+                    return Ok(None);
+                }
+                // Only its runtime changes, which deploying would take for no change.
+                nucleus.reflexes.withdraw(&name);
+            }
+            None if is_deployed || is_built_in => {
+                let message =
+                    format!("the name `{name}` is taken by a built-in or mesh-folder reflex");
+                return Err(Problem::new("NameConflict", message));
+            }
+            _ => {}
+        }
+        let failed = |why: String| Problem::new("NotDeployed", why);
+        let (rule, offloaded): (Arc<dyn Rule>, _) = match &app {
+            Some(app) => {
+                let remote = (self.connect)(&app.url).map_err(failed)?;
+                let offloaded = Arc::new(Offloaded::new(rule, remote));
+                (Arc::clone(&offloaded) as _, Some(offloaded))
+            }
+            None => (Arc::new(rule), None),
+        };
+        let deployed = nucleus.reflexes.deploy(rule);
+        deployed.map_err(|error| failed(error.to_string()))?;
+        Ok(Some(Active {
+            name,
+            version,
+            component,
+            app,
+            offloaded,
+        }))
+    }
+
+    /// The reflexes that have a SpinApp.
+    pub fn offloaded(&self) -> Vec<Arc<Offloaded>> {
+        let all = self.active.values();
+        all.filter_map(|active| active.offloaded.clone()).collect()
+    }
+
+    /// Adds what is known of a deployed reflex.
+    pub fn observe(&self, nucleus: &Nucleus, key: &Key, to: &mut kgents_client::sync::Observed) {
+        let Some(active) = self.active.get(key) else {
+            return;
+        };
+        let is_remote = active.offloaded.as_ref().is_some_and(|one| one.is_up());
+        let runtime = if is_remote { "spinkube" } else { "embedded" };
+        to.is_active = true;
+        to.app.clone_from(&active.app);
+        to.details.insert("name".to_owned(), active.name.clone());
+        to.details.insert("runtime".to_owned(), runtime.to_owned());
+        let mut missing = nucleus.reflexes.unpermitted_actions(&active.name);
+        // A permit for `emit` often depends on the target or the intensity, which are not known.
+        missing.retain(|action| *action != "emit");
+        if !missing.is_empty() && to.problem.is_none() {
+            let (name, missing) = (&active.name, missing.join("`, `"));
+            let message = format!(
+                "no Policy permits `Reflex::\"{name}\"` to `{missing}`, so it has no effect"
+            );
+            to.problem = Some(Problem::new("NotPermitted", message));
+            to.is_active = false;
+        }
+        if nucleus.reflexes.version(&active.name).as_ref() != Some(&active.version) {
+            let message = format!(
+                "this version failed and was rolled back; see `kgents reflex explain {}`",
+                active.name
+            );
+            to.problem
+                .get_or_insert(Problem::new("RolledBack", message));
+        }
+    }
+}

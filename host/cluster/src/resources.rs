@@ -1,0 +1,374 @@
+//! All resources of the cluster: accepts changes, stores them, and puts them in force.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use kgents_authorization::Scope;
+use kgents_budget::Budget;
+use kgents_client::sync::{Changes, Content, Desired, Key, Kind, Observed, Problem};
+use kgents_config::kubernetes::Kubernetes;
+use kgents_directory::BUILTIN_AGENTS;
+use kgents_learning::learning::ExampleFile;
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_pheromone_store::DeclaredBy;
+
+use crate::offload::{Connect, Offloaded};
+use crate::reflexes::Reflexes;
+use crate::store::{self, Record, Store};
+use crate::tenancy::Tenancy;
+use crate::{cards, parse, policies};
+
+type Cause = Box<dyn std::error::Error + Send + Sync>;
+type Problems = BTreeMap<Key, Problem>;
+
+/// What the mesh folder contributes to lists that resources also add to.
+#[derive(Default)]
+pub struct Folder {
+    /// Its budgets; a resource for the same account replaces one.
+    pub budgets: Vec<Budget>,
+    /// Its routing examples.
+    pub examples: Vec<ExampleFile>,
+}
+
+/// The stored resources, before the nucleus is open.
+pub struct Stored {
+    store: Store,
+    records: BTreeMap<Key, Record>,
+    settings: Kubernetes,
+    folder: Folder,
+}
+
+/// The resources of a running nucleus. Every method may block.
+pub struct Resources {
+    stored: Stored,
+    nucleus: Arc<Nucleus>,
+    reflexes: Reflexes,
+    /// Why resources that are valid are not in force, by kind.
+    problems: BTreeMap<Kind, Problems>,
+    /// The registry's revision that the resources were last checked against.
+    revision: u64,
+    changes: u64,
+}
+
+impl Stored {
+    /// Opens the resources in a data folder.
+    ///
+    /// # Errors
+    /// When the file cannot be read.
+    pub fn open(
+        data_dir: &Path,
+        settings: Kubernetes,
+        folder: Folder,
+    ) -> Result<Self, store::Error> {
+        let (store, records) = Store::open(data_dir)?;
+        Ok(Self {
+            store,
+            records,
+            settings,
+            folder,
+        })
+    }
+
+    /// All budgets. The ledger needs them before it replays the audit log.
+    pub fn budgets(&self) -> Vec<Budget> {
+        self.merged_budgets().0
+    }
+
+    fn merged_budgets(&self) -> (Vec<Budget>, Problems) {
+        let mut accounts = BTreeSet::new();
+        let (mut budgets, problems) = self.collect(Kind::Budget, |_, content, tenancy| {
+            let budget = parse::budget(content, tenancy)?;
+            if !accounts.insert(budget.account.clone()) {
+                let message = format!("an older Budget sets the account `{}`", budget.account);
+                return Err(Problem::new("AccountConflict", message));
+            }
+            Ok(budget)
+        });
+        let others = self.folder.budgets.iter();
+        budgets.extend(
+            others
+                .filter(|one| !accounts.contains(&one.account))
+                .cloned(),
+        );
+        (budgets, problems)
+    }
+
+    fn tenancy<'a>(&'a self, namespace: &'a str) -> Tenancy<'a> {
+        let settings = &self.settings;
+        Tenancy {
+            settings,
+            namespace,
+        }
+    }
+
+    /// The records of a kind, oldest first.
+    fn of_kind(&self, kind: Kind) -> Vec<&Record> {
+        let records = self.records.values().filter(|one| one.key.kind == kind);
+        let mut records: Vec<&Record> = records.collect();
+        records.sort_by_key(|record| record.created_ms);
+        records
+    }
+
+    /// Converts the good versions of a kind, oldest first.
+    fn collect<T>(
+        &self,
+        kind: Kind,
+        mut convert: impl FnMut(&Record, &Content, Tenancy<'_>) -> Result<T, Problem>,
+    ) -> (Vec<T>, Problems) {
+        let (mut values, mut problems) = (Vec::new(), Problems::new());
+        for record in self.of_kind(kind) {
+            let tenancy = self.tenancy(&record.key.namespace);
+            match record
+                .good
+                .as_ref()
+                .map(|good| convert(record, good, tenancy))
+            {
+                Some(Ok(value)) => values.push(value),
+                Some(Err(problem)) => drop(problems.insert(record.key.clone(), problem)),
+                None => {}
+            }
+        }
+        (values, problems)
+    }
+
+    /// Puts all of them in force.
+    ///
+    /// # Errors
+    /// When stored policies no longer load: starting without their `forbid`s would fail open.
+    pub fn start(
+        self,
+        nucleus: Arc<Nucleus>,
+        data_dir: &Path,
+        connect: Connect,
+    ) -> Result<Resources, Cause> {
+        let everything = self.records.iter();
+        let everything = everything.map(|(key, record)| (key.clone(), Some(record.clone())));
+        let everything = everything.collect();
+        let mut resources = Resources {
+            stored: self,
+            nucleus,
+            reflexes: Reflexes::open(data_dir, connect)?,
+            problems: BTreeMap::new(),
+            revision: 0,
+            changes: 0,
+        };
+        resources.commit(everything)?;
+        resources.reflexes.prune()?;
+        Ok(resources)
+    }
+}
+
+impl Resources {
+    /// Stores changes and puts them in force.
+    ///
+    /// # Errors
+    /// When they cannot be stored; nothing is changed then.
+    pub fn apply(&mut self, changes: Changes) -> Result<(), Cause> {
+        let mut records: BTreeMap<Key, Option<Record>> = BTreeMap::new();
+        for key in changes.delete {
+            tracing::info!(resource = %key, "resource deleted");
+            records.insert(key, None);
+        }
+        for desired in changes.apply {
+            tracing::debug!(resource = %desired.key, "resource changed");
+            records.insert(desired.key.clone(), Some(self.accept(desired)));
+        }
+        self.commit(records)
+    }
+
+    /// Changes what the mesh folder contributes.
+    pub fn update_folder(&mut self, update: impl FnOnce(&mut Folder)) {
+        update(&mut self.stored.folder);
+        self.activate(&BTreeSet::new());
+    }
+
+    /// The record of a resource after this version arrived.
+    fn accept(&self, desired: Desired) -> Record {
+        let known = self.stored.records.get(&desired.key);
+        let known = known.filter(|known| known.uid == desired.uid);
+        let mut record = Record {
+            key: desired.key,
+            uid: desired.uid,
+            created_ms: desired.created_ms,
+            digest: desired.digest,
+            good: known.and_then(|known| known.good.clone()),
+            problem: None,
+            pending: None,
+        };
+        let checked = desired.content;
+        match checked.and_then(|content| self.validate(&record, &content).map(|()| content)) {
+            Ok(content) if record.key.kind == Kind::Policy => record.pending = Some(content),
+            Ok(content) => record.good = Some(content),
+            Err(problem) => record.problem = Some(problem),
+        }
+        record
+    }
+
+    /// The checks that depend on no other resource.
+    fn validate(&self, record: &Record, content: &Content) -> Result<(), Problem> {
+        let key = &record.key;
+        let tenancy = self.stored.tenancy(&key.namespace);
+        match key.kind {
+            Kind::Policy => parse::policy(key, content).map(drop),
+            Kind::Budget => parse::budget(content, tenancy).map(drop),
+            Kind::RoutingExamples => parse::examples(key, content).map(drop),
+            Kind::Reflex => self.reflexes.load(key, content, tenancy.settings).map(drop),
+            Kind::AgentCard if BUILTIN_AGENTS.contains(&&*key.name) => {
+                Err(Problem::invalid(format!(
+                    "metadata.name: `{}` is a built-in agent; choose another name",
+                    key.name
+                )))
+            }
+            Kind::AgentCard => {
+                let dial = &self.nucleus.exchange.dial;
+                let card = parse::card(content, tenancy)?;
+                let admitted = card
+                    .interfaces
+                    .iter()
+                    .try_for_each(|one| dial.admits(&one.url).map(drop));
+                admitted.map_err(|failure| parse::invalid(&failure))
+            }
+            Kind::Pheromone => {
+                let one = parse::pheromone(content, record.created_ms, tenancy)?;
+                let pheromones = &self.nucleus.admin.services.pheromones;
+                let accepted = pheromones.accept(&one.source, &one.draft, one.emitted_at_ms);
+                accepted
+                    .map(drop)
+                    .map_err(|failure| parse::invalid(&failure))
+            }
+        }
+    }
+
+    fn commit(&mut self, mut changes: BTreeMap<Key, Option<Record>>) -> Result<(), Cause> {
+        let policies = changes.keys().filter(|key| key.kind == Kind::Policy);
+        let namespaces: BTreeSet<String> = policies.map(|key| key.namespace.clone()).collect();
+        let mut sets = Vec::new();
+        for namespace in namespaces {
+            let is_here = |key: &&Key| key.kind == Kind::Policy && key.namespace == namespace;
+            let keys = self.stored.records.keys().chain(changes.keys());
+            let keys: BTreeSet<&Key> = keys.filter(is_here).collect();
+            let latest = |key| match changes.get(key) {
+                Some(changed) => changed.clone(),
+                None => self.stored.records.get(key).cloned(),
+            };
+            let mut records: Vec<Record> = keys.into_iter().filter_map(latest).collect();
+            records.sort_by_key(|record| record.created_ms);
+            let set = policies::settle(&self.nucleus.policies, &namespace, &mut records)
+                .map_err(|error| format!("cannot load the policies of `{namespace}`: {error}"))?;
+            changes.extend(records.into_iter().map(|one| (one.key.clone(), Some(one))));
+            sets.push(match self.stored.tenancy(&namespace).is_tenant() {
+                true => (Scope::Tenant(namespace), set),
+                false => (Scope::Mesh, set),
+            });
+        }
+        self.stored.store.change(&changes)?;
+        for (scope, set) in sets {
+            self.nucleus.policies.install(scope, set);
+        }
+        let changed = changes.keys().cloned().collect();
+        for (key, record) in changes {
+            match record {
+                Some(record) => self.stored.records.insert(key, record),
+                None => self.stored.records.remove(&key),
+            };
+        }
+        self.activate(&changed);
+        Ok(())
+    }
+
+    fn activate(&mut self, changed: &BTreeSet<Key>) {
+        let (budgets, problems) = self.stored.merged_budgets();
+        self.nucleus.journal.configure(&budgets);
+        self.problems.insert(Kind::Budget, problems);
+        let agents = self.nucleus.registry.directory().len();
+        cards::withdraw_orphans(&self.nucleus, &self.stored.records);
+        if self.nucleus.registry.directory().len() < agents {
+            // Before a name passes to another tenant, whatever the last one attached to it ends.
+            self.activate_dependents();
+        }
+        let records = self.stored.of_kind(Kind::AgentCard);
+        let problems = cards::register(&self.nucleus, &self.stored.settings, &records, changed);
+        self.problems.insert(Kind::AgentCard, problems);
+        self.revision = self.nucleus.registry.directory().revision;
+        self.activate_dependents();
+        self.changes += 1;
+    }
+
+    /// Activates the kinds whose tenants must own the agent that they name.
+    fn activate_dependents(&mut self) {
+        let (stored, nucleus) = (&self.stored, &self.nucleus);
+        let directory = nucleus.registry.directory();
+        let (examples, problems) =
+            stored.collect(Kind::RoutingExamples, |record, content, tenancy| {
+                let examples = parse::examples(&record.key, content)?;
+                tenancy.check_agent("spec.agent", Some(&examples.agent), &directory)?;
+                Ok(examples)
+            });
+        nucleus
+            .trainer
+            .teach([stored.folder.examples.clone(), examples].concat());
+        self.problems.insert(Kind::RoutingExamples, problems);
+        let (declared, problems) = stored.collect(Kind::Pheromone, |record, content, tenancy| {
+            let declared = parse::pheromone(content, record.created_ms, tenancy)?;
+            tenancy.check_agent("spec.target", declared.draft.target.as_deref(), &directory)?;
+            Ok(declared)
+        });
+        let pheromones = &nucleus.admin.services.pheromones;
+        if let Err(failure) = pheromones.declare(DeclaredBy::Kubernetes, &declared) {
+            tracing::error!(failure.message, "cannot apply the Pheromone resources");
+        }
+        self.problems.insert(Kind::Pheromone, problems);
+        let records = stored.of_kind(Kind::Reflex);
+        let problems = self.reflexes.activate(nucleus, &stored.settings, &records);
+        self.problems.insert(Kind::Reflex, problems);
+    }
+
+    /// A number that changes whenever [`Self::observe`] may, except for the state of reflexes.
+    pub(crate) fn version(&mut self) -> u64 {
+        // An agent from elsewhere may have freed a name.
+        if self.revision != self.nucleus.registry.directory().revision {
+            self.activate(&BTreeSet::new());
+        }
+        self.changes + self.nucleus.health.changes()
+    }
+
+    pub(crate) fn offloaded(&self) -> Vec<Arc<Offloaded>> {
+        self.reflexes.offloaded()
+    }
+
+    /// The state of every resource.
+    pub(crate) fn observe(&self) -> Vec<(Key, Observed)> {
+        let directory = self.nucleus.registry.directory();
+        let observe = |record: &Record| {
+            let key = &record.key;
+            let inactive = self.problems.get(&key.kind).and_then(|all| all.get(key));
+            let mut observed = Observed {
+                digest: record.digest.clone(),
+                problem: record.problem.as_ref().or(inactive).cloned(),
+                is_active: record.good.is_some() && inactive.is_none(),
+                ..Observed::default()
+            };
+            let mut detail = |name: &str, value: &str| {
+                observed.details.insert(name.to_owned(), value.to_owned());
+            };
+            match (key.kind, &record.good) {
+                (Kind::AgentCard, _) if cards::is_held(&directory, key) => {
+                    if let Some(agent) = directory.agent(&key.name) {
+                        detail("health", agent.status().name());
+                        detail("url", agent.card.interface().map_or("", |one| &one.url));
+                    }
+                }
+                (Kind::Budget, Some(good)) => {
+                    if let Ok(budget) = parse::budget(good, self.stored.tenancy(&key.namespace)) {
+                        detail("account", &budget.account);
+                    }
+                }
+                (Kind::Reflex, _) => self.reflexes.observe(&self.nucleus, key, &mut observed),
+                _ => {}
+            }
+            (key.clone(), observed)
+        };
+        self.stored.records.values().map(observe).collect()
+    }
+}

@@ -1,0 +1,52 @@
+//! Failures of the Kubernetes API, in words for Events, conditions and the command line.
+
+use kube::core::Status;
+
+/// A request to the API server failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    /// An Event's reason, in upper camel case.
+    pub reason: &'static str,
+    /// What failed, and why.
+    pub message: String,
+}
+
+impl Error {
+    /// The reason for a missing object or kind.
+    pub const NOT_FOUND: &str = "NotFound";
+    /// The reason for missing permissions.
+    pub const FORBIDDEN: &str = "Forbidden";
+    /// The reason for an API server that cannot be reached or fails.
+    pub const UNAVAILABLE: &str = "APIServerUnavailable";
+
+    /// `what` completes the sentence "cannot …".
+    pub fn new(what: &str, error: &kube::Error) -> Self {
+        match error {
+            kube::Error::Api(status) => Self::of_status(what, status),
+            other => Self {
+                reason: Self::UNAVAILABLE,
+                message: format!("cannot {what}: {}", kgents_client::chain(other)),
+            },
+        }
+    }
+
+    /// The same for an answer of the API server.
+    pub fn of_status(what: &str, status: &Status) -> Self {
+        let reason = match status.code {
+            401 => "Unauthorized",
+            403 => Self::FORBIDDEN,
+            404 => Self::NOT_FOUND,
+            409 => "Conflict",
+            410 => "ResourceVersionExpired",
+            429 => "TooManyRequests",
+            400..500 => "Rejected",
+            _ => Self::UNAVAILABLE,
+        };
+        let (code, said) = (status.code, status.message.trim());
+        Self {
+            reason,
+            message: format!("cannot {what}: the API server answered {code}: {said}"),
+        }
+    }
+}
