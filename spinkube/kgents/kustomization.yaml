@@ -14,3 +14,9 @@ patches:
         value: kgents
 configurations:
   - image-fields.yaml
+# spin-operator's webhook refuses a SpinApp whose executor does not exist yet.
+sortOptions:
+  order: legacy
+  legacySortOptions:
+    orderFirst: [Namespace, RuntimeClass, SpinAppExecutor]
+    orderLast: []

@@ -8,3 +8,9 @@ resources:
   - spinappexecutor-containerd-shim-spin.yaml
 configurations:
   - image-fields.yaml
+# spin-operator's webhook refuses a SpinApp whose executor does not exist yet.
+sortOptions:
+  order: legacy
+  legacySortOptions:
+    orderFirst: [Namespace, RuntimeClass, SpinAppExecutor]
+    orderLast: []

@@ -8,10 +8,12 @@
 mod bench;
 mod build;
 mod check;
+mod cluster;
 mod conformance;
 mod dist;
 mod faces;
 mod fuzz;
+mod image;
 mod install;
 mod launch;
 mod model;
@@ -71,11 +73,14 @@ enum Command {
     /// Format check, lints (native and WebAssembly), build, all tests. The last
     /// line is `N passed, N failed, N skipped`.
     #[command(
-        after_help = "Examples:\n  cargo xtask test\n  cargo xtask test a_silent_trail   (only tests whose name contains this)\n  cargo xtask test --spin ~/bin/spin"
+        after_help = "Examples:\n  cargo xtask test\n  cargo xtask test a_silent_trail   (only tests whose name contains this)\n  cargo xtask test --spin ~/bin/spin\n  cargo xtask test cluster   (with real pods; uses KUBECONFIG if it is set)\n  cargo xtask test cluster tenancy faults"
     )]
     Test {
-        /// Run only tests whose name contains this; the other steps run too.
+        /// Run only tests whose name contains this; the other steps run too. `cluster` runs
+        /// the Kubernetes scenarios instead.
         filter: Option<String>,
+        /// After `cluster`: run only these scenarios.
+        scenarios: Vec<String>,
         /// Spin's binary, for the tests that compare with it; default: the one on
         /// the PATH, if any.
         #[arg(long, value_name = "PATH")]
@@ -94,6 +99,13 @@ enum Command {
     /// Build, then write a tarball, a Debian package and checksums to `target/dist`.
     #[command(after_help = "Example:\n  cargo xtask dist && cargo xtask dist --verify")]
     Dist(dist::Arguments),
+    /// Build, then write the container images to `target/images/kgents.tar`; needs no Docker.
+    #[command(
+        after_help = "Examples:\n  cargo xtask image\n  cargo xtask image --push registry.example/team"
+    )]
+    Image(image::Arguments),
+    /// Regenerate the chart's CRDs and the kustomize bases; needs `helm`.
+    Manifests,
     /// Build, then run the benchmarks.
     #[command(
         after_help = "Examples:\n  cargo xtask bench\n  cargo xtask bench hop --quick\n  cargo xtask bench --output json > figures.json"
@@ -144,7 +156,20 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Demo { arguments } => launch::run(&workspace, "demo", &arguments),
         Command::Check { base } => check::run(&workspace, base.as_deref()),
         Command::Dist(arguments) => dist::run(&workspace, &arguments).map(success),
-        Command::Test { filter, spin } => test::run(&workspace, filter.as_deref(), spin.as_deref()),
+        Command::Image(arguments) => image::run(&workspace, &arguments).map(success),
+        Command::Manifests => cluster::manifests(&workspace).map(success),
+        Command::Test {
+            filter, scenarios, ..
+        } if filter.as_deref() == Some("cluster") => {
+            let command = cluster::prepare(&workspace, &scenarios);
+            test::run_and_report(&workspace, command.map(|command| vec![command]))
+        }
+        Command::Test { scenarios, .. } if !scenarios.is_empty() => {
+            anyhow::bail!("`test` takes one filter; only `test cluster` takes scenarios")
+        }
+        Command::Test { filter, spin, .. } => {
+            test::run(&workspace, filter.as_deref(), spin.as_deref())
+        }
         Command::Bench(arguments) => bench::run(&workspace, &arguments),
         Command::Conformance(arguments) => conformance::run(&workspace, &arguments),
         Command::Install { root } => install::run(&workspace, root.as_deref()).map(success),

@@ -47,7 +47,8 @@ pub fn compile() -> Option<Result<ExitCode>> {
 }
 
 fn arguments(package: &str, mut given: Vec<OsString>) -> Vec<OsString> {
-    if given.iter().any(|word| word == "--test") && !OPTIMISED.contains(&package) {
+    let is_test = |word: &OsString| word == "--test" || word == "tests/cluster/main.rs";
+    if given.iter().any(is_test) && !OPTIMISED.contains(&package) {
         // Of two, the last counts.
         given.push("-Copt-level=0".into());
     }

@@ -16,7 +16,7 @@ use crate::workspace::{Failed, Workspace, headline, shell_line, step};
 
 /// Beginnings of skips that CI allows: what needs rights that not every machine
 /// gives, and what no package manager has.
-const MAY_SKIP: [&str; 2] = ["full-disk:", "spin:"];
+const MAY_SKIP: [&str; 3] = ["full-disk:", "spin:", "cluster:"];
 
 /// Packages without a library that, selected beside any other, give dependencies the features
 /// of the whole workspace; see the dev-dependencies of xtask. Cargo can select unit tests only
@@ -36,7 +36,13 @@ pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> 
         if let Some(spin) = spin {
             command.env(SPIN, std::path::absolute(spin)?);
         }
-        Ok(vec![command])
+        let mut commands = vec![command];
+        if filter.is_none() && cfg!(target_os = "linux") && model::is_installed(workspace) {
+            let mut smoke = crate::cluster::command(workspace)?;
+            smoke.arg("smoke");
+            commands.push(smoke);
+        }
+        Ok(commands)
     });
     run_and_report(workspace, commands)
 }

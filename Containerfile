@@ -1,0 +1,22 @@
+# The images of `cargo xtask image`, for Podman, Buildah or Docker:
+#   podman build --target kgents    -t ghcr.io/kgents/kgents:0.1.0 .
+#   podman build --target toolchain -t ghcr.io/kgents/kgents:0.1.0-toolchain .
+FROM docker.io/library/rust:1.95-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends libcap2-bin
+WORKDIR /src
+COPY . .
+RUN cargo xtask image \
+ && mkdir /kgents /toolchain \
+ && tar -C /kgents -xf target/images/layers/base.tar \
+ && tar -C /kgents -xf target/images/layers/binary.tar \
+ && tar -C /toolchain -xf target/images/layers/toolchain.tar \
+ && setcap cap_net_bind_service=p /kgents/usr/local/bin/kgents
+
+FROM scratch AS kgents
+COPY --from=build /kgents /
+ENV PATH=/usr/local/bin HOME=/var/lib/kgents KGENTS_DATA=/var/lib/kgents/data XDG_CACHE_HOME=/usr/share USER=kgents
+USER 65532:65532
+ENTRYPOINT ["/usr/local/bin/kgents"]
+
+FROM kgents AS toolchain
+COPY --from=build /toolchain /

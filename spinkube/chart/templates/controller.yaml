@@ -1,0 +1,87 @@
+{{- $spinkube := .Values.spinkube -}}
+{{- $hasCa := and $spinkube.enabled $spinkube.caCertSecret -}}
+{{- $hasLogin := and $spinkube.enabled $spinkube.registrySecret -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "kgents.metadata" (list . "kgents-controller") | nindent 2 }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "kgents.metadata" (list . "kgents-controller") | nindent 2 }}
+spec:
+  replicas: {{ .Values.controller.replicas }}
+  selector:
+    matchLabels:
+      {{- include "kgents.selector" "controller" | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "kgents.selector" "controller" | nindent 8 }}
+    spec:
+      serviceAccountName: kgents-controller
+      {{- include "kgents.pod" (list . .Values.controller) | nindent 6 }}
+      containers:
+        - name: controller
+          image: "{{ include "kgents.image" . }}{{ if .Values.controller.toolchain }}-toolchain{{ end }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - controller
+            - --namespace={{ .Release.Namespace }}
+            - --cluster-domain={{ .Values.clusterDomain }}
+            - --nucleus=http://kgents-admin.{{ include "kgents.domain" . }}:8421
+            - --token-file=/var/run/secrets/kgents/token
+            - --identity=$(POD_NAME)
+            - --listen=0.0.0.0:8421
+            {{- if $spinkube.enabled }}
+            - --spinkube=kgents-spinkube
+            {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: KGENTS_DATA, value: /tmp/kgents }
+            {{- if $hasCa }}
+            - { name: SSL_CERT_DIR, value: "/etc/ssl/certs:/etc/registry-ca" }
+            {{- end }}
+            {{- if $hasLogin }}
+            - { name: DOCKER_CONFIG, value: /etc/registry-login }
+            {{- end }}
+          ports:
+            - { name: probes, containerPort: 8421 }
+          readinessProbe:
+            httpGet: { path: /readyz, port: probes }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          livenessProbe:
+            httpGet: { path: /healthz, port: probes }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources: {{ toJson .Values.controller.resources }}
+          securityContext:
+            {{- include "kgents.containerSecurity" . | nindent 12 }}
+          volumeMounts:
+            - { name: token, mountPath: /var/run/secrets/kgents, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+            {{- if $hasCa }}
+            - { name: registry-ca, mountPath: /etc/registry-ca, readOnly: true }
+            {{- end }}
+            {{- if $hasLogin }}
+            - { name: registry-login, mountPath: /etc/registry-login, readOnly: true }
+            {{- end }}
+      volumes:
+        - name: token
+          projected:
+            sources:
+              - serviceAccountToken: { audience: kgents, expirationSeconds: 3600, path: token }
+        - { name: tmp, emptyDir: {} }
+        {{- if $hasCa }}
+        - name: registry-ca
+          secret: { secretName: {{ quote $spinkube.caCertSecret }} }
+        {{- end }}
+        {{- if $hasLogin }}
+        - name: registry-login
+          secret:
+            secretName: {{ quote $spinkube.registrySecret }}
+            items: [{ key: .dockerconfigjson, path: config.json }]
+        {{- end }}

@@ -1,0 +1,45 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "kgents.metadata" (list . "kgents") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "kgents.selector" "nucleus" | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{ port: 8420 }]
+      {{- with .Values.networkPolicy.callers }}
+      from:
+        # The gateway.
+        - podSelector: {}
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    - ports: [{ port: 8421 }]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "kgents.selector" "controller" | nindent 14 }}
+        {{- with .Values.networkPolicy.monitoring }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+---
+# The deciders and reflexes ask for no identity, and nothing calls the controller.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "kgents.metadata" (list . "kgents-internal") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: kgents
+    matchExpressions:
+      - { key: app.kubernetes.io/component, operator: In, values: [controller, deciders, reflex] }
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "kgents.selector" "nucleus" | nindent 14 }}
+{{- end }}

@@ -1,0 +1,102 @@
+{{- /* The fields that all SpinApps share. Takes the root context, a component and a probe's path. */ -}}
+{{- define "kgents.spinApp" -}}
+{{- $values := (index . 0).Values.spinkube -}}
+executor: {{ $values.executor }}
+podLabels:
+  {{- include "kgents.selector" (index . 1) | nindent 2 }}
+resources: {{ toJson $values.resources }}
+# Without `httpHeaders`, spin-operator's webhook sets it to null on an update, which its CRD refuses.
+checks:
+  liveness:
+    httpGet: { path: /.well-known/spin/health, httpHeaders: [] }
+    initialDelaySeconds: 60
+  readiness:
+    httpGet: { path: {{ index . 2 }}, httpHeaders: [] }
+    initialDelaySeconds: 1
+    periodSeconds: 2
+{{- if and $values.registrySecret (eq $values.executor "kgents") }}
+volumes:
+  - name: registry-login
+    secret:
+      secretName: {{ quote $values.registrySecret }}
+      items: [{ key: .dockerconfigjson, path: config.json }]
+volumeMounts:
+  - { name: registry-login, mountPath: /var/lib/kgents/.docker, readOnly: true }
+{{- end }}
+{{- $secrets := (index . 0).Values.imagePullSecrets }}
+{{- with $values.registrySecret }}
+{{- $secrets = append $secrets (dict "name" .) }}
+{{- end }}
+{{- with $secrets }}
+imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "kgents.spinkube" -}}
+{{- $values := .Values.spinkube -}}
+{{- $image := $values.image | default (printf "%s/suite:%s" (dir .Values.image.repository) (include "kgents.tag" .)) -}}
+registry: {{ quote $values.registry }}
+executor:
+  apiVersion: core.spinkube.dev/v1alpha1
+  kind: SpinAppExecutor
+  metadata: { name: {{ $values.executor }} }
+  spec:
+    createDeployment: true
+    deploymentConfig:
+      {{- if eq $values.executor "kgents" }}
+      spinImage: {{ include "kgents.image" . | quote }}
+      {{- else }}
+      runtimeClassName: {{ quote $values.runtimeClassName }}
+      {{- end }}
+      {{- if $values.caCertSecret }}
+      caCertSecret: {{ quote $values.caCertSecret }}
+      {{- else }}
+      installDefaultCACerts: true
+      {{- end }}
+gateway:
+  apiVersion: core.spinkube.dev/v1alpha1
+  kind: SpinApp
+  metadata: { name: kgents-gateway }
+  spec:
+    image: {{ quote $image }}
+    components: [gateway]
+    replicas: {{ $values.gatewayReplicas }}
+    variables:
+      - { name: nucleus_url, value: "http://kgents.{{ include "kgents.domain" . }}:8420" }
+      - name: gateway_token
+        valueFrom: { secretKeyRef: { name: kgents-gateway-token, key: token } }
+      {{- with dig "limits" "body" 0 .Values.mesh }}
+      - { name: body_max, value: "{{ int64 . }}" }
+      {{- end }}
+      {{- with .Values.mesh.public_url }}
+      - { name: public_url, value: {{ quote . }} }
+      {{- end }}
+    {{- include "kgents.spinApp" (list . "gateway" "/healthz") | nindent 4 }}
+deciders:
+  apiVersion: core.spinkube.dev/v1alpha1
+  kind: SpinApp
+  metadata: { name: kgents-deciders }
+  spec:
+    image: {{ quote $image }}
+    components: [decide]
+    replicas: {{ $values.deciderReplicas }}
+    # The application requires both; this component sees neither.
+    variables:
+      - { name: nucleus_url, value: "http://unused.invalid" }
+      - { name: gateway_token, value: unused }
+    {{- include "kgents.spinApp" (list . "deciders" "/v1/decide") | nindent 4 }}
+reflex:
+  replicas: 1
+  {{- include "kgents.spinApp" (list . "reflex" "/reflexes") | nindent 2 }}
+{{- end }}
+
+{{- if .Values.spinkube.enabled }}
+# The controller creates these objects, in the order that spin-operator's webhook needs.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "kgents.metadata" (list . "kgents-spinkube") | nindent 2 }}
+data:
+  spinkube.json: |
+    {{- include "kgents.spinkube" . | fromYaml | toPrettyJson | nindent 4 }}
+{{- end }}

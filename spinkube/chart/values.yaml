@@ -1,0 +1,103 @@
+# A cluster has one mesh, so object names do not depend on the release name.
+
+image:
+  repository: ghcr.io/kgents/kgents
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+clusterDomain: cluster.local
+
+# Keys of mesh.yaml. The chart sets `listen`, `admin` and `kubernetes`, and defaults `public_url`
+# to the Service.
+mesh:
+  upstreams:
+    allow: [private]
+
+# The account `mesh`. A Budget for it in the mesh's namespace replaces this.
+budget:
+  tokens: 1000000
+  window: day
+
+# The nucleus's data. The claim outlives `helm uninstall`. These cannot change after the install.
+persistence:
+  size: 10Gi
+  # Default: the cluster's default class.
+  storageClass: ""
+  existingClaim: ""
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+nucleus:
+  resources:
+    requests: { cpu: 100m, memory: 192Mi }
+    limits: { memory: 2Gi }
+  # For example, Secrets that `mesh.encoder` or a card's `credentials` name.
+  env: []
+  volumes: []
+  volumeMounts: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
+controller:
+  # One leads; the others stand by.
+  replicas: 1
+  # Use the `-toolchain` image, which can compile Reflexes.
+  toolchain: true
+  resources:
+    requests: { cpu: 20m, memory: 64Mi }
+    limits: { memory: 1Gi }
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
+crds:
+  # They are upgraded with the chart, and kept by `helm uninstall`.
+  install: true
+
+rbac:
+  # If false, create the roles of templates/rbac.yaml yourself.
+  create: true
+
+# RBAC subjects, like `{ kind: Group, name: developers }`. Cluster administrators need neither.
+access:
+  # May use `kgents --context`; policies decide what they may do in the mesh.
+  users: []
+  # May also do everything in the mesh.
+  admins: []
+
+reflexes:
+  # The namespaces in which reflexes may record Events, and annotate and scale Deployments.
+  namespaces: []
+
+networkPolicy:
+  enabled: true
+  # The `from` of port 8420; empty admits everyone.
+  callers: []
+  # Who besides the controller may reach port 8421, such as Prometheus.
+  monitoring: []
+
+# Needs spin-operator.
+spinkube:
+  enabled: false
+  # `kgents` runs SpinApps in pods of the image above; `containerd-shim-spin` needs the shim.
+  executor: kgents
+  runtimeClassName: wasmtime-spin-v2
+  # The gateway and the deciders. Default: `suite` beside `image.repository`, with its tag.
+  image: ""
+  # Where the controller pushes Reflexes with `runtime: spinkube`, like `registry.example/team`.
+  registry: ""
+  # A Secret of type kubernetes.io/dockerconfigjson for that registry and for `image`.
+  registrySecret: ""
+  # A Secret with the registry's CA under the key `ca-certificates.crt`.
+  caCertSecret: ""
+  gatewayReplicas: 2
+  deciderReplicas: 1
+  resources:
+    requests: { cpu: 50m, memory: 96Mi }
+    limits: { memory: 1Gi }

@@ -1,0 +1,5 @@
+# The CRDs alone.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - rendered.yaml

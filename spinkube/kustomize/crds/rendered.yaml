@@ -1,0 +1,1504 @@
+# Rendered from the chart by `cargo xtask manifests`. Do not edit.
+---
+# Source: kgents/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: policies.policy.kgents.io
+spec:
+  group: policy.kgents.io
+  names:
+    categories:
+    - kgents
+    kind: Policy
+    plural: policies
+    shortNames:
+    - pol
+    singular: policy
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Valid")].status
+      name: Valid
+      priority: 0
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="InForce")].status
+      name: InForce
+      priority: 0
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      priority: 0
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="InForce")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: Cedar policies. In a tenant's namespace they apply only to its
+          agents and accounts.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+            type: object
+          spec:
+            description: The policies.
+            properties:
+              cedar:
+                description: One or more policies in the Cedar language.
+                maxLength: 262144
+                minLength: 1
+                type: string
+            required:
+            - cedar
+            type: object
+          status:
+            properties:
+              account:
+                description: 'Of a Budget: the account''s name in the mesh.'
+                type: string
+              conditions:
+                description: 'Valid: the spec has no mistake. InForce: the mesh uses
+                  this generation.'
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              health:
+                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                type: string
+              name:
+                description: 'Of a Reflex: its name in the mesh and in policies.'
+                type: string
+              observedGeneration:
+                format: int64
+                type: integer
+              runtime:
+                description: 'Of a Reflex: where it runs now.'
+                type: string
+              url:
+                description: 'Of an AgentCard: the endpoint that the mesh calls.'
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: kgents/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: budgets.policy.kgents.io
+spec:
+  group: policy.kgents.io
+  names:
+    categories:
+    - kgents
+    kind: Budget
+    plural: budgets
+    shortNames:
+    - bud
+    singular: budget
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Valid")].status
+      name: Valid
+      priority: 0
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="InForce")].status
+      name: InForce
+      priority: 0
+      type: string
+    - jsonPath: .status.account
+      name: Account
+      priority: 0
+      type: string
+    - jsonPath: .spec.tokens
+      name: Tokens
+      priority: 0
+      type: integer
+    - jsonPath: .spec.window
+      name: Window
+      priority: 0
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      priority: 0
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="InForce")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: Tokens that an account may use in a window of time.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+            type: object
+          spec:
+            description: The account and its limit.
+            properties:
+              account:
+                description: The account; `mesh` is the free pool that others are
+                  allocated from.
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              tokens:
+                description: 'Tokens per window: 1 to 10^15.'
+                maximum: 1000000000000000
+                minimum: 1
+                type: integer
+              window:
+                description: When the budget resets.
+                enum:
+                - day
+                - hour
+                - total
+                type: string
+            required:
+            - account
+            - tokens
+            type: object
+          status:
+            properties:
+              account:
+                description: 'Of a Budget: the account''s name in the mesh.'
+                type: string
+              conditions:
+                description: 'Valid: the spec has no mistake. InForce: the mesh uses
+                  this generation.'
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              health:
+                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                type: string
+              name:
+                description: 'Of a Reflex: its name in the mesh and in policies.'
+                type: string
+              observedGeneration:
+                format: int64
+                type: integer
+              runtime:
+                description: 'Of a Reflex: where it runs now.'
+                type: string
+              url:
+                description: 'Of an AgentCard: the endpoint that the mesh calls.'
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: kgents/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: agentcards.a2a.kgents.io
+spec:
+  group: a2a.kgents.io
+  names:
+    categories:
+    - kgents
+    kind: AgentCard
+    plural: agentcards
+    shortNames:
+    - ac
+    singular: agentcard
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Valid")].status
+      name: Valid
+      priority: 0
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="InForce")].status
+      name: InForce
+      priority: 0
+      type: string
+    - jsonPath: .status.health
+      name: Health
+      priority: 0
+      type: string
+    - jsonPath: .status.url
+      name: URL
+      priority: 0
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      priority: 0
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="InForce")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: Describes an agent.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+            type: object
+          spec:
+            description: The agent's description, endpoints and skills.
+            properties:
+              capabilities:
+                description: More skills, in a short form whose `name` is the skill's
+                  id.
+                items:
+                  description: A skill in the short form.
+                  properties:
+                    description:
+                      description: What the skill does.
+                      type: string
+                    input_schema:
+                      description: The JSON Schema of its input, as documentation.
+                      nullable: true
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    name:
+                      description: Unique within the agent.
+                      type: string
+                    output_schema:
+                      description: The JSON Schema of its output, as documentation.
+                      nullable: true
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                  required:
+                  - name
+                  type: object
+                type: array
+              credentials:
+                description: 'Credentials that the mesh sends to the agent: one or
+                  a list; default none.'
+                nullable: true
+                x-kubernetes-preserve-unknown-fields: true
+              description:
+                description: What the agent does.
+                type: string
+              interfaces:
+                description: Its endpoints, in order of preference.
+                items:
+                  description: An endpoint of the agent.
+                  properties:
+                    binding:
+                      description: '`JSONRPC` (default) or `HTTP+JSON`.'
+                      enum:
+                      - JSONRPC
+                      - HTTP+JSON
+                      - GRPC
+                      - MCP
+                      type: string
+                    url:
+                      description: An http or https URL.
+                      type: string
+                    version:
+                      description: A2A version; default `1.0`.
+                      type: string
+                  required:
+                  - url
+                  type: object
+                type: array
+              labels:
+                additionalProperties:
+                  type: string
+                description: Labels that policies can match on.
+                type: object
+              mcp_tools:
+                description: Names of its MCP tools, as documentation; the mesh asks
+                  an MCP server for its tools.
+                items:
+                  type: string
+                type: array
+              name:
+                description: A display name; the mesh uses `metadata.name`.
+                nullable: true
+                type: string
+              program:
+                description: 'Instead of `interfaces`: an MCP server that the mesh
+                  starts and calls over stdio.'
+                nullable: true
+                properties:
+                  command:
+                    description: The program and its arguments.
+                    items:
+                      type: string
+                    type: array
+                  cwd:
+                    description: Its working directory, relative to the mesh folder;
+                      by default the mesh folder.
+                    nullable: true
+                    type: string
+                  env:
+                    additionalProperties:
+                      description: The value of an environment variable.
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: |-
+                      Its environment variables. It inherits only PATH, HOME, LANG, TMPDIR, SYSTEMROOT and TZ
+                      from the mesh.
+                    type: object
+                required:
+                - command
+                type: object
+              protocols:
+                description: |-
+                  The protocols it supports, such as `a2a/v1` or `mcp/1.0`. The first decides how an endpoint
+                  given with `kgents agents add --url` is called.
+                items:
+                  type: string
+                type: array
+              skills:
+                description: Its skills.
+                items:
+                  description: A skill of the agent.
+                  properties:
+                    description:
+                      description: What the skill does.
+                      type: string
+                    examples:
+                      description: Example requests.
+                      items:
+                        type: string
+                      type: array
+                    id:
+                      description: Unique within the agent.
+                      type: string
+                    name:
+                      description: A display name; defaults to the id.
+                      type: string
+                    tags:
+                      description: Keywords.
+                      items:
+                        type: string
+                      type: array
+                  required:
+                  - id
+                  type: object
+                type: array
+              streaming:
+                description: Whether it supports streaming; default false, which works
+                  with every client.
+                type: boolean
+              version:
+                description: The agent's version; default `1.0.0`.
+                type: string
+            required:
+            - description
+            type: object
+          status:
+            properties:
+              account:
+                description: 'Of a Budget: the account''s name in the mesh.'
+                type: string
+              conditions:
+                description: 'Valid: the spec has no mistake. InForce: the mesh uses
+                  this generation.'
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              health:
+                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                type: string
+              name:
+                description: 'Of a Reflex: its name in the mesh and in policies.'
+                type: string
+              observedGeneration:
+                format: int64
+                type: integer
+              runtime:
+                description: 'Of a Reflex: where it runs now.'
+                type: string
+              url:
+                description: 'Of an AgentCard: the endpoint that the mesh calls.'
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: kgents/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: routingexamples.routing.kgents.io
+spec:
+  group: routing.kgents.io
+  names:
+    categories:
+    - kgents
+    kind: RoutingExamples
+    plural: routingexamples
+    shortNames:
+    - rex
+    singular: routingexamples
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Valid")].status
+      name: Valid
+      priority: 0
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="InForce")].status
+      name: InForce
+      priority: 0
+      type: string
+    - jsonPath: .spec.agent
+      name: Agent
+      priority: 0
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      priority: 0
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="InForce")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: Example requests that should, or should not, be routed to one
+          agent.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+            type: object
+          spec:
+            description: The agent and its examples.
+            properties:
+              agent:
+                description: The agent's name in the mesh; it may be registered later.
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              counterExamples:
+                description: Requests not to route to the agent; it is excluded for
+                  these texts.
+                items:
+                  description: 'An example request: a sentence or two, at most 2,048
+                    bytes.'
+                  type: string
+                type: array
+              examples:
+                description: Requests to route to the agent; the last 200 are used.
+                items:
+                  description: 'An example request: a sentence or two, at most 2,048
+                    bytes.'
+                  type: string
+                type: array
+              skill:
+                description: |-
+                  The id of the agent's skill. By default each example goes to the skill that shares the
+                  most words with it.
+                maxLength: 128
+                minLength: 1
+                nullable: true
+                type: string
+            required:
+            - agent
+            type: object
+          status:
+            properties:
+              account:
+                description: 'Of a Budget: the account''s name in the mesh.'
+                type: string
+              conditions:
+                description: 'Valid: the spec has no mistake. InForce: the mesh uses
+                  this generation.'
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              health:
+                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                type: string
+              name:
+                description: 'Of a Reflex: its name in the mesh and in policies.'
+                type: string
+              observedGeneration:
+                format: int64
+                type: integer
+              runtime:
+                description: 'Of a Reflex: where it runs now.'
+                type: string
+              url:
+                description: 'Of an AgentCard: the endpoint that the mesh calls.'
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: kgents/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: pheromones.kgents.io
+spec:
+  group: kgents.io
+  names:
+    categories:
+    - kgents
+    kind: Pheromone
+    plural: pheromones
+    shortNames:
+    - ph
+    singular: pheromone
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Valid")].status
+      name: Valid
+      priority: 0
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="InForce")].status
+      name: InForce
+      priority: 0
+      type: string
+    - jsonPath: .spec.type
+      name: Type
+      priority: 0
+      type: string
+    - jsonPath: .spec.target
+      name: Target
+      priority: 0
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      priority: 0
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="InForce")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: A signal to agents and reflexes that decays over time, and ends
+          when it is deleted.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+            type: object
+          spec:
+            description: The signal.
+            properties:
+              emittedAt:
+                description: |-
+                  When it starts to decay, like `2026-01-01T00:00:00Z`. Default: when the resource was
+                  created, or its file was last changed.
+                nullable: true
+                type: string
+              halfLifeMinutes:
+                description: 'The minutes in which the intensity halves. Default:
+                  10.'
+                minimum: 0.001
+                nullable: true
+                type: number
+              initialIntensity:
+                description: '0 to 1. Default: 1.'
+                maximum: 1
+                minimum: 0
+                nullable: true
+                type: number
+              payload:
+                description: Any value of at most 64 KiB.
+                x-kubernetes-preserve-unknown-fields: true
+              source:
+                description: 'The emitter that is shown. Default: the resource''s
+                  name.'
+                maxLength: 63
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              target:
+                description: 'The agent it is meant for. Default: all agents.'
+                maxLength: 63
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              ttlSeconds:
+                description: The seconds after which it ends at any intensity.
+                minimum: 0.001
+                nullable: true
+                type: number
+              type:
+                description: The pheromone type.
+                enum:
+                - METAPHOR
+                - WARNING
+                - MEMORY
+                - NARRATIVE
+                - OPPORTUNITY
+                - SCARCITY
+                - CAPABILITY
+                - STATE
+                - TEST
+                - INTENT
+                - DREAM
+                - CHAOS
+                type: string
+            required:
+            - type
+            type: object
+          status:
+            properties:
+              account:
+                description: 'Of a Budget: the account''s name in the mesh.'
+                type: string
+              conditions:
+                description: 'Valid: the spec has no mistake. InForce: the mesh uses
+                  this generation.'
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              health:
+                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                type: string
+              name:
+                description: 'Of a Reflex: its name in the mesh and in policies.'
+                type: string
+              observedGeneration:
+                format: int64
+                type: integer
+              runtime:
+                description: 'Of a Reflex: where it runs now.'
+                type: string
+              url:
+                description: 'Of an AgentCard: the endpoint that the mesh calls.'
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: kgents/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: reflexes.reflex.kgents.io
+spec:
+  group: reflex.kgents.io
+  names:
+    categories:
+    - kgents
+    kind: Reflex
+    plural: reflexes
+    shortNames:
+    - rfx
+    singular: reflex
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.conditions[?(@.type=="Valid")].status
+      name: Valid
+      priority: 0
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="InForce")].status
+      name: InForce
+      priority: 0
+      type: string
+    - jsonPath: .status.name
+      name: Principal
+      priority: 0
+      type: string
+    - jsonPath: .status.runtime
+      name: Runtime
+      priority: 0
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      priority: 0
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="InForce")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: A small rule that the mesh runs automatically. `kgents reflex
+          test` runs its examples.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+            type: object
+          spec:
+            description: The rule's definition.
+            properties:
+              description:
+                description: A one-sentence description, shown in logs.
+                maxLength: 300
+                type: string
+              examples:
+                description: The rule's tests. A version that fails one is never deployed.
+                items:
+                  description: 'A test case: an input and the expected actions.'
+                  properties:
+                    expect:
+                      description: The actions that must occur, with the fields that
+                        matter; or `nothing`.
+                      x-kubernetes-preserve-unknown-fields: true
+                    given:
+                      description: The input when the rule is triggered. Omitted fields
+                        take their defaults.
+                      properties:
+                        group:
+                          description: 'For rules with `group_by`: the current group.'
+                          nullable: true
+                          type: string
+                        health:
+                          description: 'For rules with a `health` trigger: the health
+                            change.'
+                          nullable: true
+                          properties:
+                            agent:
+                              description: 'The agent. Default: the trigger''s `agent`,
+                                or `somebody`.'
+                              nullable: true
+                              type: string
+                            reason:
+                              description: A one-sentence reason.
+                              type: string
+                            status:
+                              description: The new status.
+                              enum:
+                              - unknown
+                              - healthy
+                              - degraded
+                              - failed
+                              type: string
+                            was:
+                              description: 'The previous status. Default: `healthy`.'
+                              enum:
+                              - unknown
+                              - healthy
+                              - degraded
+                              - failed
+                              type: string
+                          required:
+                          - status
+                          type: object
+                        memory:
+                          additionalProperties:
+                            description: A literal value. Examples do not evaluate
+                              CEL.
+                            x-kubernetes-preserve-unknown-fields: true
+                          description: 'The rule''s memory. Default: empty.'
+                          type: object
+                        now:
+                          description: 'The current time. Default: 2026-01-01T00:00:00Z,
+                            a Thursday.'
+                          nullable: true
+                          type: string
+                        request:
+                          description: 'For rules with a `request` trigger: the request.'
+                          nullable: true
+                          properties:
+                            caller:
+                              description: 'The caller. Default: the trigger''s `from`,
+                                or `somebody`.'
+                              nullable: true
+                              type: string
+                            headers:
+                              additionalProperties:
+                                type: string
+                              description: 'Request headers, with lower-case names.
+                                Default: none.'
+                              type: object
+                            method:
+                              description: 'The request method. Default: `SendMessage`.'
+                              nullable: true
+                              type: string
+                            skill:
+                              description: 'The skill that the request names. Default:
+                                none.'
+                              nullable: true
+                              type: string
+                            target:
+                              description: 'The agent that the request names. Default:
+                                the trigger''s `to`, or none.'
+                              nullable: true
+                              type: string
+                            text:
+                              description: 'The message text. Default: empty.'
+                              type: string
+                          type: object
+                        sensed:
+                          description: 'For rules with a `sense` trigger: the active
+                            pheromones.'
+                          items:
+                            description: An active pheromone.
+                            properties:
+                              emitted_at:
+                                description: 'The time it was emitted. Default: `now`.'
+                                nullable: true
+                                type: string
+                              intensity:
+                                description: 'The current intensity. Default: 1.'
+                                maximum: 1
+                                minimum: 0
+                                nullable: true
+                                type: number
+                              source:
+                                description: 'The emitter. Default: the group, or
+                                  `somebody`.'
+                                nullable: true
+                                type: string
+                              target:
+                                description: 'The target agent. Default: the group,
+                                  or broadcast.'
+                                nullable: true
+                                type: string
+                            type: object
+                          nullable: true
+                          type: array
+                      type: object
+                    name:
+                      description: A short name for the test case.
+                      maxLength: 200
+                      minLength: 1
+                      type: string
+                  required:
+                  - name
+                  - expect
+                  type: object
+                type: array
+              io_pattern:
+                description: The I/O that the rule may do. `emit` and `call` require
+                  `mesh-only`.
+                enum:
+                - none
+                - mesh-only
+                - k8s-api
+                type: string
+              memory:
+                additionalProperties:
+                  description: A value that a rule keeps between runs.
+                  properties:
+                    type:
+                      description: The value's type.
+                      enum:
+                      - bool
+                      - int
+                      - uint
+                      - double
+                      - string
+                      - timestamp
+                      - duration
+                      type: string
+                  required:
+                  - type
+                  type: object
+                description: |-
+                  Values kept between runs, read as `memory.NAME`. Each is unset at first, so check
+                  with `has(memory.NAME)`.
+                type: object
+              requires_llm:
+                description: 'Must be `false`: a reflex cannot use a language model.'
+                type: boolean
+              requires_python_libs:
+                description: 'Must be empty: a reflex cannot use Python.'
+                items:
+                  type: string
+                type: array
+              runtime:
+                description: Where the rule runs in Kubernetes. A mesh folder's rules
+                  are always embedded.
+                enum:
+                - embedded
+                - spinkube
+                type: string
+              then:
+                description: The actions, in order; all or none are performed. In
+                  values, `${…}` is CEL.
+                items:
+                  description: An action. Set exactly one field.
+                  properties:
+                    allow:
+                      description: Allows the request and skips the remaining reflexes.
+                        Policies still apply.
+                      nullable: true
+                      type: object
+                    annotate:
+                      description: Sets an annotation on an agent's Deployment.
+                      nullable: true
+                      properties:
+                        agent:
+                          description: The agent's name.
+                          type: string
+                        key:
+                          description: The annotation's key.
+                          type: string
+                        value:
+                          description: Its value.
+                          type: string
+                      required:
+                      - agent
+                      - key
+                      - value
+                      type: object
+                    call:
+                      description: Sends a message to an agent without waiting for
+                        the response.
+                      nullable: true
+                      properties:
+                        agent:
+                          description: The agent's name.
+                          type: string
+                        text:
+                          description: The message text.
+                          type: string
+                      required:
+                      - agent
+                      - text
+                      type: object
+                    count:
+                      description: Increments a counter that is exported as a metric.
+                      nullable: true
+                      properties:
+                        by:
+                          description: 'The increment. Default: 1.'
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
+                        name:
+                          description: 'The counter''s name: a-z, 0-9 and `_`. Must
+                            be a literal.'
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    deny:
+                      description: Denies the request.
+                      nullable: true
+                      properties:
+                        reason:
+                          description: One sentence for the caller.
+                          type: string
+                      required:
+                      - reason
+                      type: object
+                    emit:
+                      description: 'Emits a pheromone: a signal to other agents that
+                        decays over time.'
+                      nullable: true
+                      properties:
+                        half_life:
+                          description: 'The time in which the intensity halves. Default:
+                            `10m`.'
+                          nullable: true
+                          type: string
+                        intensity:
+                          description: 'The initial intensity, 0 to 1. Default: 1.'
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
+                        payload:
+                          additionalProperties:
+                            description: A literal value, or a string in which `${…}`
+                              is CEL.
+                            x-kubernetes-preserve-unknown-fields: true
+                          description: Named values attached to the pheromone.
+                          type: object
+                        target:
+                          description: 'The target agent. Default: broadcast.'
+                          nullable: true
+                          type: string
+                        ttl:
+                          description: The time after which it expires at any intensity,
+                            for example `1h`.
+                          nullable: true
+                          type: string
+                        type:
+                          description: The pheromone type, for example `SCARCITY`.
+                          type: string
+                      required:
+                      - type
+                      type: object
+                    event:
+                      description: Records a Kubernetes Event on an agent's AgentCard.
+                      nullable: true
+                      properties:
+                        agent:
+                          description: The agent's name.
+                          type: string
+                        reason:
+                          description: One word in upper camel case, for example `Overloaded`.
+                          type: string
+                        text:
+                          description: The message.
+                          type: string
+                        warning:
+                          description: If true, its type is `Warning` instead of `Normal`.
+                          type: boolean
+                      required:
+                      - agent
+                      - reason
+                      - text
+                      type: object
+                    limit:
+                      description: Temporarily rate-limits requests to an agent, from
+                        a caller, or both.
+                      nullable: true
+                      properties:
+                        agent:
+                          description: 'Limits requests to this agent. Default: any
+                            agent.'
+                          nullable: true
+                          type: string
+                        caller:
+                          description: 'Limits requests from this caller. Default:
+                            all callers combined.'
+                          nullable: true
+                          type: string
+                        factor:
+                          description: Allows this fraction of the recent request
+                            rate. Set either this or `rate`.
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
+                        for:
+                          description: How long the limit lasts, for example `60s`.
+                          type: string
+                        rate:
+                          description: Allows a fixed rate, for example `20/s`. Set
+                            either this or `factor`.
+                          nullable: true
+                          x-kubernetes-preserve-unknown-fields: true
+                      required:
+                      - for
+                      type: object
+                    log:
+                      description: Writes a log line.
+                      nullable: true
+                      properties:
+                        level:
+                          description: 'The log level. Default: `info`.'
+                          enum:
+                          - debug
+                          - info
+                          - warn
+                          - error
+                          type: string
+                        text:
+                          description: The log message.
+                          type: string
+                      required:
+                      - text
+                      type: object
+                    mark:
+                      description: Temporarily sets an agent's health, overriding
+                        its probes.
+                      nullable: true
+                      properties:
+                        agent:
+                          description: The agent's name.
+                          type: string
+                        for:
+                          description: How long the override lasts, for example `5m`.
+                          type: string
+                        reason:
+                          description: A one-sentence, human-readable reason.
+                          type: string
+                        status:
+                          description: '`healthy`, `degraded` or `failed`; `unknown`
+                            returns control to the probes.'
+                          type: string
+                      required:
+                      - agent
+                      - status
+                      - for
+                      - reason
+                      type: object
+                    remember:
+                      additionalProperties:
+                        description: A literal value, or a string in which `${…}`
+                          is CEL.
+                        x-kubernetes-preserve-unknown-fields: true
+                      description: Stores values under names declared in `memory`.
+                      nullable: true
+                      type: object
+                    route:
+                      description: Routes the request to an agent, ahead of semantic
+                        routing.
+                      nullable: true
+                      properties:
+                        agent:
+                          description: The agent's name.
+                          type: string
+                      required:
+                      - agent
+                      type: object
+                    scale:
+                      description: Scales an agent's Deployment.
+                      nullable: true
+                      properties:
+                        agent:
+                          description: The agent's name.
+                          type: string
+                        replicas:
+                          description: The number of pods.
+                          x-kubernetes-preserve-unknown-fields: true
+                      required:
+                      - agent
+                      - replicas
+                      type: object
+                  type: object
+                minItems: 1
+                type: array
+              trigger:
+                description: 'The event that runs the rule: one of `sense`, `request`,
+                  `schedule`, `health`.'
+                properties:
+                  health:
+                    description: Runs when an agent's health changes; the change is
+                      available as `health`.
+                    nullable: true
+                    properties:
+                      agent:
+                        description: Only changes of this agent.
+                        nullable: true
+                        type: string
+                    type: object
+                  request:
+                    description: Runs before each request is routed; the request is
+                      available as `request`.
+                    nullable: true
+                    properties:
+                      from:
+                        description: Only requests from this caller; `anonymous` matches
+                          unauthenticated callers.
+                        nullable: true
+                        type: string
+                      to:
+                        description: Only requests to this agent, whether the caller
+                          names it or the mesh routes to it.
+                        nullable: true
+                        type: string
+                    type: object
+                  schedule:
+                    description: Runs on a schedule.
+                    nullable: true
+                    properties:
+                      cron:
+                        description: A cron expression (minute, hour, day, month,
+                          weekday), in UTC.
+                        nullable: true
+                        type: string
+                      every:
+                        description: The interval, 1s to 24h. Intervals of a minute
+                          or more are aligned to the Unix epoch.
+                        nullable: true
+                        type: string
+                    type: object
+                  sense:
+                    description: Polls pheromones, which are available as `sensed`,
+                      strongest first.
+                    nullable: true
+                    properties:
+                      every:
+                        description: The polling interval, 10ms to 1h.
+                        type: string
+                      group_by:
+                        description: |-
+                          Runs the rule once per distinct value of this pheromone field. The value is available
+                          as `group`, and each group has its own memory.
+                        enum:
+                        - target
+                        - source
+                        type: string
+                      type:
+                        description: The pheromone type.
+                        enum:
+                        - METAPHOR
+                        - WARNING
+                        - MEMORY
+                        - NARRATIVE
+                        - OPPORTUNITY
+                        - SCARCITY
+                        - CAPABILITY
+                        - STATE
+                        - TEST
+                        - INTENT
+                        - DREAM
+                        - CHAOS
+                        type: string
+                    required:
+                    - type
+                    type: object
+                type: object
+              when:
+                description: 'The condition, in CEL. Default: `true`. `false` disables
+                  the rule.'
+                x-kubernetes-preserve-unknown-fields: true
+            required:
+            - trigger
+            - then
+            type: object
+          status:
+            properties:
+              account:
+                description: 'Of a Budget: the account''s name in the mesh.'
+                type: string
+              conditions:
+                description: 'Valid: the spec has no mistake. InForce: the mesh uses
+                  this generation.'
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              health:
+                description: 'Of an AgentCard: unknown, healthy, degraded or failed.'
+                type: string
+              name:
+                description: 'Of a Reflex: its name in the mesh and in policies.'
+                type: string
+              observedGeneration:
+                format: int64
+                type: integer
+              runtime:
+                description: 'Of a Reflex: where it runs now.'
+                type: string
+              url:
+                description: 'Of an AgentCard: the endpoint that the mesh calls.'
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}

@@ -1,0 +1,530 @@
+# Rendered from the chart by `cargo xtask manifests`. Do not edit.
+---
+# Source: kgents/templates/networkpolicy.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: kgents
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: kgents
+      app.kubernetes.io/component: nucleus
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{ port: 8420 }]
+    - ports: [{ port: 8421 }]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: kgents
+              app.kubernetes.io/component: controller
+---
+# Source: kgents/templates/networkpolicy.yaml
+# The deciders and reflexes ask for no identity, and nothing calls the controller.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: kgents-internal
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: kgents
+    matchExpressions:
+      - { key: app.kubernetes.io/component, operator: In, values: [controller, deciders, reflex] }
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: kgents
+              app.kubernetes.io/component: nucleus
+
+---
+# Source: kgents/templates/controller.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: kgents-controller
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+---
+# Source: kgents/templates/nucleus.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: kgents
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+---
+# Source: kgents/templates/nucleus.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kgents
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+data:
+  mesh.yaml: |
+    {
+      "admin": "0.0.0.0:8421",
+      "kubernetes": {
+        "domain": "cluster.local",
+        "namespace": "kgents"
+      },
+      "listen": "0.0.0.0:8420",
+      "public_url": "http://kgents.kgents.svc.cluster.local:8420",
+      "upstreams": {
+        "allow": [
+          "private"
+        ]
+      }
+    }
+  defaults.cedar: |
+    // Users whom RBAC makes administrators of the mesh, such as cluster administrators.
+    @id("admins")
+    permit (principal in Group::"kgents-admins", action, resource);
+    
+    // Commands that are run inside the nucleus's pod.
+    @id("operator")
+    permit (principal == User::"kgents", action, resource);
+    
+    // A question is only ever routed to an agent that its caller may use.
+    @id("everyone-asks")
+    permit (principal in Group::"everyone", action == Action::"ask", resource);
+  reflexes.cedar: |
+    // Least-privilege policies for the built-in reflexes (event-driven rules). A reflex
+    // has no permissions until a policy names it, and grants to everyone do not apply to
+    // it. `kgents reflex explain NAME` shows which permission a reflex is missing.
+    
+    // Any reflex may write logs and increment counters (`report`).
+    @id("reflexes-report")
+    permit (principal is Reflex, action == Action::"report", resource);
+    
+    // Emits SCARCITY for an agent after three strong WARNING pheromones about it.
+    @id("sense-and-warn-senses")
+    permit (
+      principal == Reflex::"sense-and-warn",
+      action == Action::"sense",
+      resource == Pheromone::"WARNING"
+    );
+    @id("sense-and-warn-emits")
+    permit (
+      principal == Reflex::"sense-and-warn",
+      action == Action::"emit",
+      resource == Pheromone::"SCARCITY"
+    );
+    
+    // Routes (`lead`) a question that starts with @NAME to that agent, if the caller may
+    // use it.
+    @id("route-by-rule-leads")
+    permit (principal == Reflex::"route-by-rule", action == Action::"lead", resource);
+    
+    // Applies one shared rate limit to unauthenticated callers.
+    @id("limit-callers-limits")
+    permit (principal == Reflex::"limit-callers", action == Action::"limit", resource is Mesh);
+    
+    // Emits a WARNING when an agent fails.
+    @id("check-health-emits")
+    permit (
+      principal == Reflex::"check-health",
+      action == Action::"emit",
+      resource == Pheromone::"WARNING"
+    );
+  budget.yaml: |
+    apiVersion: policy.kgents.io/v1
+    kind: Budget
+    metadata: { name: mesh }
+    spec: { account: mesh, tokens: 1000000, window: day }
+---
+# Source: kgents/templates/rbac.yaml
+# Reads resources, writes their status, and makes AgentCards for annotated Services.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kgents-controller
+rules:
+  - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io, kgents.io]
+    resources: [agentcards, policies, budgets, reflexes, routingexamples, pheromones]
+    verbs: [list, watch]
+  - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io, kgents.io]
+    resources: [agentcards/status, policies/status, budgets/status, reflexes/status, routingexamples/status, pheromones/status]
+    verbs: [patch]
+  - apiGroups: [a2a.kgents.io]
+    resources: [agentcards]
+    verbs: [create, patch, delete]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch]
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create, patch]
+---
+# Source: kgents/templates/rbac.yaml
+# Verifies the tokens of pods and the logins of users.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kgents-nucleus
+rules:
+  - nonResourceURLs: [/.well-known/openid-configuration, /openid/v1/jwks]
+    verbs: [get]
+  - apiGroups: [certificates.k8s.io]
+    resources: [certificatesigningrequests]
+    verbs: [get, delete]
+  - apiGroups: [authorization.k8s.io]
+    resources: [subjectaccessreviews]
+    verbs: [create]
+---
+# Source: kgents/templates/rbac.yaml
+# What reflexes may do in the namespaces where it is bound, if a policy permits it too.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kgents-reflex-actions
+rules:
+  - apiGroups: [apps]
+    resources: [deployments, deployments/scale]
+    verbs: [patch]
+  - apiGroups: [a2a.kgents.io]
+    resources: [agentcards]
+    verbs: [get]
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create, patch]
+---
+# Source: kgents/templates/rbac.yaml
+# Added to the built-in role `view`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kgents-view
+  labels:
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io, kgents.io]
+    resources: [agentcards, policies, budgets, reflexes, routingexamples, pheromones]
+    verbs: [get, list, watch]
+---
+# Source: kgents/templates/rbac.yaml
+# Added to `edit` and `admin`. Budgets are left out, like ResourceQuotas.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kgents-edit
+  labels:
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io, kgents.io]
+    resources: [agentcards, policies, reflexes, routingexamples, pheromones]
+    verbs: [create, update, patch, delete, deletecollection]
+---
+# Source: kgents/templates/rbac.yaml
+# With the Role kgents-connect, allows `kgents --context`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kgents-login
+rules:
+  - apiGroups: [certificates.k8s.io]
+    resources: [certificatesigningrequests]
+    verbs: [create]
+---
+# Source: kgents/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: kgents-controller
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: kgents-controller }
+subjects: [{ kind: ServiceAccount, name: kgents-controller, namespace: kgents }]
+---
+# Source: kgents/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: kgents-nucleus
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: kgents-nucleus }
+subjects: [{ kind: ServiceAccount, name: kgents, namespace: kgents }]
+---
+# Source: kgents/templates/rbac.yaml
+# Leader election, and Events about the controller itself, also when the ClusterRole is revoked.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: kgents-controller
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [kgents-controller]
+    verbs: [get, patch, update]
+  - apiGroups: [apps]
+    resources: [deployments]
+    resourceNames: [kgents-controller]
+    verbs: [get]
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create, patch]
+---
+# Source: kgents/templates/rbac.yaml
+# Reaches the nucleus through the API server.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: kgents-connect
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+rules:
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    resourceNames: [kgents-0]
+    verbs: [get, create]
+---
+# Source: kgents/templates/rbac.yaml
+# Makes a user a member of the Cedar group `kgents-admins`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: kgents-admin
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+rules:
+  - apiGroups: [kgents.io]
+    resources: [meshes]
+    verbs: [admin]
+
+---
+# Source: kgents/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: kgents-controller
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: kgents-controller }
+subjects: [{ kind: ServiceAccount, name: kgents-controller, namespace: kgents }]
+---
+# Source: kgents/templates/nucleus.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: kgents
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/component: nucleus
+  ports:
+    - { name: http, port: 8420, targetPort: http }
+---
+# Source: kgents/templates/nucleus.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: kgents-admin
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  # Metrics and resources matter most when the mesh is not ready.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/component: nucleus
+  ports:
+    - { name: admin, port: 8421, targetPort: admin }
+---
+# Source: kgents/templates/controller.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: kgents-controller
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  replicas: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: kgents
+      app.kubernetes.io/component: controller
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: kgents
+        app.kubernetes.io/component: controller
+    spec:
+      serviceAccountName: kgents-controller
+      enableServiceLinks: false
+      # Complete Service names are then resolved with one query.
+      dnsConfig:
+        options: [{ name: ndots, value: "2" }]
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: controller
+          image: "ghcr.io/kgents/kgents:0.1.0-toolchain"
+          imagePullPolicy: IfNotPresent
+          args:
+            - controller
+            - --namespace=kgents
+            - --cluster-domain=cluster.local
+            - --nucleus=http://kgents-admin.kgents.svc.cluster.local:8421
+            - --token-file=/var/run/secrets/kgents/token
+            - --identity=$(POD_NAME)
+            - --listen=0.0.0.0:8421
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: KGENTS_DATA, value: /tmp/kgents }
+          ports:
+            - { name: probes, containerPort: 8421 }
+          readinessProbe:
+            httpGet: { path: /readyz, port: probes }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          livenessProbe:
+            httpGet: { path: /healthz, port: probes }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"20m","memory":"64Mi"}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: token, mountPath: /var/run/secrets/kgents, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - name: token
+          projected:
+            sources:
+              - serviceAccountToken: { audience: kgents, expirationSeconds: 3600, path: token }
+        - { name: tmp, emptyDir: {} }
+
+---
+# Source: kgents/templates/nucleus.yaml
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: kgents
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+spec:
+  # One process owns a mesh's state.
+  replicas: 1
+  # With ordered pods, an upgrade cannot replace a pod that never became ready.
+  podManagementPolicy: Parallel
+  serviceName: kgents-admin
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: kgents
+      app.kubernetes.io/component: nucleus
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: kgents
+        app.kubernetes.io/component: nucleus
+      annotations:
+        # The other files are reloaded without a restart.
+        checksum/mesh: cbcd9c22488dcbce3391d742dda318f9fe39228973540d93ff71e94463c2e10e
+    spec:
+      serviceAccountName: kgents
+      enableServiceLinks: false
+      # Complete Service names are then resolved with one query.
+      dnsConfig:
+        options: [{ name: ndots, value: "2" }]
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: nucleus
+          image: "ghcr.io/kgents/kgents:0.1.0"
+          imagePullPolicy: IfNotPresent
+          args: [up, /etc/kgents]
+          terminationMessagePolicy: FallbackToLogsOnError
+          ports:
+            - { name: http, containerPort: 8420 }
+            - { name: admin, containerPort: 8421 }
+          startupProbe:
+            httpGet: { path: /healthz, port: http }
+            periodSeconds: 1
+            failureThreshold: 600
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          livenessProbe:
+            httpGet: { path: /healthz, port: http }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"192Mi"}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/kgents }
+            - { name: mesh, mountPath: /etc/kgents, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - name: mesh
+          configMap:
+            name: kgents
+            items:
+              - { key: mesh.yaml, path: mesh.yaml }
+              - { key: defaults.cedar, path: policies/defaults.cedar }
+              - { key: reflexes.cedar, path: policies/reflexes.cedar }
+              - { key: budget.yaml, path: budgets/mesh.yaml }
+        - { name: tmp, emptyDir: {} }
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: "10Gi" }

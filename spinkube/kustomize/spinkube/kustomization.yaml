@@ -1,0 +1,6 @@
+# The chart with `spinkube.enabled`, for the namespace `kgents`, which must exist.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - ../crds
+  - rendered.yaml

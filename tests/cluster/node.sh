@@ -1,0 +1,203 @@
+#!/usr/bin/env bash
+# Runs a command on a one-node Kubernetes cluster with real pods, without Docker:
+#   node.sh IMAGE_ARCHIVE COMMAND...
+# The cluster lives in network, mount and PID namespaces of its own and ends with the command.
+# It writes to no cgroup, so resource limits are not enforced; nor are NetworkPolicies.
+# Needs root on Debian, and micromamba. Exits with 77 where it cannot run.
+set -euo pipefail
+
+KUBERNETES=1.34.3
+TOOLS=${XDG_CACHE_HOME:-$HOME/.cache}/kgents/cluster-$KUBERNETES
+export PATH=$TOOLS/debian/usr/bin:$TOOLS/conda/bin:$PATH:/usr/sbin
+export NODE_IP=10.77.0.1
+PODS=10.77.0.0/24
+SERVICES=10.78.0.0/24
+
+unsupported() { echo "$1" >&2 && exit 77; }
+
+# await SECONDS COMMAND...
+await() {
+  local deadline=$((SECONDS + $1))
+  shift
+  until "$@" &>/dev/null; do
+    ((SECONDS < deadline)) || { echo "timed out waiting for: $*" && tail -n 15 ./*.log && exit 1; } >&2
+    sleep 0.25
+  done
+}
+
+# daemon NAME ARGUMENTS...
+daemon() { "$@" &>"$1.log" & }
+
+install_tools() {
+  if ! command -v ip >/dev/null || ! command -v iptables >/dev/null || ! ldconfig -p | grep libyajl.so.2 >/dev/null; then
+    apt-get update -q >/dev/null
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends \
+      iproute2 iptables libseccomp2 libyajl2 openssl >/dev/null 2>&1
+  fi
+  [ ! -e "$TOOLS/installed" ] || return 0
+  rm -rf "$TOOLS" && mkdir -p "$TOOLS/packages"
+  micromamba create -q -y -p "$TOOLS/conda" -c conda-forge \
+    kubernetes-{server,client,node}=$KUBERNETES kubernetes-helm coredns >/dev/null
+  apt-get update -q >/dev/null
+  # Unpacked, not installed: their packages would start services.
+  (cd "$TOOLS/packages" && apt-get download -qq busybox-static containerd containernetworking-plugins crun etcd-server 2>/dev/null)
+  for package in "$TOOLS"/packages/*.deb; do dpkg-deb --extract "$package" "$TOOLS/debian"; done
+  rm -r "$TOOLS/packages" && touch "$TOOLS/installed"
+}
+
+prepare_namespaces() {
+  hostname node
+  mount --make-rprivate /
+  mount --make-rshared /
+  if mountpoint -q /sys/fs/cgroup/unified; then umount /sys/fs/cgroup/unified; fi
+  for cgroup in $(findmnt -rn -t cgroup,cgroup2 -o TARGET); do mount -o remount,bind,ro "$cgroup"; done
+  for folder in /run /var/lib /var/log; do
+    mkdir -p "root$folder" && mount --bind "root$folder" $folder
+  done
+  # The kubelet would set these for the whole machine. It reads them from files instead.
+  while read -r name value; do
+    echo "$value" >"root/${name##*/}" && mount --bind "root/${name##*/}" "/proc/sys/$name"
+  done <<<$'vm/overcommit_memory 1\nkernel/panic 10\nkernel/panic_on_oops 1'
+  ip link set lo up
+  ip link add pods type bridge
+  ip address add $NODE_IP/24 dev pods
+  ip link set pods up
+  ip route add $SERVICES dev pods
+  ip route add default dev pods
+}
+
+start_control_plane() {
+  local key=(-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2)
+  local leaf=(-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE)
+  {
+    openssl req -x509 "${key[@]}" -subj /CN=test-ca -keyout ca.key -out ca.crt
+    # Also for a registry and spin-operator's webhook, which listen on the node.
+    openssl req -x509 "${key[@]}" "${leaf[@]}" -subj /CN=node -keyout tls.key -out tls.crt \
+      -addext "subjectAltName=IP:$NODE_IP,IP:${SERVICES%0/*}1,DNS:kubernetes.default.svc"
+    openssl req -x509 "${key[@]}" "${leaf[@]}" -subj /CN=ada/O=system:masters -keyout ada.key -out ada.crt
+    openssl genrsa -out accounts.key 2048
+  } 2>openssl.log
+  {
+    kubectl config set-cluster test --server https://$NODE_IP:6443 --certificate-authority ca.crt --embed-certs
+    kubectl config set-credentials ada --client-certificate ada.crt --client-key ada.key --embed-certs
+    kubectl config set-context test --cluster test --user ada
+    kubectl config use-context test
+  } >/dev/null
+  daemon etcd --data-dir etcd --heartbeat-interval 20 --election-timeout 200
+  daemon kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $NODE_IP \
+    --service-cluster-ip-range $SERVICES --authorization-mode RBAC --client-ca-file ca.crt \
+    --tls-cert-file tls.crt --tls-private-key-file tls.key --kubelet-preferred-address-types InternalIP \
+    --service-account-issuer https://kubernetes.default.svc \
+    --service-account-key-file accounts.key --service-account-signing-key-file accounts.key
+  await 120 kubectl get --raw /readyz
+  daemon kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false \
+    --root-ca-file ca.crt --service-account-private-key-file accounts.key --pvclaimbinder-sync-period 1s
+  daemon kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false
+}
+
+# The sandbox image of pods: a process that sleeps.
+import_pause_image() {
+  mkdir -p pause/rootfs && cp "$TOOLS/debian/bin/busybox" pause/rootfs/sleep
+  tar -C pause/rootfs -cf pause/rootfs.tar sleep
+  printf '{"os":"linux","architecture":"%s","config":{"User":"65535","Entrypoint":["/sleep","86400"]},"rootfs":{"type":"layers","diff_ids":["sha256:%s"]}}' \
+    "$(dpkg --print-architecture)" "$(sha256sum <pause/rootfs.tar | cut -d' ' -f1)" >pause/image.json
+  echo '[{"RepoTags":["test.invalid/pause:1"],"Config":"image.json","Layers":["rootfs.tar"]}]' >pause/manifest.json
+  tar -C pause -c manifest.json image.json rootfs.tar | ctr -n k8s.io images import - >/dev/null
+}
+
+start_node() {
+  mkdir cni
+  cat >cni/pods.conflist <<EOF
+{"name": "pods", "cniVersion": "1.0.0", "plugins": [{
+  "type": "bridge", "bridge": "pods", "isDefaultGateway": true, "hairpinMode": true,
+  "ipam": {"type": "host-local", "subnet": "$PODS"}}]}
+EOF
+  printf '#!/bin/sh\nexec crun --cgroup-manager disabled "$@"\n' >crun-without-cgroups
+  chmod +x crun-without-cgroups
+  cat >containerd.toml <<EOF
+version = 2
+[plugins."io.containerd.grpc.v1.cri"]
+disable_apparmor = true
+disable_cgroup = true
+restrict_oom_score_adj = true
+sandbox_image = "test.invalid/pause:1"
+cni.bin_dir = "$TOOLS/debian/usr/lib/cni"
+cni.conf_dir = "$PWD/cni"
+containerd.runtimes.runc.runtime_type = "io.containerd.runc.v2"
+containerd.runtimes.runc.options.BinaryName = "$PWD/crun-without-cgroups"
+EOF
+  daemon containerd --config containerd.toml --root "$PWD/containerd"
+  await 60 ctr version
+  import_pause_image
+  ctr -n k8s.io images import "$1" >/dev/null
+  # Resizing pods in place makes a kubelet without cgroups panic.
+  cat >kubelet.json <<EOF
+{"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
+ "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
+ "clusterDNS": ["$NODE_IP"], "clusterDomain": "cluster.local", "resolvConf": "",
+ "authentication": {"anonymous": {"enabled": true}, "webhook": {"enabled": false}},
+ "authorization": {"mode": "AlwaysAllow"},
+ "cgroupsPerQOS": false, "enforceNodeAllocatable": [], "oomScoreAdj": 0,
+ "featureGates": {"InPlacePodVerticalScaling": false},
+ "protectKernelDefaults": true, "failSwapOn": false,
+ "evictionHard": {}, "imageGCHighThresholdPercent": 100, "syncFrequency": "3s"}
+EOF
+  daemon kubelet --config kubelet.json --kubeconfig "$KUBECONFIG" --node-ip $NODE_IP
+  daemon kube-proxy --kubeconfig "$KUBECONFIG" --cluster-cidr $PODS --oom-score-adj 0 \
+    --conntrack-max-per-core 0 --conntrack-tcp-timeout-close-wait 0 --conntrack-tcp-timeout-established 0
+  cat >Corefile <<EOF
+cluster.local:53 {
+  bind $NODE_IP
+  kubernetes cluster.local {
+    kubeconfig $KUBECONFIG test
+  }
+}
+EOF
+  daemon coredns
+  await 120 kubectl wait node/node --for condition=Ready --timeout 1s
+  await 60 kubectl get serviceaccount default
+}
+
+# There is no provisioner, so the cluster gets the one volume that the chart needs.
+create_volume() {
+  mkdir volume
+  kubectl apply -f - >/dev/null <<EOF
+apiVersion: v1
+kind: PersistentVolume
+metadata: { name: data }
+spec:
+  accessModes: [ReadWriteOnce]
+  capacity: { storage: 10Gi }
+  local: { path: "$PWD/volume" }
+  nodeAffinity:
+    required:
+      nodeSelectorTerms:
+        - matchExpressions: [{ key: kubernetes.io/hostname, operator: Exists }]
+EOF
+}
+
+if [ -z "${NODE_DIR:-}" ]; then
+  [ "$(id -u)" = 0 ] || unsupported "it needs root"
+  for program in apt-get micromamba unshare; do
+    command -v $program >/dev/null || unsupported "it needs $program"
+  done
+  isolated=(unshare --net --mount --pid --uts --ipc --fork --kill-child --mount-proc)
+  "${isolated[@]}" true 2>/dev/null || unsupported "this machine allows no namespaces"
+  install_tools
+  "${isolated[@]}" sh -c 'ip link add probe type bridge && iptables -t nat -L' &>/dev/null ||
+    unsupported "the kernel has no bridges or no iptables"
+  NODE_DIR=$(mktemp -d)
+  export NODE_DIR KUBECONFIG=$NODE_DIR/kubeconfig
+  trap 'rm -rf "$NODE_DIR"' EXIT
+  # The signal ends the cluster also if this script is killed.
+  setpriv --pdeathsig KILL "${isolated[@]}" "$0" "$(realpath "$1")" "${@:2}"
+  exit
+fi
+
+pushd "$NODE_DIR" >/dev/null
+prepare_namespaces
+start_control_plane
+start_node "$1"
+create_volume
+popd >/dev/null
+"${@:2}"

@@ -1,0 +1,144 @@
+//! Running programs, and waiting for what they bring about.
+
+use std::io::Write as _;
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// Far more than anything takes on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Standard output on success; both outputs otherwise.
+pub fn run(command: &mut Command, input: &str) -> Result<String, String> {
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = command
+        .spawn()
+        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let mut stdin = child.stdin.take().unwrap();
+    let output = thread::scope(|threads| {
+        threads.spawn(move || stdin.write_all(input.as_bytes()));
+        child.wait_with_output().unwrap()
+    });
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    match output.status.success() {
+        true => Ok(text(&output.stdout)),
+        false => Err(text(&output.stdout) + &text(&output.stderr)),
+    }
+}
+
+#[track_caller]
+pub fn succeed(command: &mut Command) -> String {
+    run(command, "").unwrap_or_else(|said| panic!("{command:?}\n{said}"))
+}
+
+/// Repeats `attempt` until it succeeds.
+#[track_caller]
+pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let began = Instant::now();
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(why) if began.elapsed() > PATIENCE => panic!("gave up waiting: {why}"),
+            Err(_) => thread::sleep(Duration::from_millis(250)),
+        }
+    }
+}
+
+/// For [`eventually`]: whether a text has a part.
+pub fn has(text: impl AsRef<str>, part: &str) -> Result<(), String> {
+    let text = text.as_ref();
+    text.contains(part)
+        .then_some(())
+        .ok_or_else(|| format!("no `{part}` in: {text}"))
+}
+
+#[track_caller]
+pub fn assert_has(text: impl AsRef<str>, part: &str) {
+    has(text, part).unwrap();
+}
+
+/// A process that is killed when this is dropped.
+pub struct Daemon(Child);
+
+impl Daemon {
+    pub fn start(command: &mut Command) -> Self {
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        Self(child.unwrap_or_else(|error| panic!("{command:?}: {error}")))
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub fn free_port() -> u16 {
+    TcpListener::bind("127.0.0.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap()
+        .port()
+}
+
+/// `kubectl port-forward` to a Service of the mesh, restarted when its pod goes.
+pub struct Forward {
+    pub url: String,
+    stop: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Forward {
+    pub fn to(service: &str, port: u16) -> Self {
+        let (local, stop) = (free_port(), Arc::new(AtomicBool::new(false)));
+        let mut command = Command::new("kubectl");
+        command.args([
+            "-n",
+            "kgents",
+            "port-forward",
+            &format!("service/{service}"),
+        ]);
+        command.arg(format!("{local}:{port}"));
+        let stopped = Arc::clone(&stop);
+        let thread = thread::spawn(move || {
+            let mut daemon = Daemon::start(&mut command);
+            while !stopped.load(Ordering::Relaxed) {
+                thread::sleep(Duration::from_millis(200));
+                if daemon.0.try_wait().unwrap().is_some() {
+                    daemon = Daemon::start(&mut command);
+                }
+            }
+        });
+        let forward = Self {
+            url: format!("http://127.0.0.1:{local}"),
+            stop,
+            thread: Some(thread),
+        };
+        let probe = kgents_tests::http::Client::new(&forward.url, None);
+        eventually(|| {
+            probe
+                .request("GET", "/healthz")
+                .try_send()
+                .map_err(|error| error.to_string())
+        });
+        forward
+    }
+}
+
+impl Drop for Forward {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}

@@ -1,0 +1,179 @@
+//! One namespace cannot take what is another's, and users get what RBAC gives them.
+
+use std::process::Command;
+
+use kgents_tests::http::Client;
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::manifests::{budget, card, filter, policy, resource};
+use crate::process::{Forward, assert_has, eventually, has, run as try_run};
+
+pub fn run(cluster: &Cluster) {
+    let (owner, other) = (cluster.namespace("owner"), cluster.namespace("other"));
+    cluster.deploy_agent(owner, "ledger");
+    let forward = Forward::to("kgents", 8420);
+    let status = |token: &str| {
+        let request = Client::new(&forward.url, Some(token)).request("GET", "/v1/agents/ledger");
+        request.send().status
+    };
+    let (own_pod, other_pod) = (
+        cluster.pod_token(owner, "default"),
+        cluster.pod_token(other, "default"),
+    );
+    assert_eq!((status(&own_pod), status(&other_pod)), (200, 404));
+    let for_the_api_server = cluster.kubectl("-n owner create token default");
+    assert_eq!(status(for_the_api_server.trim()), 401);
+
+    let everything = "permit (principal, action, resource);";
+    cluster.apply(other, &policy("grab", everything));
+    cluster.in_force(other, "policy/grab");
+    assert_eq!(status(&other_pod), 404);
+    assert_eq!(
+        Client::new(&forward.url, Some(&other_pod))
+            .get("/v1/reflexes")
+            .status,
+        403
+    );
+    cluster.apply(
+        other,
+        &policy("grab", &everything.replace("permit", "forbid")),
+    );
+    cluster.in_force(other, "policy/grab");
+    assert_eq!(status(&own_pod), 200);
+
+    let secret = json!({
+        "description": "reads the nucleus's token",
+        "interfaces": [{ "url": "http://own" }],
+        "credentials": { "bearerFile": "/var/run/secrets/kubernetes.io/serviceaccount/token" },
+    });
+    let examples = json!({ "agent": "ledger", "counterExamples": ["add 1 and 2"] });
+    for (manifest, name, reason) in [
+        (
+            card("ledger", "an impostor", "http://own"),
+            "agentcard/ledger",
+            "NameConflict",
+        ),
+        (
+            card("alias", "a way around", "http://ledger.owner.svc:8080"),
+            "agentcard/alias",
+            "Forbidden",
+        ),
+        (
+            resource("AgentCard", "thief", &secret),
+            "agentcard/thief",
+            "Forbidden",
+        ),
+        (
+            card("b-gent", "built in", "http://own"),
+            "agentcard/b-gent",
+            "Invalid",
+        ),
+        (
+            resource("Reflex", "spy", &filter("ledger", "add")),
+            "reflex/spy",
+            "AgentNotInNamespace",
+        ),
+        (
+            resource("RoutingExamples", "away", &examples),
+            "routingexamples/away",
+            "AgentNotInNamespace",
+        ),
+        (
+            resource("Pheromone", "panic", &json!({ "type": "WARNING" })),
+            "pheromone/panic",
+            "AgentNotInNamespace",
+        ),
+    ] {
+        cluster.apply(other, &manifest);
+        cluster.reason(other, name, reason);
+    }
+    cluster.kgents(&["call", "ledger", "add 1 and 2"]);
+
+    cluster.apply(other, &budget("mesh", 1));
+    cluster.apply(owner, &budget("default", 1));
+    cluster.in_force(other, "budget/mesh");
+    cluster.in_force(owner, "budget/default");
+    assert_eq!(
+        cluster.json("-n other get budget mesh")["status"]["account"],
+        "mesh.other"
+    );
+    cluster.kgents(&["call", "ledger", "add 1 and 2"]);
+    let spent =
+        Client::new(&forward.url, Some(&own_pod)).say("/agents/ledger", "add 1 and 2 and 3 and 4");
+    assert_has(String::from_utf8_lossy(&spent.body), "BUDGET_EXHAUSTED");
+
+    // Only the controller may send resources.
+    let admin = Forward::to("kgents-admin", 8421);
+    for (token, expected) in [(None, 401), (Some(&*other_pod), 403)] {
+        let changes = json!({ "apply": [], "delete": [] });
+        assert_eq!(
+            Client::new(&admin.url, token)
+                .post("/v1/resources", &changes)
+                .status,
+            expected
+        );
+    }
+    assert_eq!(
+        Client::new(&admin.url, None)
+            .post("/v1/login", &json!({ "secret": "a guess" }))
+            .status,
+        401
+    );
+
+    // A name that is given up goes to the namespace that waits for it.
+    cluster.kubectl("-n owner delete agentcard ledger");
+    cluster.in_force(other, "agentcard/ledger");
+    cluster.kubectl("-n other delete kgents --all");
+}
+
+/// A user who is no cluster administrator.
+pub fn access(cluster: &Cluster) {
+    cluster.deploy_agent(cluster.namespace("shared"), "desk");
+    let mut config = cluster.json("config view --minify --flatten");
+    config["users"][0]["user"]["as"] = "grace@example.com".into();
+    config["users"][0]["user"]["as-groups"] = json!(["developers"]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, config.to_string()).unwrap();
+    let kgents = |arguments: &[&str]| {
+        let mut command = Command::new(&cluster.binary);
+        command
+            .env("KUBECONFIG", file.path())
+            .env("KGENTS_CONTEXT", &cluster.context);
+        try_run(command.args(arguments), "")
+    };
+    let call = || kgents(&["call", "desk", "add 1 and 2"]);
+    assert_has(call().unwrap_err(), "access.users");
+
+    cluster.helm(&[
+        "access.users[0].kind=Group",
+        "access.users[0].name=developers",
+    ]);
+    assert_has(
+        kgents(&["token", "-o", "json"]).unwrap(),
+        "/users/k8s.grace_40example.com",
+    );
+    assert_has(call().unwrap_err(), "not found");
+    cluster.apply(
+        "shared",
+        &policy(
+            "developers",
+            "permit (principal in Group::\"k8s.developers\", action, resource);",
+        ),
+    );
+    eventually(call);
+    assert!(kgents(&["reflex", "explain", "route-by-rule"]).is_err());
+
+    cluster.helm(&[
+        "access.admins[0].kind=User",
+        "access.admins[0].name=grace@example.com",
+    ]);
+    eventually(|| {
+        has(
+            kgents(&["reflex", "explain", "route-by-rule"])?,
+            "route-by-rule",
+        )
+    });
+    assert!(!cluster.kubectl("get csr -o name").contains("kgents-login"));
+    cluster.helm(&[]);
+}

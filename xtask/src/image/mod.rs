@@ -1,0 +1,286 @@
+//! `image`: writes the container images to `target/images/kgents.tar`, without a container
+//! engine. The archive is an OCI layout that `docker load` reads too.
+//!
+//! There is no base image: the layers hold the binary, this machine's C library and CA roots,
+//! the embedding model, and for the second image the Rust compiler.
+
+mod layer;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use crate::build::{self, Scope};
+use crate::prerequisites::DECIDER_TARGET;
+use crate::workspace::{Workspace, headline, output, step, succeeds, write};
+use layer::Layer;
+
+const REPOSITORY: &str = "ghcr.io/kgents/kgents";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Each image's tag suffix and layers. The binary comes last, since it changes most often.
+const IMAGES: [(&str, &[&str]); 2] = [
+    ("", &["base", "binary"]),
+    ("-toolchain", &["base", "toolchain", "binary"]),
+];
+/// The usual id of `nonroot`; the chart has it too.
+const USER: u64 = 65532;
+const ENVIRONMENT: [&str; 5] = [
+    "PATH=/usr/local/bin",
+    "HOME=/var/lib/kgents",
+    "KGENTS_DATA=/var/lib/kgents/data",
+    "XDG_CACHE_HOME=/usr/share",
+    "USER=kgents",
+];
+/// Where Debian, Fedora and SUSE keep the CA roots.
+const CA_BUNDLES: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+];
+const MODEL: &str = "kgents/models/all-minilm-l6-v2.kgmodel";
+
+/// Where to push.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Also push REGISTRY/kgents and the Spin application REGISTRY/suite. Needs `skopeo`.
+    #[arg(long, value_name = "REGISTRY")]
+    push: Option<String>,
+    /// Push over plain HTTP.
+    #[arg(long, requires = "push")]
+    insecure: bool,
+}
+
+/// Builds the images, and pushes them if asked to.
+///
+/// # Errors
+/// The first step that failed.
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
+    ensure!(
+        cfg!(target_os = "linux"),
+        "images hold Linux programs; build the Containerfile instead"
+    );
+    ensure!(
+        arguments.push.is_none() || succeeds(Command::new("skopeo").arg("--version")),
+        "--push needs `skopeo`; install it with your package manager"
+    );
+    let scope = if arguments.push.is_some() {
+        Scope::Spin
+    } else {
+        Scope::Embedded
+    };
+    build::run(workspace, scope)?;
+    println!("{}", pack(workspace)?.display());
+    let Some(registry) = arguments.push.as_deref().map(|to| to.trim_end_matches('/')) else {
+        return Ok(());
+    };
+    for (suffix, _) in IMAGES {
+        let layout = workspace.target.join("images/layout");
+        let mut skopeo = Command::new("skopeo");
+        skopeo
+            .arg("copy")
+            .args(arguments.insecure.then_some("--dest-tls-verify=false"));
+        skopeo.arg(format!("oci:{}:{VERSION}{suffix}", layout.display()));
+        step(
+            "push",
+            skopeo.arg(format!("docker://{registry}/kgents:{VERSION}{suffix}")),
+        )?;
+    }
+    let mut suite = Command::new(workspace.binary("kgents"));
+    suite
+        .args(["app", "push"])
+        .args(arguments.insecure.then_some("--insecure"));
+    suite.arg("-f").arg(&workspace.root);
+    step("push", suite.arg(format!("{registry}/suite:{VERSION}")))?;
+    println!("install with --set image.repository={registry}/kgents");
+    Ok(())
+}
+
+/// Packs the binary that is built already, and returns the archive's path.
+///
+/// # Errors
+/// When a part is missing, such as the model.
+pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
+    headline("images");
+    let images = workspace.target.join("images");
+    if images.exists() {
+        fs::remove_dir_all(&images)
+            .with_context(|| format!("cannot remove `{}`", images.display()))?;
+    }
+    let (layers, layout) = (images.join("layers"), images.join("layout"));
+    fs::create_dir_all(&layers)?;
+    fs::create_dir_all(layout.join("blobs/sha256"))?;
+    let binary = workspace.binary("kgents");
+    base(workspace, Layer::create(&layers.join("base.tar"))?)?;
+    toolchain(workspace, Layer::create(&layers.join("toolchain.tar"))?)?;
+    let mut layer = Layer::create(&layers.join("binary.tar"))?;
+    layer.server("usr/local/bin/kgents", &binary)?;
+    layer.finish()?;
+    let mut blobs = Vec::new();
+    for name in ["base", "toolchain", "binary"] {
+        let file = layers.join(format!("{name}.tar"));
+        blobs.push((name, blob(&layout, &file, "layer.v1.tar")?));
+    }
+    let (mut manifests, mut for_docker) = (Vec::new(), Vec::new());
+    for (suffix, names) in IMAGES {
+        let used = blobs.iter().filter(|(name, _)| names.contains(name));
+        let used: Vec<&Value> = used.map(|(_, descriptor)| descriptor).collect();
+        let (manifest, legacy) = image(&layout, &format!("{VERSION}{suffix}"), &used)?;
+        manifests.push(manifest);
+        for_docker.push(legacy);
+    }
+    for (name, content) in [
+        ("oci-layout", json!({ "imageLayoutVersion": "1.0.0" })),
+        (
+            "index.json",
+            json!({ "schemaVersion": 2, "manifests": manifests }),
+        ),
+        ("manifest.json", for_docker.into()),
+    ] {
+        write(&layout.join(name), content.to_string().as_bytes())?;
+    }
+    let archive = images.join("kgents.tar");
+    let mut layer = Layer::create(&archive)?;
+    layer.copy("", &layout, 0o644)?;
+    layer.finish()?;
+    Ok(archive)
+}
+
+fn base(workspace: &Workspace, mut layer: Layer) -> Result<()> {
+    let binary = workspace.binary("kgents");
+    crate::model::fetch(workspace);
+    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
+    let cache = cache.filter(|folder| folder.is_absolute());
+    let cache = cache.or_else(|| Some(std::env::home_dir()?.join(".cache")));
+    let model = cache
+        .map(|cache| cache.join(MODEL))
+        .filter(|file| file.is_file());
+    let model = model.context("the image needs the embedding model; run `kgents model install`")?;
+    let roots = CA_BUNDLES.iter().map(Path::new).find(|file| file.is_file());
+    let roots = roots.context("the image needs CA roots; install `ca-certificates`")?;
+    layer.libraries(&binary, None)?;
+    layer.copy("etc/ssl/certs/ca-certificates.crt", roots, 0o644)?;
+    layer.copy(Path::new("usr/share").join(MODEL), &model, 0o644)?;
+    layer.copy(
+        "usr/share/doc/kgents/LICENSE",
+        &workspace.root.join("LICENSE"),
+        0o644,
+    )?;
+    layer.text(
+        "etc/passwd",
+        &format!("kgents:x:{USER}:{USER}::/var/lib/kgents:/sbin/nologin\n"),
+    )?;
+    layer.text("etc/group", &format!("kgents:x:{USER}:\n"))?;
+    layer.text("etc/nsswitch.conf", "hosts: files dns\n")?;
+    layer.folder("tmp".as_ref(), 0o1777, 0)?;
+    layer.folder("var/lib/kgents".as_ref(), 0o700, USER)?;
+    layer.finish()
+}
+
+/// rustc, its linker and the WebAssembly standard library: all that a reflex needs.
+fn toolchain(workspace: &Workspace, mut layer: Layer) -> Result<()> {
+    let print = |what| {
+        output(
+            Command::new("rustc")
+                .current_dir(&workspace.root)
+                .args(["--print", what]),
+        )
+    };
+    let sysroot = PathBuf::from(print("sysroot")?.trim());
+    let linker = format!("lib/rustlib/{}/bin/rust-lld", print("host-tuple")?.trim());
+    let mut parts = vec![PathBuf::from("bin/rustc"), linker.into()];
+    for program in &parts {
+        layer.libraries(&sysroot.join(program), Some(&sysroot))?;
+    }
+    let mut libraries = Vec::new();
+    for entry in sysroot.join("lib").read_dir()? {
+        let name = entry?.file_name();
+        if name.to_string_lossy().contains(".so") {
+            libraries.push(Path::new("lib").join(name));
+        }
+    }
+    libraries.sort();
+    parts.extend(libraries);
+    parts.push(Path::new("lib/rustlib").join(DECIDER_TARGET));
+    for part in parts {
+        layer.copy(
+            Path::new("usr/local").join(&part),
+            &sysroot.join(&part),
+            0o755,
+        )?;
+    }
+    layer.finish()
+}
+
+/// Stores an image's configuration and manifest. Returns its entries for `index.json` and for
+/// Docker's `manifest.json`.
+fn image(layout: &Path, tag: &str, layers: &[&Value]) -> Result<(Value, Value)> {
+    let store = |content: Value, kind: &str| {
+        let file = tempfile::NamedTempFile::new_in(layout)?;
+        write(file.path(), content.to_string().as_bytes())?;
+        blob(layout, file.path(), kind)
+    };
+    let digest = |blob: &Value| {
+        blob.get("digest")
+            .and_then(Value::as_str)
+            .unwrap_or_default()
+            .to_owned()
+    };
+    let config = json!({
+        "architecture": std::env::consts::ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64"),
+        "os": "linux",
+        "config": {
+            "User": format!("{USER}:{USER}"),
+            "Env": ENVIRONMENT,
+            "Entrypoint": ["/usr/local/bin/kgents"],
+            "Labels": {
+                "org.opencontainers.image.source": env!("CARGO_PKG_REPOSITORY"),
+                "org.opencontainers.image.version": VERSION,
+            },
+        },
+        "rootfs": { "type": "layers", "diff_ids": layers.iter().map(|one| digest(one)).collect::<Vec<_>>() },
+    });
+    let config = store(config, "config.v1+json")?;
+    let kind = "manifest.v1+json";
+    let manifest = json!({ "schemaVersion": 2, "mediaType": media_type(kind), "config": config, "layers": layers });
+    let mut entry = store(manifest, kind)?;
+    let name = format!("{REPOSITORY}:{tag}");
+    let names =
+        json!({ "io.containerd.image.name": name, "org.opencontainers.image.ref.name": tag });
+    if let Some(fields) = entry.as_object_mut() {
+        fields.insert("annotations".to_owned(), names);
+    }
+    let path = |blob: &Value| format!("blobs/{}", digest(blob).replace(':', "/"));
+    let paths: Vec<String> = layers.iter().map(|one| path(one)).collect();
+    Ok((
+        entry,
+        json!({ "Config": path(&config), "RepoTags": [name], "Layers": paths }),
+    ))
+}
+
+/// Links a file into the layout under its digest, and returns its descriptor.
+fn blob(layout: &Path, file: &Path, kind: &str) -> Result<Value> {
+    let sum = output(Command::new("sha256sum").arg(file))?;
+    let sum = sum.split_whitespace().next().unwrap_or_default();
+    fs::hard_link(file, layout.join("blobs/sha256").join(sum))?;
+    let size = file.metadata()?.len();
+    Ok(json!({ "mediaType": media_type(kind), "digest": format!("sha256:{sum}"), "size": size }))
+}
+
+fn media_type(kind: &str) -> String {
+    format!("application/vnd.oci.image.{kind}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_containerfile_has_the_same_user_and_environment() {
+        let containerfile = include_str!("../../../Containerfile");
+        assert!(containerfile.contains(&format!("\nENV {}\n", ENVIRONMENT.join(" "))));
+        assert!(containerfile.contains(&format!("\nUSER {USER}:{USER}\n")));
+    }
+}
