@@ -60,7 +60,7 @@ impl Cluster {
             "",
         );
         let _ = run(
-            &mut kubectl("delete -k spinkube/kustomize/crds").current_dir(root()),
+            kubectl("delete -k spinkube/kustomize/crds").current_dir(root()),
             "",
         );
         self.kubectl(&format!("delete namespaces -l {OURS}"));
