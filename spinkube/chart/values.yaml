@@ -10,7 +10,7 @@ imagePullSecrets: []
 clusterDomain: cluster.local
 
 # Keys of mesh.yaml. The chart sets `listen`, `admin` and `kubernetes`, and defaults `public_url`
-# to the Service.
+# to the Service. `cluster` cannot change later, since the audit trail is signed with it.
 mesh:
   upstreams:
     allow: [private]

@@ -173,21 +173,17 @@ pub fn upgrade(cluster: &Cluster) {
     cluster.deploy_agent(namespace, "keeper");
     cluster.kgents(&["call", "b-gent", "allocate 1234 tokens to savings"]);
     let before = balance(cluster, "savings");
-    let first_event = || {
-        cluster
-            .kubectl("-n kgents exec kgents-0 -- kgents audit tail -n 1000000")
-            .lines()
-            .take(2)
-            .collect::<String>()
-    };
-    let trail = first_event();
+    let trail =
+        || cluster.kubectl("-n kgents exec kgents-0 -- kgents audit tail -n 1000000 -o json");
+    let earlier = trail();
+    assert_has(&earlier, "keeper");
     // As if the installed chart were an older one.
     let older = r#"[{"op":"replace","path":"/spec/names/shortNames","value":["old"]}]"#;
     cluster.kubectl(&format!(
         "patch crd budgets.policy.kgents.io --field-manager helm --type json -p {older}"
     ));
     cluster.helm(&[
-        "mesh.cluster=upgraded",
+        "mesh.public_url=http://upgraded.example",
         "controller.replicas=2",
         "budget.tokens=20000000",
     ]);
@@ -195,12 +191,14 @@ pub fn upgrade(cluster: &Cluster) {
         cluster.json("get crd budgets.policy.kgents.io")["spec"]["names"]["shortNames"],
         json!(["bud"])
     );
-    eventually(|| {
-        has(
-            cluster.try_kgents(&["call", "keeper", "add 1 and 2", "-o", "json"])?,
-            "upgraded",
-        )
-    });
+    let forward = Forward::to("kgents", 8420);
+    assert_has(
+        Client::new(&forward.url, None)
+            .get("/.well-known/agent-card.json")
+            .text(),
+        "upgraded.example",
+    );
+    drop(forward);
     assert_eq!(balance(cluster, "savings"), before);
 
     // The standby takes over.
@@ -215,7 +213,15 @@ pub fn upgrade(cluster: &Cluster) {
     assert_has(cluster.kubectl("-n kept get agentcards"), "keeper");
     cluster.helm(&[]);
     assert_eq!(balance(cluster, "savings"), before);
-    assert_eq!(first_event(), trail);
+    let later = trail();
+    let events: Vec<&str> = earlier
+        .split('"')
+        .filter(|text| text.starts_with("evt-"))
+        .collect();
+    assert!(
+        !events.is_empty() && events.iter().all(|event| later.contains(event)),
+        "{later}"
+    );
     assert_has(cluster.kgents(&["call", "keeper", "add 1 and 2"]), "3");
     cluster.kubectl("-n kgents exec kgents-0 -- kgents audit verify");
 }

@@ -261,8 +261,15 @@ fn a_mesh_for_gateways_only_has_nothing_for_anybody_else() {
     let spin = Client::new(mesh.url(), Some(&mesh.token(&["--gateway", "spin"])));
     let answer = spin.post("/v1/exchange", &carried);
     assert!(answer.text().contains("\"answer\":{"), "{}", answer.text());
-    let ran = mesh.cli(&["ask", "who can translate?"]).ended(5);
-    assert!(ran.stderr.contains("--gateway-only"), "{ran:?}");
+    // Only a gateway's token opens the other paths; the command line has one.
+    let posing = format!("Bearer {}", mesh.token(&[]));
+    let answer = mesh
+        .client()
+        .with("kgents-gateway", &posing)
+        .get("/v1/agents");
+    assert_eq!(answer.status, 404);
+    let ran = mesh.cli(&["call", "echo", "hello"]).ended(0);
+    assert!(ran.stdout.contains("hello"), "{ran:?}");
     mesh.verified();
 }
 
