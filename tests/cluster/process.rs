@@ -111,17 +111,25 @@ impl Forward {
         ]);
         command.arg(format!("{local}:{port}"));
         let stopped = Arc::clone(&stop);
+        let url = format!("http://127.0.0.1:{local}");
+        let probe = kgents_tests::http::Client::new(&url, None);
         let thread = thread::spawn(move || {
-            let mut daemon = Daemon::start(&mut command);
+            let (mut daemon, mut answered) = (Daemon::start(&mut command), Instant::now());
             while !stopped.load(Ordering::Relaxed) {
                 thread::sleep(Duration::from_millis(200));
-                if daemon.0.try_wait().unwrap().is_some() {
-                    daemon = Daemon::start(&mut command);
+                if probe.request("GET", "/healthz").try_send().is_ok() {
+                    answered = Instant::now();
+                }
+                // kubectl can stay attached to a pod that was deleted by force.
+                let is_stuck = answered.elapsed() > Duration::from_secs(10);
+                if is_stuck || daemon.0.try_wait().unwrap().is_some() {
+                    drop(daemon);
+                    (daemon, answered) = (Daemon::start(&mut command), Instant::now());
                 }
             }
         });
         let forward = Self {
-            url: format!("http://127.0.0.1:{local}"),
+            url,
             stop,
             thread: Some(thread),
         };
