@@ -1,0 +1,305 @@
+//! The mesh's certificate authorities, and their rotation.
+//!
+//! A new CA joins the bundle before it signs, so that everyone trusts it by then. The old one
+//! stays in the bundle until the last SVID that it signed has expired.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
+    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _,
+    SanType,
+};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use time::OffsetDateTime;
+
+use crate::error::Error;
+use crate::files;
+
+const FILE: &str = "ca.json";
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+/// The lifetime of a CA.
+const LIFETIME_MS: u64 = 365 * DAY_MS;
+/// A CA is replaced this long before it expires.
+const RENEW_BEFORE_MS: u64 = 30 * DAY_MS;
+/// Certificates are backdated by this much, for peers whose clock is behind.
+const CLOCK_SKEW_MS: u64 = 60_000;
+
+/// The CAs of one trust domain, oldest first; at least one.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authorities {
+    trust_domain: String,
+    authorities: Vec<Authority>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Authority {
+    #[serde(with = "hex")]
+    certificate: Vec<u8>,
+    #[serde(with = "hex")]
+    key: Vec<u8>,
+    signs_from_ms: u64,
+    expires_ms: u64,
+}
+
+/// One CA of the bundle.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthorityInfo {
+    /// Its certificate, in DER.
+    pub certificate: Vec<u8>,
+    /// The SHA-256 of that, in hexadecimal.
+    pub fingerprint: String,
+    /// `next`, `signing` or `retiring`.
+    pub state: &'static str,
+    /// When it starts to sign, in milliseconds since the epoch.
+    pub signs_from_ms: u64,
+    /// When it leaves the bundle.
+    pub trusted_until_ms: u64,
+}
+
+/// What an SVID says.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    /// The SPIFFE ID.
+    pub id: &'a str,
+    /// Host names and IP addresses, for clients that do not know SPIFFE.
+    pub hosts: &'a [String],
+    /// Its lifetime; certificates count whole seconds.
+    pub ttl: Duration,
+}
+
+/// A new private key and its certificate signing request, both in DER.
+pub struct KeyRequest {
+    /// The key, in PKCS #8.
+    pub key: Vec<u8>,
+    /// The request. Only its public key is used.
+    pub request: Vec<u8>,
+}
+
+impl KeyRequest {
+    /// Generates a P-256 key.
+    ///
+    /// # Errors
+    /// When the system has no randomness.
+    pub fn generate() -> Result<Self, Error> {
+        let key = KeyPair::generate()?;
+        let request = CertificateParams::default().serialize_request(&key)?;
+        Ok(Self {
+            key: key.serialize_der(),
+            request: request.der().to_vec(),
+        })
+    }
+}
+
+impl Authorities {
+    /// One new CA.
+    ///
+    /// # Errors
+    /// When the system has no randomness.
+    pub fn generate(trust_domain: &str, now_ms: u64) -> Result<Self, Error> {
+        Ok(Self {
+            trust_domain: trust_domain.to_owned(),
+            authorities: vec![Authority::generate(trust_domain, now_ms, now_ms)?],
+        })
+    }
+
+    /// Reads the CAs in a folder; `None` if it has none.
+    ///
+    /// # Errors
+    /// When their file is unreadable.
+    pub fn load(folder: &Path) -> Result<Option<Self>, Error> {
+        files::read_json(&folder.join(FILE))
+    }
+
+    /// Stores them, with their keys.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn save(&self, folder: &Path) -> Result<(), Error> {
+        files::write_json(&folder.join(FILE), self)
+    }
+
+    /// The trust domain that they sign for.
+    pub fn trust_domain(&self) -> &str {
+        &self.trust_domain
+    }
+
+    /// Adds a CA that signs after `delay`, in place of one that does not sign yet.
+    ///
+    /// # Errors
+    /// When the system has no randomness.
+    pub fn rotate(&mut self, delay: Duration, now_ms: u64) -> Result<(), Error> {
+        let signs_from_ms = now_ms.saturating_add(millis(delay));
+        let next = Authority::generate(&self.trust_domain, signs_from_ms, now_ms)?;
+        self.authorities.truncate(self.signing(now_ms) + 1);
+        self.authorities.retain(|one| one.expires_ms > now_ms);
+        self.authorities.push(next);
+        Ok(())
+    }
+
+    /// Whether the newest CA expires soon.
+    pub fn is_due(&self, now_ms: u64) -> bool {
+        let newest = self.authorities.last();
+        newest.is_none_or(|one| one.expires_ms < now_ms.saturating_add(RENEW_BEFORE_MS))
+    }
+
+    /// The CAs to trust at `now_ms`, if SVIDs live for `svid_ttl`.
+    pub fn bundle(&self, svid_ttl: Duration, now_ms: u64) -> Vec<AuthorityInfo> {
+        let signing = self.signing(now_ms);
+        let info = |(index, one): (usize, &Authority)| {
+            let successor = self.authorities.get(index + 1);
+            let retired = successor.map(|next| next.signs_from_ms.saturating_add(millis(svid_ttl)));
+            AuthorityInfo {
+                certificate: one.certificate.clone(),
+                fingerprint: hex::encode(Sha256::digest(&one.certificate)),
+                state: match index.cmp(&signing) {
+                    std::cmp::Ordering::Less => "retiring",
+                    std::cmp::Ordering::Equal => "signing",
+                    std::cmp::Ordering::Greater => "next",
+                },
+                signs_from_ms: one.signs_from_ms,
+                trusted_until_ms: retired.unwrap_or(u64::MAX).min(one.expires_ms),
+            }
+        };
+        let all = self.authorities.iter().enumerate().map(info);
+        all.filter(|one| one.trusted_until_ms > now_ms).collect()
+    }
+
+    /// Signs an SVID for the key of a signing request, and returns it in DER.
+    ///
+    /// # Errors
+    /// When the request is invalid or not signed by its key.
+    pub fn issue(
+        &self,
+        request: &[u8],
+        subject: Subject<'_>,
+        now_ms: u64,
+    ) -> Result<Vec<u8>, Error> {
+        let authority = self.authorities.get(self.signing(now_ms));
+        let authority = authority.ok_or_else(|| Error::Svid("there is no CA".to_owned()))?;
+        let key = KeyPair::try_from(authority.key.as_slice())?;
+        let issuer = Issuer::from_ca_cert_der(&authority.certificate.as_slice().into(), key)?;
+        let public_key = CertificateSigningRequestParams::from_der(&request.into())?.public_key;
+        let expires_ms = now_ms.saturating_add(millis(subject.ttl));
+        let mut params = params(subject.id, subject.hosts, now_ms, expires_ms)?;
+        params.distinguished_name.push(DnType::CommonName, "kgents");
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
+        Ok(params.signed_by(&public_key, &issuer)?.der().to_vec())
+    }
+
+    fn signing(&self, now_ms: u64) -> usize {
+        let started = |one: &Authority| one.signs_from_ms <= now_ms;
+        self.authorities.iter().rposition(started).unwrap_or(0)
+    }
+}
+
+impl Authority {
+    fn generate(trust_domain: &str, signs_from_ms: u64, now_ms: u64) -> Result<Self, Error> {
+        let key = KeyPair::generate()?;
+        let expires_ms = signs_from_ms.saturating_add(LIFETIME_MS);
+        let mut params = params(&format!("spiffe://{trust_domain}"), &[], now_ms, expires_ms)?;
+        // Verifiers find an issuer by its name, so each CA has its own.
+        let name = format!(
+            "kgents CA {:.8}",
+            hex::encode(Sha256::digest(key.der_bytes()))
+        );
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        Ok(Self {
+            certificate: params.self_signed(&key)?.der().to_vec(),
+            key: key.serialize_der(),
+            signs_from_ms,
+            expires_ms,
+        })
+    }
+}
+
+fn params(
+    id: &str,
+    hosts: &[String],
+    now_ms: u64,
+    expires_ms: u64,
+) -> Result<CertificateParams, Error> {
+    let time = |ms: u64| {
+        let time = OffsetDateTime::from_unix_timestamp((ms / 1000).cast_signed());
+        time.map_err(|_| rcgen::Error::Time)
+    };
+    let mut params = CertificateParams::new(hosts)?;
+    params.subject_alt_names.push(SanType::URI(id.try_into()?));
+    params.distinguished_name = DistinguishedName::new();
+    params.not_before = time(now_ms.saturating_sub(CLOCK_SKEW_MS))?;
+    params.not_after = time(expires_ms)?;
+    Ok(params)
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START_MS: u64 = 1_800_000_000_000;
+    const TTL: Duration = Duration::from_secs(100);
+
+    fn states(authorities: &Authorities, seconds: u64) -> Vec<&'static str> {
+        let bundle = authorities.bundle(TTL, START_MS + seconds * 1000);
+        bundle.iter().map(|one| one.state).collect()
+    }
+
+    #[test]
+    fn a_new_ca_is_trusted_before_it_signs_and_the_old_one_until_its_svids_expire() {
+        let mut authorities = Authorities::generate("mesh.local", START_MS).unwrap();
+        authorities
+            .rotate(Duration::from_secs(10), START_MS)
+            .unwrap();
+        assert_eq!(states(&authorities, 9), ["signing", "next"]);
+        assert_eq!(states(&authorities, 10), ["retiring", "signing"]);
+        assert_eq!(states(&authorities, 109), ["retiring", "signing"]);
+        assert_eq!(states(&authorities, 110), ["signing"]);
+    }
+
+    #[test]
+    fn a_second_rotation_replaces_a_ca_that_never_signed() {
+        let mut authorities = Authorities::generate("mesh.local", START_MS).unwrap();
+        authorities
+            .rotate(Duration::from_secs(50), START_MS)
+            .unwrap();
+        authorities
+            .rotate(Duration::from_secs(10), START_MS)
+            .unwrap();
+        assert_eq!(states(&authorities, 0), ["signing", "next"]);
+        assert_eq!(states(&authorities, 60), ["retiring", "signing"]);
+    }
+
+    #[test]
+    fn rotation_is_due_a_month_before_the_ca_expires() {
+        let authorities = Authorities::generate("mesh.local", START_MS).unwrap();
+        assert!(!authorities.is_due(START_MS + 334 * DAY_MS));
+        assert!(authorities.is_due(START_MS + 336 * DAY_MS));
+    }
+
+    #[test]
+    fn a_request_with_a_wrong_signature_is_refused() {
+        let authorities = Authorities::generate("mesh.local", START_MS).unwrap();
+        let mut request = KeyRequest::generate().unwrap().request;
+        let subject = Subject {
+            id: "spiffe://mesh.local/agents/a",
+            hosts: &[],
+            ttl: TTL,
+        };
+        assert!(authorities.issue(&request, subject, START_MS).is_ok());
+        *request.last_mut().unwrap() ^= 1;
+        assert!(authorities.issue(&request, subject, START_MS).is_err());
+    }
+}

@@ -1,0 +1,119 @@
+//! One SVID with its key and trust bundle, as rustls uses them.
+
+use std::sync::Arc;
+
+use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
+
+use crate::error::Error;
+use crate::verify::{Certificate, ExpectedServer};
+
+pub(crate) const ALPN: [&str; 2] = ["h2", "http/1.1"];
+
+/// An immutable identity. A renewed SVID or a changed bundle makes a new one.
+pub struct Credentials {
+    /// What the SVID says.
+    pub certificate: Certificate,
+    /// The SVID and its intermediates, in DER.
+    pub chain: Vec<Vec<u8>>,
+    /// The private key, in PKCS #8.
+    pub key: Vec<u8>,
+    /// The trusted CAs, in DER.
+    pub bundle: Vec<Vec<u8>>,
+    certified: Arc<SingleCertAndKey>,
+    roots: Arc<RootCertStore>,
+    server: Arc<ServerConfig>,
+}
+
+impl Credentials {
+    /// Checks that the parts fit together.
+    ///
+    /// # Errors
+    /// When the chain is no SVID, the key is another's, or the bundle is empty or invalid.
+    pub fn new(chain: Vec<Vec<u8>>, key: Vec<u8>, bundle: Vec<Vec<u8>>) -> Result<Self, Error> {
+        let certificate = Certificate::parse(chain.first().map_or(&[], Vec::as_slice))?;
+        let der = chain.iter().cloned().map(CertificateDer::from).collect();
+        let secret = PrivateKeyDer::Pkcs8(key.clone().into());
+        let certified = Arc::new(CertifiedKey::from_der(der, secret, &provider())?.into());
+        let roots = roots(&bundle)?;
+        // Whether a client needs a certificate is up to the listener.
+        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider())
+            .allow_unauthenticated()
+            .clear_root_hint_subjects()
+            .build()
+            .map_err(|error| Error::Svid(error.to_string()))?;
+        let mut server = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(clients)
+            .with_cert_resolver(Arc::<SingleCertAndKey>::clone(&certified));
+        server.alpn_protocols = ALPN.map(Vec::from).into();
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+        Ok(Self {
+            certificate,
+            chain,
+            key,
+            bundle,
+            certified,
+            roots,
+            server: Arc::new(server),
+        })
+    }
+
+    /// The configuration of a server. It verifies a client's chain, if the client presents one;
+    /// the listener must check the ID in it.
+    pub fn server(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.server)
+    }
+
+    /// The configuration of a client that accepts only the server with this SPIFFE ID.
+    ///
+    /// # Errors
+    /// When TLS cannot be set up.
+    pub fn client(&self, server_id: &str) -> Result<ClientConfig, Error> {
+        let builder = client(Arc::clone(&self.roots), server_id)?;
+        let mut config =
+            builder.with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&self.certified));
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+
+    /// The same for a client that has no SVID yet.
+    ///
+    /// # Errors
+    /// When the bundle is invalid.
+    pub fn anonymous_client(bundle: &[Vec<u8>], server_id: &str) -> Result<ClientConfig, Error> {
+        Ok(client(roots(bundle)?, server_id)?.with_no_client_auth())
+    }
+}
+
+fn client(
+    roots: Arc<RootCertStore>,
+    server_id: &str,
+) -> Result<ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, Error> {
+    let verifier = ExpectedServer {
+        roots,
+        id: server_id.to_owned(),
+        algorithms: provider().signature_verification_algorithms,
+    };
+    Ok(ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+fn roots(bundle: &[Vec<u8>]) -> Result<Arc<RootCertStore>, Error> {
+    let mut roots = RootCertStore::empty();
+    for certificate in bundle {
+        roots.add(certificate.as_slice().into())?;
+    }
+    Ok(Arc::new(roots))
+}
+
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}

@@ -1,0 +1,28 @@
+//! X.509-SVIDs and mutual TLS. Source: the SPIFFE X509-SVID specification.
+//!
+//! [`Authorities`] signs SVIDs and rotates its CA. [`Credentials`] is one SVID with its trust
+//! bundle, and makes the rustls configurations of both sides. [`files`] has certificates in PEM.
+//!
+//! Invariants:
+//! - A peer is accepted only with a chain to the bundle and one SPIFFE ID of the trust domain.
+//! - A client names the ID that it expects; host names play no part.
+//! - Sessions are not resumed, since that would skip verification.
+//!
+//! Design: `spiffe-rustls` takes SVIDs only from a Workload API, and ours also come from the
+//! nucleus. rustls verifies chains, `spiffe` parses IDs and `rcgen` writes certificates.
+
+mod authorities;
+mod credentials;
+mod error;
+pub mod files;
+mod verify;
+
+pub use authorities::{Authorities, AuthorityInfo, KeyRequest, Subject};
+pub use credentials::Credentials;
+pub use error::Error;
+pub use verify::{Certificate, Refusal};
+
+/// The SPIFFE ID of a mesh's nucleus. It is not a principal's, so no token can name it.
+pub fn nucleus_id(trust_domain: &str) -> String {
+    format!("spiffe://{trust_domain}/nucleus")
+}
