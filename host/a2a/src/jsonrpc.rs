@@ -87,6 +87,15 @@ fn wants_old_stream(head: &RequestHead<'_>, envelope: &Envelope<'_>) -> bool {
         && matches!(head.version(), Ok(Version::Old))
 }
 
+/// An operation of A2A 1.0 from the name of its method and its parameters.
+///
+/// # Errors
+/// As for the same request in JSON-RPC.
+pub fn operation_of(method: &str, params: &Payload) -> Result<Operation, Failure> {
+    let text = json::text(params.as_bytes()).map_err(message::failure)?;
+    by_method(method, params.as_bytes(), Some(text.trim_ascii()))
+}
+
 /// An operation of A2A 1.0 by the name of its method; `params` is a slice of `body`, or
 /// all of it.
 pub(crate) fn by_method(

@@ -45,7 +45,11 @@ impl AgentAuditEvent {
         Self {
             api_version: ApiVersion::V1,
             kind: Kind::AgentAuditEvent,
-            metadata: Metadata { name: name.into() },
+            metadata: Metadata {
+                name: name.into(),
+                recorded_by: None,
+                caller_event: None,
+            },
             spec,
         }
     }
@@ -53,9 +57,16 @@ impl AgentAuditEvent {
 
 /// What the event is called.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Metadata {
     /// Unique in the log; the intent before it has the same. See [`event_name`].
     pub name: String,
+    /// The sidecar that recorded it; absent for the nucleus.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_by: Option<String>,
+    /// The event under which the caller's sidecar recorded the same call. The two count once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller_event: Option<String>,
 }
 
 /// What happened.

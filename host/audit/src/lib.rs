@@ -27,9 +27,11 @@
 //!   heads would make any rewrite verify.
 //! - Signed notes are written here, since the `signed_note` crate would add a second Ed25519.
 
+pub mod calls;
 mod chain;
 pub mod config;
 mod derived_file;
+mod discard;
 pub mod disk;
 mod error;
 pub mod event;
@@ -71,5 +73,5 @@ pub use note::{Head, VerifierKey};
 pub use position::Position;
 pub use record::{Intent, Outcome, Record};
 pub use recovery::Recovery;
-pub use replay::{Replay, replay};
+pub use replay::{Bookmark, Replay, replay};
 pub use verify::{FirstBad, Report, verify, verify_disk};

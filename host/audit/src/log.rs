@@ -136,6 +136,17 @@ impl Log {
         Replay::new(Arc::clone(&self.inner.disk), spans, from)
     }
 
+    /// Deletes the records before `index`, in whole segments, and returns the first one left. The
+    /// log goes on, but no longer passes [`verify`](fn@crate::verify). Blocks.
+    ///
+    /// # Errors
+    /// What the disk reports.
+    pub fn discard_before(&self, index: u64) -> Result<u64, Error> {
+        let spans = self.inner.spans.lock();
+        let spans = spans.unwrap_or_else(PoisonError::into_inner).clone();
+        crate::discard::before(&*self.inner.disk, &spans, index)
+    }
+
     /// Whether what was last appended could not be written, so that what is
     /// appended next may not be either.
     #[must_use]

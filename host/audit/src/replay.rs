@@ -48,6 +48,14 @@ pub fn replay(disk: Arc<dyn Disk>, from: Position) -> Result<Replay, Error> {
     ))
 }
 
+/// Where a [`Replay`] stopped, to go on from there without reading the segment again.
+#[derive(Clone, Copy, Debug)]
+pub struct Bookmark {
+    segment: u64,
+    index: u64,
+    offset: u64,
+}
+
 /// Records in order, each with its position. Ends after the first error.
 pub struct Replay {
     disk: Arc<dyn Disk>,
@@ -73,6 +81,29 @@ impl Replay {
             scan: None,
             from,
         }
+    }
+
+    /// The place after the record that was returned last; `None` before the first and at the end.
+    #[must_use]
+    pub fn bookmark(&self) -> Option<Bookmark> {
+        let (span, scan) = self.scan.as_ref()?;
+        Some(Bookmark {
+            segment: span.number,
+            index: scan.index(),
+            offset: scan.offset(),
+        })
+    }
+
+    /// Skips ahead to a bookmark of the same log, if that is on the way to the first record.
+    #[must_use]
+    pub fn resuming(mut self, bookmark: Option<Bookmark>) -> Self {
+        if let (Some(at), Some(span)) = (bookmark, self.spans.last_mut())
+            && at.segment == span.number
+            && at.index <= self.from
+        {
+            (span.first, span.start) = (at.index, at.offset);
+        }
+        self
     }
 
     /// The next record, `None` at the end.

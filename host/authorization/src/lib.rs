@@ -9,7 +9,7 @@
 mod namespace;
 mod query;
 
-pub use namespace::{NamespacePolicies, Scope};
+pub use namespace::{NamespacePolicies, PolicySources, Scope};
 
 use arc_swap::ArcSwap;
 use kgents_engine::deciders::policy::{Query, Source, Verdict};
@@ -63,6 +63,7 @@ struct LoadedSet {
     ids: Vec<Arc<str>>,
     /// What its ids start with.
     prefix: String,
+    sources: Vec<Source>,
 }
 
 /// What an answer depends on. Looked up with borrowed names, so that a call
@@ -320,6 +321,7 @@ impl LoadedSet {
             ids: set.ids().iter().map(prefixed).collect(),
             set,
             prefix: prefix.to_owned(),
+            sources: sources.to_vec(),
         }
     }
 

@@ -8,13 +8,15 @@ use kgents_engine::deciders::policy::{Query, Source};
 use kgents_exchange::ports::{PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_types::Failure;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// The requests that a namespace's policies apply to.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Scope {
     /// All requests: the policies of the mesh's own namespace.
     Mesh,
@@ -26,7 +28,31 @@ pub enum Scope {
 #[derive(Clone)]
 pub struct NamespacePolicies(Arc<LoadedSet>);
 
+/// The text of one policy set, as a sidecar gets it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PolicySources {
+    /// Its scope and namespace; `None` for the mesh folder.
+    pub namespace: Option<(Scope, String)>,
+    /// Its files.
+    pub sources: Vec<Source>,
+}
+
 impl PolicyStore {
+    /// All sets in force.
+    pub fn sources(&self) -> Vec<PolicySources> {
+        let current = self.current.load();
+        let of = |scope: Option<&Scope>, set: &LoadedSet| PolicySources {
+            namespace: scope
+                .map(|scope| (scope.clone(), set.prefix.trim_end_matches('/').to_owned())),
+            sources: set.sources.clone(),
+        };
+        let namespaces = current
+            .namespaces
+            .iter()
+            .map(|(scope, set)| of(Some(scope), set));
+        namespaces.chain([of(None, &current.folder)]).collect()
+    }
+
     /// Validates and loads a namespace's policies. Their ids get the prefix `NAMESPACE/`.
     ///
     /// # Errors

@@ -31,6 +31,16 @@ impl Window {
         }
     }
 
+    /// Milliseconds until the next window starts; `None` if none will.
+    pub fn remaining_ms(self, now_ms: u64) -> Option<u64> {
+        let length_ms = match self {
+            Self::Day => 86_400_000,
+            Self::Hour => 3_600_000,
+            Self::Total => return None,
+        };
+        Some(length_ms - now_ms % length_ms)
+    }
+
     /// Number of the window that `now_ms` falls into.
     pub(super) const fn number(self, now_ms: u64) -> u64 {
         match self {
@@ -91,13 +101,20 @@ impl Account {
         self.free_beside(self.spent)
     }
 
-    fn allocated_beside(&self, spent: u64) -> u64 {
-        let nominal = self
-            .granted
-            .unwrap_or(0)
+    /// Whether more is spent and reserved than its budget allows, as after a cut.
+    pub fn is_overdrawn(&self) -> bool {
+        self.allocated() > self.nominal()
+    }
+
+    fn nominal(&self) -> u64 {
+        let granted = self.granted.unwrap_or(0);
+        granted
             .saturating_add(self.moved_in)
-            .saturating_sub(self.moved_out);
-        nominal.max(spent.saturating_add(self.reserved))
+            .saturating_sub(self.moved_out)
+    }
+
+    fn allocated_beside(&self, spent: u64) -> u64 {
+        self.nominal().max(spent.saturating_add(self.reserved))
     }
 
     fn free_beside(&self, spent: u64) -> u64 {

@@ -6,6 +6,7 @@
 //! by another, so a ceiling holds without a lock held across the call.
 
 mod account;
+pub mod lease;
 
 pub use account::{Account, Window};
 
@@ -147,6 +148,18 @@ impl Ledger {
             account.roll(now_ms);
             account
         })
+    }
+
+    /// When to ask again for tokens that were refused: at once if reservations hold them, else
+    /// with the next window. A budget without windows waits for its operator, so a minute.
+    pub fn retry_after_seconds(&self, name: &str, tokens: u64, now_ms: u64) -> u64 {
+        match self.account(name, now_ms) {
+            Some(account) if account.free().saturating_add(account.reserved) >= tokens => 1,
+            account => {
+                let remaining_ms = account.and_then(|one| one.window.remaining_ms(now_ms));
+                remaining_ms.map_or(60, |ms| ms.div_ceil(1000))
+            }
+        }
     }
 
     /// All accounts by name, as stored.

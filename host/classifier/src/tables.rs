@@ -12,7 +12,7 @@ pub const RANKED_MAX: usize = 32;
 pub const LOGIT_SCALE: f32 = 10.0;
 
 /// A route the model tells apart: one skill of one agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Route {
     /// Name of the agent.
     pub agent: String,
@@ -28,7 +28,7 @@ pub struct Route {
 
 /// Unit vectors in whole steps: a vector is its scale times its steps. A text without
 /// a known word has steps of zero.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Examples {
     /// −127 to 127, one vector after the other.
     pub steps: Vec<i8>,
@@ -37,7 +37,7 @@ pub struct Examples {
 }
 
 /// A linear head: logit of route j is 10.0 · `weights[j]` · vector + `biases[j]`.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Head {
     /// Numbers in one vector.
     pub dimensions: u32,
@@ -48,7 +48,7 @@ pub struct Head {
 }
 
 /// A logistic model in log-odds: intercept + weights · features.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Logistic {
     /// Log-odds where every feature is 0.0.
     pub intercept: f32,
@@ -57,7 +57,7 @@ pub struct Logistic {
 }
 
 /// How one tier's features become probabilities.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Calibration {
     /// P(anybody here does this). Features of the tier `words`: `words_mean`,
     /// `words_best`, `plain_mean`, `plain_best`; of the tier `sentences`: `energy`,
@@ -68,7 +68,7 @@ pub struct Calibration {
 }
 
 /// The part of a model over the sentence encoder.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Sentences {
     /// Over the sentence encoder's vectors.
     pub head: Head,
@@ -81,7 +81,7 @@ pub struct Sentences {
 }
 
 /// What a model is made of.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Tables {
     /// In the order of all that is one per route.
     pub routes: Vec<Route>,

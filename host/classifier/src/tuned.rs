@@ -8,7 +8,7 @@ use crate::table::Table;
 use crate::tables::WORDS_DIMENSIONS;
 
 /// Fine-tuned embeddings: the rows of the vocabulary, then those of token pairs.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Tuned {
     /// Quantized rows of [`WORDS_DIMENSIONS`] values each.
     pub steps: Vec<i8>,

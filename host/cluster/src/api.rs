@@ -14,7 +14,7 @@ use kgents_exchange::exchange::blocking;
 use kgents_exchange::principal::PrincipalKind;
 use kgents_identity::Grant;
 use kgents_identity::kubernetes::{PREFIX, user_path};
-use kgents_kubernetes::{Client, login};
+use kgents_kubernetes::{Client, injection, login};
 use kgents_nucleus::nucleus::Nucleus;
 use kgents_server::http_handler::{self, Body};
 use kgents_types::{Failure, FailureKind};
@@ -37,6 +37,8 @@ const LOGIN_BYTES_MAX: usize = 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often SpinApps are probed, and the state of reflexes is reported.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
+/// How often the mesh key is written to its ConfigMap, which a deployment tool may replace.
+const PUBLISH_EVERY: Duration = Duration::from_secs(60);
 
 /// The nucleus's connection to its cluster.
 pub struct Cluster {
@@ -93,7 +95,7 @@ impl Cluster {
     }
 
     /// Keeps keys current and probes SpinApps; may be dropped at any moment.
-    pub async fn tend(&self) {
+    pub async fn tend(&self, mesh_key: &str) {
         let probe = async {
             loop {
                 let resources = Arc::clone(&self.resources);
@@ -105,7 +107,27 @@ impl Cluster {
                 tokio::time::sleep(PROBE_EVERY).await;
             }
         };
-        tokio::join!(self.keys.keep_current(&self.client, &self.nucleus), probe);
+        let publish = async {
+            loop {
+                let published =
+                    injection::publish_key(&self.client, self.settings.namespace.get(), mesh_key)
+                        .await;
+                if let Err(error) = &published {
+                    tracing::warn!(error.message, "sidecars cannot be injected");
+                }
+                tokio::time::sleep(if published.is_ok() {
+                    PUBLISH_EVERY
+                } else {
+                    PROBE_EVERY
+                })
+                .await;
+            }
+        };
+        tokio::join!(
+            self.keys.keep_current(&self.client, &self.nucleus),
+            probe,
+            publish
+        );
     }
 
     /// Answers a request for a path below `/v1/`.

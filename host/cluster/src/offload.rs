@@ -42,6 +42,10 @@ impl Offloaded {
 }
 
 impl Rule for Offloaded {
+    fn precompiled(&self) -> Option<Result<kgents_engine::reflexes::Precompiled, Error>> {
+        Some(self.local.precompiled())
+    }
+
     fn manifest(&self) -> &Manifest {
         self.local.manifest()
     }

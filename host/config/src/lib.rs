@@ -25,6 +25,7 @@ pub mod resources;
 pub mod run;
 pub mod secrets;
 pub mod servers;
+pub mod sidecars;
 pub mod templates;
 pub mod values;
 pub mod walk;

@@ -11,6 +11,7 @@ use crate::encoder::EncoderFile;
 use crate::kubernetes::Kubernetes;
 use crate::oauth::OAuth;
 use crate::servers::Server;
+use crate::sidecars::{Sidecars, Tls};
 use crate::values::{
     Address, CardSource, HttpUrl, KeySource, Label, Range, RedisAddress, Span, TrustDomain,
 };
@@ -60,6 +61,8 @@ pub struct MeshFile {
     pub region: Option<Label>,
     /// The IP address and port that callers connect to; port 0 picks a free port.
     pub listen: Address,
+    /// TLS on that listener.
+    pub tls: Tls,
     /// Where `/metrics` is served; keep it on loopback.
     pub admin: Address,
     /// Whether unauthenticated callers are accepted, as the user `anonymous`.
@@ -104,6 +107,8 @@ pub struct MeshFile {
     pub reflexes: Reflexes,
     /// The history that `kgents router replay` and `kgents reflex replay` test changes against.
     pub history: History,
+    /// The identities of sidecars, and how long they work without the nucleus.
+    pub sidecars: Sidecars,
     /// Connects the mesh to the Kubernetes cluster that it runs in; the Helm chart sets this.
     pub kubernetes: Option<Kubernetes>,
 }
@@ -304,6 +309,8 @@ impl Default for MeshFile {
             decisions: Decisions::default(),
             reflexes: Reflexes::default(),
             history: History::default(),
+            tls: Tls::default(),
+            sidecars: Sidecars::default(),
             kubernetes: None,
         }
     }

@@ -14,6 +14,15 @@ use std::time::Instant;
 /// Names of the mesh's own agents, which no card may take.
 pub const BUILTIN_AGENTS: [&str; 3] = ["b-gent", "l-gent", "echo"];
 
+/// Tokens set aside for a call whose agent does not say how many it may use.
+/// Small, since most agents report their usage and the rest use none we know.
+const RESERVE_TOKENS: u64 = 100;
+/// Label with which a card says how many tokens a call may use at most.
+const RESERVE_LABEL: &str = "kgents.io/reserve-tokens";
+
+/// The `source` of a card that its sidecar registered.
+pub const SIDECAR_SOURCE: &str = "sidecar";
+
 const KUBERNETES: &str = "kubernetes:";
 
 /// Where an agent comes from.
@@ -23,7 +32,7 @@ pub enum Origin {
     Own,
     /// A registered card.
     Registered {
-        /// A URL, `api`, `file:` and a file in the mesh folder, or `kubernetes:NAMESPACE`.
+        /// A URL, `api`, `sidecar`, `file:` and a file in the mesh folder, or `kubernetes:NAMESPACE`.
         source: String,
     },
 }
@@ -48,6 +57,11 @@ impl Origin {
             Self::Own => None,
             Self::Registered { source } => source.strip_prefix(KUBERNETES),
         }
+    }
+
+    /// Whether its sidecar registered it. Its card's URLs then hold only beside that sidecar.
+    pub fn is_sidecar(&self) -> bool {
+        matches!(self, Self::Registered { source } if source == SIDECAR_SOURCE)
     }
 
     /// The URL that it was read from.
@@ -150,6 +164,14 @@ impl Agent {
     /// Whether it is one of the mesh's own.
     pub fn is_builtin(&self) -> bool {
         self.origin == Origin::Own
+    }
+
+    /// The tokens to reserve for one call.
+    pub fn reserve_tokens(&self) -> u64 {
+        let label = self.card.labels.get(RESERVE_LABEL);
+        label
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(RESERVE_TOKENS)
     }
 
     /// What the last probes said.

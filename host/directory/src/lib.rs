@@ -12,7 +12,7 @@ mod signature;
 mod sorted;
 mod successor;
 
-pub use agent::{Agent, BUILTIN_AGENTS, Origin, Status, unknown};
+pub use agent::{Agent, BUILTIN_AGENTS, Origin, SIDECAR_SOURCE, Status, unknown};
 pub use directory::{Changed, Directory, all_texts};
 pub use embeddings::{Embeddings, KeywordsOnly, QueryEmbedding};
 pub use exact_names::Via;

@@ -16,6 +16,31 @@ pub struct Embedding {
 }
 
 impl Embedding {
+    /// The values as little-endian `f32`, then the vectors of the tokens.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let values = self.values.iter().flat_map(|value| value.to_le_bytes());
+        values
+            .chain(self.tokens.iter().flat_map(Quantized::to_bytes))
+            .collect()
+    }
+
+    /// Reads what [`Self::to_bytes`] wrote, to the bit.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Embedding> {
+        let (values, tokens) = bytes.split_at_checked(4 * DIMENSIONS)?;
+        let values: Vec<f32> = values
+            .as_chunks()
+            .0
+            .iter()
+            .copied()
+            .map(f32::from_le_bytes)
+            .collect();
+        let tokens = tokens.chunks(Quantized::BYTES).map(Quantized::from_bytes);
+        let tokens = tokens.collect::<Result<_, _>>().ok()?;
+        Some(Embedding::from_unit(values.try_into().ok()?).with_tokens(tokens))
+    }
+
     /// Takes a vector that is of length 1 already.
     pub(crate) fn from_unit(values: [f32; DIMENSIONS]) -> Embedding {
         Embedding {

@@ -130,7 +130,9 @@ impl Whitening {
         values.flat_map(|value| value.to_le_bytes()).collect()
     }
 
-    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+    /// Reads what [`Self::to_bytes`] wrote.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (numbers, _) = bytes.as_chunks::<4>();
         let values: Vec<f32> = numbers.iter().copied().map(f32::from_le_bytes).collect();
         let ([request_mean, description_mean, directions @ ..], []) = values.as_chunks() else {

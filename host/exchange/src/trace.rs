@@ -19,6 +19,13 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
+    /// The context that [`Self::traceparent`] came from, in a process that only hands a call on.
+    pub fn resume(traceparent: &str, propagated: &[(String, String)]) -> Self {
+        let mut trace = Self::new(Some(traceparent), [1; 24]).propagating(propagated);
+        trace.span_id = trace.parent_id.take().unwrap_or(trace.span_id);
+        trace
+    }
+
     /// Continues `traceparent` when it is well formed, else starts a trace.
     /// `random` is 24 random bytes.
     pub fn new(traceparent: Option<&str>, random: [u8; 24]) -> Self {

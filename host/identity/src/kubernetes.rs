@@ -52,7 +52,7 @@ impl ServiceAccounts {
     }
 
     /// `None` for a token that does not claim to be from this cluster.
-    pub(crate) fn verify(&self, token: &str, now_ms: u64) -> Option<Result<Principal, Failure>> {
+    pub fn verify(&self, token: &str, now_ms: u64) -> Option<Result<Principal, Failure>> {
         let issuer = self.0.load();
         let issuer = issuer.as_ref().filter(|issuer| issuer.is_claimed(token))?;
         Some(issuer.verify(token, now_ms).map_err(|failure| {

@@ -60,6 +60,10 @@ fn main() -> ExitCode {
         let ended = commands::controller::run(args, &context, cli.global.verbose);
         return ended.unwrap_or_else(|error| failed_to_start(error, &context));
     }
+    if let Command::Sidecar(args) = &cli.command {
+        let ended = commands::sidecars::run(args, &cli.global, &context);
+        return ended.unwrap_or_else(|failure| output.fail(&failure)).into();
+    }
     if let Command::Up(args) = cli.command {
         let ended = match &args.spin.from {
             Some(app) => commands::spin_up::run(&args, app, &context, cli.global.verbose),

@@ -5,6 +5,7 @@
 mod error;
 pub mod events;
 mod forward;
+pub mod injection;
 pub mod kinds;
 pub mod login;
 

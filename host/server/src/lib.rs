@@ -9,3 +9,4 @@
 mod heartbeat;
 pub mod http_handler;
 pub mod serve;
+pub mod tls;

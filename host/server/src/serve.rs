@@ -1,5 +1,6 @@
-//! Accepts plaintext HTTP/1.1 and HTTP/2 connections, and drains them on shutdown.
+//! Accepts HTTP/1.1 and HTTP/2 connections, and drains them on shutdown.
 
+use crate::tls::{self, Connection, Handshake, Io, Tls};
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{Either, Empty};
 use hyper::body::{Body, Incoming};
@@ -40,9 +41,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// How often a silent HTTP/2 connection is asked whether it is alive.
 const ALIVE_EVERY: Duration = Duration::from_secs(20);
 
-/// Serves connections with `answer`, which is told the caller's address, until
-/// `stop` turns true.
-pub async fn serve<A, F, B>(listener: TcpListener, mut stop: watch::Receiver<bool>, answer: A)
+/// Serves plaintext connections with `answer`, which is told the caller's address, until `stop`
+/// turns true.
+pub async fn serve<A, F, B>(listener: TcpListener, stop: watch::Receiver<bool>, answer: A)
 where
     A: Fn(Request<Incoming>, SocketAddr) -> F + Clone + Send + 'static,
     F: Future<Output = Response<B>> + Send + 'static,
@@ -50,21 +51,23 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
+    serve_with(listener, None, stop, answer).await;
+}
+
+/// The same, with TLS for the clients that start it.
+pub async fn serve_with<A, F, B>(
+    listener: TcpListener,
+    tls: Option<Arc<dyn Tls>>,
+    mut stop: watch::Receiver<bool>,
+    answer: A,
+) where
+    A: Fn(Request<Incoming>, SocketAddr) -> F + Clone + Send + 'static,
+    F: Future<Output = Response<B>> + Send + 'static,
+    B: Body + Send + 'static,
+    B::Data: Send,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
     let graceful = GracefulShutdown::new();
-    let mut server = auto::Builder::new(TokioExecutor::new());
-    server
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT);
-    server
-        .http2()
-        .timer(TokioTimer::new())
-        .keep_alive_interval(ALIVE_EVERY)
-        .keep_alive_timeout(HEAD_TIMEOUT)
-        // Room for an access token of 32 KiB beside the headers that reflexes see.
-        .max_header_list_size(64 * 1024)
-        .max_concurrent_streams(1024);
-    let server = Arc::new(server);
     let room = Arc::new(Semaphore::new(connections_max()));
     loop {
         let accepted = tokio::select! {
@@ -81,24 +84,30 @@ where
         };
         // Small answers must not wait for acknowledgements.
         let _ = socket.set_nodelay(true);
-        let answer = answer.clone();
-        let service = service_fn(move |request: Request<Incoming>| {
-            let is_head = request.method() == Method::HEAD;
-            let answering = answer(request, caller);
-            async move { Ok::<_, Infallible>(sent(answering.await, is_head)) }
-        });
-        let (server, watcher) = (Arc::clone(&server), graceful.watcher());
-        let mut stopping = stop.clone();
+        let (answer, tls) = (answer.clone(), tls.clone());
+        let (watcher, mut stopping) = (graceful.watcher(), stop.clone());
         tokio::spawn(async move {
             let _place = place;
-            let said = tokio::select! {
-                said = tokio::time::timeout(HEAD_TIMEOUT, speaks(&socket)) => said,
+            let opening = tokio::time::timeout(HEAD_TIMEOUT, open(socket, tls.as_deref(), caller));
+            let opened = tokio::select! {
+                opened = opening => opened,
                 _ = stopping.wait_for(|stop| *stop) => return,
             };
-            if !matches!(said, Ok(Ok(true))) {
+            let Ok(Some((io, connection, is_http2))) = opened else {
                 return;
-            }
-            let connection = server.serve_connection(TokioIo::new(socket), service);
+            };
+            let known =
+                (!matches!(connection, Connection::Plaintext)).then(|| Arc::new(connection));
+            let service = service_fn(move |mut request: Request<Incoming>| {
+                if let Some(known) = &known {
+                    request.extensions_mut().insert(Arc::clone(known));
+                }
+                let is_head = request.method() == Method::HEAD;
+                let answering = answer(request, caller);
+                async move { Ok::<_, Infallible>(sent(answering.await, is_head)) }
+            });
+            let server = builder(is_http2);
+            let connection = server.serve_connection(TokioIo::new(io), service);
             if let Err(error) = watcher.watch(connection.into_owned()).await {
                 tracing::debug!(error, "a connection ended with an error");
             }
@@ -111,6 +120,48 @@ where
     {
         tracing::warn!("some calls did not finish within the grace period and were aborted");
     }
+}
+
+fn builder(is_http2: bool) -> auto::Builder<TokioExecutor> {
+    let mut server = auto::Builder::new(TokioExecutor::new());
+    server
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT);
+    server
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(ALIVE_EVERY)
+        .keep_alive_timeout(HEAD_TIMEOUT)
+        // Room for an access token of 32 KiB beside the headers that reflexes see.
+        .max_header_list_size(64 * 1024)
+        .max_concurrent_streams(1024);
+    if is_http2 {
+        server.http2_only()
+    } else {
+        server.http1_only()
+    }
+}
+
+/// An admitted connection, and whether it speaks HTTP/2.
+async fn open(
+    socket: TcpStream,
+    tls: Option<&dyn Tls>,
+    from: SocketAddr,
+) -> Option<(Box<dyn Io>, Connection, bool)> {
+    let (first, is_http2) = speaks(&socket).await?;
+    let admitted = match tls {
+        Some(tls) if first == tls::HANDSHAKE => {
+            return Box::pin(tls::accept(tls, socket, from)).await;
+        }
+        Some(tls) => tls.admit(from, Handshake::Plaintext),
+        None => Some(Connection::Plaintext),
+    };
+    let Some(connection) = admitted else {
+        Box::pin(tls::turn_away(socket)).await;
+        return None;
+    };
+    Some((Box::new(socket), connection, is_http2))
 }
 
 /// What leaves of an answer: to HEAD its head alone, with the length that the
@@ -176,18 +227,16 @@ fn files() -> Option<u64> {
     Some(wanted)
 }
 
-/// Waits until a connection has said which HTTP it speaks; false when it ends
-/// before. What comes after has time limits of its own, and this has none.
-async fn speaks(socket: &TcpStream) -> std::io::Result<bool> {
+/// A connection's first byte, and whether it starts with the preface of HTTP/2; `None` if it ends
+/// before that is clear. This has no timeout.
+async fn speaks(socket: &TcpStream) -> Option<(u8, bool)> {
     let mut begun = [0; PREFACE.len()];
     loop {
-        let count = socket.peek(&mut begun).await?;
-        let said = begun.get(..count).unwrap_or_default();
-        if said.is_empty() {
-            return Ok(false);
-        }
+        let count = socket.peek(&mut begun).await.ok()?;
+        let said = begun.get(..count)?;
+        let first = *said.first()?;
         if said.len() == PREFACE.len() || !PREFACE.starts_with(said) {
-            return Ok(true);
+            return Some((first, said == PREFACE));
         }
         // What was seen stays there, so there is nothing to be woken by.
         tokio::time::sleep(LOOK_AGAIN).await;

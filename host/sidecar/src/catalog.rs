@@ -1,97 +1,152 @@
-//! The agents of the snapshot, and the tasks and conversations started through this sidecar.
+//! The catalog port: agents from the replica, and owners from memory or else the nucleus.
 
+use crate::link::{Link, parse};
+use crate::replica::Agents;
 use kgents_directory::{Directory, QueryEmbedding};
+use kgents_encoder::Embedding;
 use kgents_exchange::ownership::{Owned, TaskOwner};
 use kgents_exchange::ports::Catalog;
+use kgents_peer::items::Settings;
+use kgents_peer::messages::{self, OwnersRequest};
 use kgents_routing::conversations::Conversations;
 use kgents_types::Failure;
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
 use std::sync::Arc;
 
-/// Tasks that are remembered; about 200 bytes each. A task that was evicted is not found.
-const TASKS_MAX: usize = 16_384;
+/// Ids of tasks and conversations that are remembered; about 300 bytes each.
+const IDS_MAX: usize = 65_536;
+const NO_ENCODER: &str = "the nucleus gave no embedding";
 
-/// Holds everything in memory. There is no encoder, so search is by keyword.
-pub struct MemoryCatalog {
-    directory: Arc<Directory>,
-    /// Agents by caller and task id.
-    owners: Mutex<Cache<(String, String), Vec<String>>>,
+/// What one side of the sidecar remembers of its calls.
+pub struct Memory {
+    /// By the id of the task or conversation.
+    owners: Mutex<Cache<String, Vec<TaskOwner>>>,
     conversations: Conversations,
 }
 
-impl MemoryCatalog {
-    /// A catalog of these agents, with no tasks yet.
-    pub fn new(directory: Arc<Directory>) -> Self {
+impl Default for Memory {
+    fn default() -> Self {
         Self {
-            directory,
-            owners: Mutex::new(Cache::new(TASKS_MAX)),
+            owners: Mutex::new(Cache::new(IDS_MAX)),
             conversations: Conversations::default(),
         }
     }
 }
 
-impl Catalog for MemoryCatalog {
+pub struct ReplicaCatalog {
+    pub agents: Arc<Agents>,
+    pub link: Arc<Link>,
+    pub settings: Arc<Settings>,
+    pub memory: Arc<Memory>,
+    pub is_inbound: bool,
+}
+
+impl ReplicaCatalog {
+    fn ask(&self, caller: &str, task: Option<&str>) -> Result<Vec<TaskOwner>, Failure> {
+        let request = OwnersRequest {
+            caller: caller.to_owned(),
+            task: task.map(str::to_owned),
+        };
+        parse(&self.link.post_blocking(messages::OWNERS, &request)?)
+    }
+}
+
+impl Catalog for ReplicaCatalog {
     fn directory(&self) -> Arc<Directory> {
-        Arc::clone(&self.directory)
+        self.agents.directory.load_full()
     }
 
-    fn question(&self, _text: &str) -> QueryEmbedding {
-        QueryEmbedding::default()
+    fn question(&self, text: &str) -> QueryEmbedding {
+        if !self.has_encoder() {
+            return QueryEmbedding::default();
+        }
+        let vector = self
+            .link
+            .post_blocking(messages::EMBED, &text)
+            .ok()
+            .and_then(|bytes| Embedding::from_bytes(&bytes));
+        QueryEmbedding {
+            degraded: vector.is_none().then_some(NO_ENCODER),
+            vector,
+        }
     }
 
     fn has_encoder(&self) -> bool {
-        false
+        self.settings.encoder.is_some()
     }
 
     fn encoder_failure(&self) -> Option<&'static str> {
-        None
+        (self.has_encoder() && !self.link.is_up()).then_some(NO_ENCODER)
     }
 
     fn encoder(&self) -> Option<&str> {
-        None
+        self.settings.encoder.as_deref()
     }
 
     fn fallback(&self) -> Option<&str> {
-        None
+        self.settings.fallback.as_deref()
     }
 
     fn owners(&self, caller: &str, task: &str) -> Result<Vec<String>, Failure> {
-        let key = (caller.to_owned(), task.to_owned());
-        Ok(self.owners.lock().get(&key).cloned().unwrap_or_default())
+        let mut owners = self
+            .memory
+            .owners
+            .lock()
+            .get(task)
+            .cloned()
+            .unwrap_or_default();
+        owners.retain(|owner| owner.caller == caller);
+        // Whose a conversation is, is for the receiving side to check.
+        let is_checked_here =
+            self.is_inbound || *caller == kgents_exchange::ownership::caller(&self.link.who);
+        if owners.is_empty() && is_checked_here {
+            owners = self.ask(caller, Some(task))?;
+            for owner in &owners {
+                self.own(owner);
+            }
+        }
+        Ok(owners.into_iter().map(|owner| owner.agent).collect())
     }
 
     fn owned(&self, caller: &str) -> Result<Owned, Failure> {
+        let mut owners = self.ask(caller, None)?;
+        let remembered = self.memory.owners.lock();
+        owners.extend(
+            remembered
+                .iter()
+                .flat_map(|(_, owners)| owners)
+                .filter(|owner| owner.caller == caller)
+                .cloned(),
+        );
         let mut owned = Owned::new();
-        for ((owner, task), agents) in self.owners.lock().iter() {
-            for agent in agents.iter().filter(|_| owner == caller) {
-                owned.entry(agent.clone()).or_default().insert(task.clone());
-            }
+        for owner in owners {
+            owned.entry(owner.agent).or_default().insert(owner.task);
         }
         Ok(owned)
     }
 
     fn own(&self, owner: &TaskOwner) -> bool {
-        let key = (owner.caller.clone(), owner.task.clone());
-        let mut owners = self.owners.lock();
-        let mut agents = owners.get(&key).cloned().unwrap_or_default();
-        let is_new = !agents.contains(&owner.agent);
+        let mut remembered = self.memory.owners.lock();
+        let mut owners = remembered.get(&owner.task).cloned().unwrap_or_default();
+        let is_new = !owners.contains(owner);
         if is_new {
-            agents.push(owner.agent.clone());
-            owners.insert(key, agents);
+            owners.retain(|earlier| !owner.displaces(earlier));
+            owners.push(owner.clone());
+            remembered.insert(owner.task.clone(), owners);
         }
         is_new
     }
 
     fn holder(&self, caller: &str, context: &str) -> Option<String> {
-        self.conversations.holder(caller, context)
+        self.memory.conversations.holder(caller, context)
     }
 
     fn answered(&self, caller: &str, context: &str, agent: &str) {
-        self.conversations.answered(caller, context, agent);
+        self.memory.conversations.answered(caller, context, agent);
     }
 
     fn ended(&self, caller: &str, context: &str) {
-        self.conversations.ended(caller, context);
+        self.memory.conversations.ended(caller, context);
     }
 }

@@ -1,131 +1,222 @@
-//! Connects the snapshot, the deciders and the audit log to the exchange.
+//! Builds the request handlers of both listeners. They are built again when the settings change.
 
-use crate::audit::AuditLog;
-use crate::catalog::MemoryCatalog;
-use crate::local::{LocalAgent, NoNucleus};
-use crate::snapshot::Snapshot;
-use anyhow::{Context as _, anyhow, ensure};
-use kgents_audit::Log;
-use kgents_authorization::PolicyStore;
-use kgents_engine::deciders::policy::Source;
-use kgents_engine::{ArtifactFiles, Engine, EngineConfig, Policy, Router};
+use crate::catalog::{Memory, ReplicaCatalog};
+use crate::control::Control;
+use crate::inbound::Inbound;
+use crate::journal::Journal;
+use crate::outbound::Outbound;
+use arc_swap::ArcSwap;
 use kgents_exchange::clock::SystemClock;
 use kgents_exchange::exchange::{Exchange, Limits, Parts};
 use kgents_exchange::metrics::Metrics;
-use kgents_exchange::ports::FastRandom;
-use kgents_exchange::principal::Principal;
-use kgents_routing::route_cache::{ENTRIES, RouteCache};
+use kgents_exchange::ports::{self, FastRandom, SvidIssuer};
+use kgents_peer::Peers;
+use kgents_peer::identity::agent_name;
+use kgents_peer::items::Settings;
+use kgents_peer::server::mutual;
 use kgents_routing::routing::{self, Routing};
 use kgents_server::http_handler::HttpHandler;
-use kgents_upstream::dial::{Allow, Rule, Timeouts, UpstreamClient};
+use kgents_server::tls::{Connection, Handshake, Tls};
+use kgents_upstream::dial::{Allow, Detour, Rule, Timeouts, UpstreamClient};
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default of `thresholds.accept` in mesh.yaml.
-const ACCEPT: f32 = 0.8;
-/// The default of `limits.body` in mesh.yaml.
-const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The defaults of `upstreams` and `health` in mesh.yaml.
+/// Calls have deadlines of their own; these are for the agent's card, tools and probes.
 const TIMEOUTS: Timeouts = Timeouts {
     connect: Duration::from_secs(5),
-    answer: Duration::from_secs(60),
+    answer: Duration::from_secs(10),
     probe: Duration::from_secs(5),
 };
 
-/// The request handler of a sidecar that listens on `address`.
-pub fn handler(
-    snapshot: Snapshot,
-    deciders: &Path,
-    log: Log,
-    address: SocketAddr,
-) -> anyhow::Result<HttpHandler> {
-    let engine = Engine::new(EngineConfig::default())?;
-    let read = |name| {
-        ArtifactFiles::read(deciders, name).context("cannot read a decider from `--deciders`")
-    };
-    let router = Router::load(&engine, &read("router")?.artifact())?;
-    let policies = policies(
-        &snapshot,
-        Policy::load_decider(&engine, &read("policy")?.artifact())?,
-    )?;
-    let directory = Arc::new(snapshot.directory()?);
-    let catalog = Arc::new(MemoryCatalog::new(Arc::clone(&directory)));
-    let routing = Routing::new(routing::Parts {
-        router,
-        evidence: catalog.clone(),
-        policy: policies.clone(),
-        model: Arc::new(NoNucleus),
-        decisions: Arc::new(RouteCache::new(ENTRIES, &directory, None, None)),
-        trust_domain: snapshot.trust_domain.clone(),
-        cluster: snapshot.cluster.clone(),
-        accept: ACCEPT,
-    });
-    let svid = format!(
-        "spiffe://{}/agents/{}",
-        snapshot.trust_domain, snapshot.agent
-    );
-    let agent = Principal::parse(&svid, &snapshot.trust_domain)
-        .context("`agent` or `trust_domain` is invalid")?;
-    let exchange = Exchange::new(Parts {
-        identity: Arc::new(LocalAgent(agent)),
-        evidence: catalog,
-        router: Arc::new(routing),
-        interceptor: Arc::new(NoNucleus),
-        control: Arc::new(NoNucleus),
-        policy: policies.clone(),
-        budget: Arc::new(NoNucleus),
-        audit: Arc::new(AuditLog(log)),
-        dial: Arc::new(upstream(&snapshot, address)?),
-        clock: Arc::new(SystemClock),
-        random: Arc::new(FastRandom),
-        metrics: Metrics::new(&mut prometheus_client::registry::Registry::default()),
-        limits: Limits {
-            answer: TIMEOUTS.answer,
-            idle: TIMEOUTS.answer,
-        },
-        cluster: snapshot.cluster,
-        strict: false,
-    });
-    let mut mcp = kgents_mcp::Endpoint::default();
-    mcp.guard.is_local = true;
-    Ok(HttpHandler {
-        exchange,
-        policies,
-        body_max: BODY_BYTES_MAX,
-        public_url: None,
-        listen_url: format!("http://{address}"),
-        gateway_only: false,
-        mcp,
-        oauth: None,
-    })
+/// A sidecar that is ready.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct Listening {
+    /// Its id.
+    pub id: String,
+    /// Its SPIFFE ID.
+    pub svid: String,
+    /// The URL at which its agent calls the mesh.
+    pub listen: String,
+    /// `HOST:PORT` at which others call its agent.
+    pub inbound: Option<String>,
+    /// The URL of its probes and metrics.
+    pub admin: Option<String>,
 }
 
-/// Loads the policies. Invalid ones stop the start, since nothing could replace them later.
-fn policies(snapshot: &Snapshot, decider: Policy) -> anyhow::Result<Arc<PolicyStore>> {
-    let source = |(name, text): (&String, &String)| Source {
-        name: name.clone(),
-        text: text.clone(),
-    };
-    let sources: Vec<Source> = snapshot.policies.iter().map(source).collect();
-    let store = PolicyStore::open(decider, &sources, &snapshot.cluster, &snapshot.trust_domain)?;
-    let problems = store.status().problems;
-    ensure!(
-        problems.is_empty(),
-        "`policies` are invalid: {}",
-        problems.join("; ")
-    );
-    Ok(Arc::new(store))
+impl std::fmt::Display for Listening {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "sidecar {} listens on {}\n  identity  {}",
+            self.id, self.listen, self.svid
+        )?;
+        self.inbound
+            .iter()
+            .try_for_each(|address| write!(f, "\n  inbound   {address} (mutual TLS)"))
+    }
 }
 
-fn upstream(snapshot: &Snapshot, own: SocketAddr) -> anyhow::Result<UpstreamClient> {
-    let rules: Result<Vec<Rule>, String> = snapshot.allow.iter().map(|rule| rule.parse()).collect();
-    let allow = Allow::new(rules.map_err(|error| anyhow!("`allow`: {error}"))?).except(vec![own]);
-    Ok(UpstreamClient::new(
-        allow,
-        TIMEOUTS,
-        Arc::new(NoNucleus),
-        Arc::new(SystemClock),
-    )?)
+/// What outlasts a change of the settings.
+pub struct Wiring {
+    pub outbound: Arc<Outbound>,
+    pub inbound: Arc<Inbound>,
+    pub journal: Journal,
+    pub router: kgents_engine::Router,
+    pub metrics: Metrics,
+    pub listening: Listening,
+    /// Of the outbound and the inbound side.
+    pub memories: [Arc<Memory>; 2],
+}
+
+pub struct Handlers {
+    pub settings: Arc<Settings>,
+    pub outbound: Arc<HttpHandler>,
+    pub inbound: Arc<HttpHandler>,
+}
+
+impl Wiring {
+    pub fn handlers(&self, settings: Arc<Settings>) -> std::io::Result<Handlers> {
+        let (replica, who) = (&self.outbound.replica, &self.outbound.link.who);
+        let [outbound_memory, inbound_memory] = &self.memories;
+        let catalog = self.catalog(&settings, outbound_memory, false);
+        let routing = Routing::new(routing::Parts {
+            router: self.router.clone(),
+            evidence: catalog.clone(),
+            policy: replica.policies.clone(),
+            model: replica.model.clone(),
+            decisions: Arc::clone(&replica.agents.decisions),
+            trust_domain: who.trust_domain().to_owned(),
+            cluster: settings.cluster.clone(),
+            accept: settings.accept,
+        });
+        let mut outbound = self.handler(&self.outbound, Arc::new(routing), catalog)?;
+        outbound.mcp.guard.is_local = true;
+        let catalog = self.catalog(&settings, inbound_memory, true);
+        let inbound = HttpHandler {
+            sidecars: Some(self.inbound.clone()),
+            agent: Some(agent_name(who).to_owned()),
+            ..self.handler(&self.inbound, self.inbound.clone(), catalog)?
+        };
+        Ok(Handlers {
+            settings,
+            outbound: Arc::new(outbound),
+            inbound: Arc::new(inbound),
+        })
+    }
+
+    fn catalog(
+        &self,
+        settings: &Arc<Settings>,
+        memory: &Arc<Memory>,
+        is_inbound: bool,
+    ) -> Arc<ReplicaCatalog> {
+        Arc::new(ReplicaCatalog {
+            agents: Arc::clone(&self.outbound.replica.agents),
+            link: Arc::clone(&self.outbound.link),
+            settings: Arc::clone(settings),
+            memory: Arc::clone(memory),
+            is_inbound,
+        })
+    }
+
+    fn handler<Side>(
+        &self,
+        side: &Arc<Side>,
+        router: Arc<dyn ports::Router>,
+        catalog: Arc<ReplicaCatalog>,
+    ) -> std::io::Result<HttpHandler>
+    where
+        Side: ports::Identity + ports::Budget + ports::Interceptor + Detour + 'static,
+    {
+        let (replica, settings, is_inbound) = (
+            &self.outbound.replica,
+            Arc::clone(&catalog.settings),
+            catalog.is_inbound,
+        );
+        let dial = client(Allow::default())?;
+        dial.divert(side.clone());
+        let timeout = Duration::from_millis(settings.timeout_ms);
+        let exchange = Exchange::new(Parts {
+            identity: side.clone(),
+            evidence: catalog,
+            router,
+            interceptor: side.clone(),
+            control: Arc::new(Control {
+                replica: Arc::clone(replica),
+                outbound: (!is_inbound).then(|| Arc::clone(&self.outbound)),
+            }),
+            policy: replica.policies.clone(),
+            budget: side.clone(),
+            audit: Arc::new(Journal {
+                is_strict: settings.strict,
+                is_inbound,
+                ..self.journal.clone()
+            }),
+            dial: Arc::new(dial),
+            clock: Arc::new(SystemClock),
+            random: Arc::new(FastRandom),
+            metrics: self.metrics.clone(),
+            limits: Limits {
+                answer: timeout,
+                idle: timeout,
+            },
+            cluster: settings.cluster.clone(),
+            strict: settings.strict,
+        });
+        Ok(HttpHandler {
+            exchange,
+            policies: Arc::clone(&replica.policies.store),
+            body_max: settings.body_bytes_max,
+            public_url: None,
+            listen_url: self.listening.listen.clone(),
+            gateway_only: false,
+            mcp: kgents_mcp::Endpoint::default(),
+            oauth: None,
+            sidecars: None,
+            agent: None,
+        })
+    }
+}
+
+/// The client for the sidecar's agent, which must not be one of the sidecar's `own` listeners.
+pub fn agent_client(own: Vec<SocketAddr>) -> std::io::Result<UpstreamClient> {
+    Ok(client(Allow::new(vec![Rule::Loopback, Rule::Private]).except(own))?.naming_caller())
+}
+
+fn client(allow: Allow) -> std::io::Result<UpstreamClient> {
+    UpstreamClient::new(allow, TIMEOUTS, Arc::new(NoIssuer), Arc::new(SystemClock))
+}
+
+struct NoIssuer;
+
+impl SvidIssuer for NoIssuer {
+    fn svid_for(&self, _agent: &str, _ttl: Duration, _now_ms: u64) -> Result<String, String> {
+        Err("a sidecar cannot issue a JWT-SVID".to_owned())
+    }
+}
+
+/// Admits clients with an SVID of the trust domain, and audits the others.
+pub struct MutualTls {
+    pub peers: Arc<Peers>,
+    pub trust_domain: String,
+    pub handlers: Arc<ArcSwap<Handlers>>,
+}
+
+impl Tls for MutualTls {
+    fn config(&self, _server_name: Option<&str>) -> Option<Arc<rustls::ServerConfig>> {
+        Some(self.peers.credentials()?.server())
+    }
+
+    fn admit(&self, from: SocketAddr, handshake: Handshake<'_>) -> Option<Connection> {
+        let admitted = mutual(handshake, &self.trust_domain);
+        if let Err(Some((refusal, id))) = &admitted {
+            let handler = &self.handlers.load().inbound;
+            let agent = handler.agent.as_deref().unwrap_or_default();
+            handler
+                .exchange
+                .refuse_peer(id, agent, &format!("from {}", from.ip()), refusal.code());
+        }
+        admitted.ok()
+    }
 }

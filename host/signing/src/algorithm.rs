@@ -3,7 +3,9 @@
 use std::fmt;
 
 /// How a card is signed. Nothing else is accepted, `none` and shared secrets least of all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 pub enum Algorithm {
     /// ECDSA on P-256 with SHA-256.
     Es256,

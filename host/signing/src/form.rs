@@ -13,7 +13,7 @@ pub const NAMED_MAX: usize = 32;
 const NAME_CHARS_MAX: usize = 64;
 
 /// Which members of a card are signed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Form {
     /// All but members of A2A that say nothing. Source: A2A 1.0.1 §8.4.1.
     Spec,

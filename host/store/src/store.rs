@@ -112,6 +112,18 @@ pub struct LedgerAt {
     pub ledger: Ledger,
     /// Reservations of interactions under way at that position, by event.
     pub open: std::collections::BTreeMap<String, kgents_exchange::ports::Reservation>,
+    /// The lease and audit position of each sidecar, by its id.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub sidecars: std::collections::BTreeMap<String, SidecarAccount>,
+}
+
+/// What the journal keeps for one sidecar.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SidecarAccount {
+    /// How many records of its log are in the trail.
+    pub shipped: u64,
+    /// Its budget lease.
+    pub grant: kgents_budget::lease::Grant,
 }
 
 /// The state on disk.

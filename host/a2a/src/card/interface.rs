@@ -25,7 +25,7 @@ pub(crate) const NO_ENDPOINT: &str =
     "add the agent's endpoint to the card, or give it with `kgents agents add FILE --url URL`";
 
 /// One way to reach an agent.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Interface {
     /// Absolute http or https URL without user, fragment, or (HTTP+JSON) query. gRPC
     /// has no paths of its own: there only scheme, host and port count.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 
 use super::config::ComponentCacheConfig;
-use super::engine::ReflexEngine;
+use super::engine::{Precompiled, ReflexEngine};
 use super::error::Error;
 use super::manifest::Manifest;
 use super::reflex::Reflex;
@@ -238,6 +238,19 @@ impl Deployed {
     /// Digest of its component, to [find](Shelf::find) it again.
     pub fn digest(&self) -> &Digest {
         &self.place.digest
+    }
+
+    /// The reflex for an engine without a compiler. Takes some 15 ms.
+    ///
+    /// # Errors
+    /// [`Error::File`] when it is not on disk as it was deployed.
+    pub fn precompiled(&self) -> Result<Precompiled, Error> {
+        let (component, engine) = (self.shelf.read(self.digest())?, &self.shelf.engine);
+        Ok(Precompiled {
+            code: engine.precompile(&component)?,
+            compatibility: engine.compatibility().to_owned(),
+            component,
+        })
     }
 
     /// Lets it react, as [`Reflex::react`]; if it is not loaded, that takes less than a

@@ -25,6 +25,17 @@ const KEEP_RESIDENT_BYTES: usize = 64 * 1024;
 /// Functions that one reflex may call by pointer; the compiler makes a handful.
 const TABLE_ELEMENTS_MAX: usize = 512;
 
+/// A reflex with its machine code.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub struct Precompiled {
+    /// The component.
+    pub component: Vec<u8>,
+    /// What [`ReflexEngine::precompile`] made of it.
+    pub code: Vec<u8>,
+    /// The [`ReflexEngine::compatibility`] of the engine that did.
+    pub compatibility: String,
+}
+
 /// The engine that reflexes run in. Cheap to clone.
 #[derive(Clone)]
 pub struct ReflexEngine {

@@ -33,7 +33,7 @@ pub use bindings::exports::kgents::reflex::react::{
 pub use component_cache::{ComponentCache, Deployed};
 pub use config::{ComponentCacheConfig, ReflexConfig};
 pub use cron::Cron;
-pub use engine::ReflexEngine;
+pub use engine::{Precompiled, ReflexEngine};
 pub use error::Error;
 pub use manifest::{
     Cell, Deed, GroupBy, Least, Manifest, Pause, SENSED_MAX, Scalar, Schedule, Trigger,

@@ -22,6 +22,8 @@ const NO_NAME: &str = "(not a name)";
 pub struct AuditContext {
     /// The name of its audit event.
     pub event: String,
+    /// The event of the same call at the caller's sidecar.
+    pub caller_event: Option<String>,
     /// The caller, if authenticated.
     pub who: Option<Principal>,
     /// When it began, in milliseconds since the epoch; a clock may be set back,
@@ -101,6 +103,7 @@ impl AuditContext {
         };
         Self {
             event: event_name(now_ms, name_random),
+            caller_event: None,
             who,
             began_ms: now_ms,
             started: Instant::now(),
@@ -151,7 +154,7 @@ impl AuditContext {
     ) -> AgentAuditEvent {
         let name = self.who.as_ref().map_or(UNKNOWN, Principal::name);
         let judgement = self.judgement.as_ref();
-        AgentAuditEvent::new(
+        let mut event = AgentAuditEvent::new(
             self.event.clone(),
             kgents_audit::event::Spec {
                 timestamp: timestamp(self.began_ms),
@@ -175,7 +178,7 @@ impl AuditContext {
                         .map(|j| j.checked.iter().map(ToString::to_string).collect())
                         .unwrap_or_default(),
                     latency_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(0),
-                    reason: reason.map(|reason| self.reason(reason)),
+                    reason: reason.map(|reason| with_count(reason, self.left_out)),
                 },
                 routing: self.routing.clone(),
                 trace: Trace {
@@ -183,7 +186,9 @@ impl AuditContext {
                     span_id: self.trace.span_id.clone(),
                 },
             },
-        )
+        );
+        event.metadata.caller_event.clone_from(&self.caller_event);
+        event
     }
 
     /// What the caller is told of it, which is nothing of what is hidden.
@@ -213,15 +218,16 @@ impl AuditContext {
         });
     }
 
-    fn reason(&self, reason: &str) -> String {
-        match self.left_out {
-            0 => reason.to_owned(),
-            count => format!("{reason} (and {count} more, not recorded one by one)"),
-        }
-    }
-
     fn svid(&self) -> &str {
         self.who.as_ref().map_or("", Principal::svid)
+    }
+}
+
+/// A reason, with the number of like refusals that were not recorded before it.
+pub(super) fn with_count(reason: &str, left_out: u64) -> String {
+    match left_out {
+        0 => reason.to_owned(),
+        count => format!("{reason} (and {count} more, not recorded one by one)"),
     }
 }
 

@@ -42,6 +42,11 @@ pub trait ControlPlane: Send + Sync {
     /// The owner of the task whose webhook has this secret, if there is one.
     fn webhook_owner(&self, secret: &str) -> Option<Principal>;
 
+    /// Whether every call goes to [`Self::perform`], as in a sidecar that cannot run a reflex.
+    fn performs_all(&self) -> bool {
+        false
+    }
+
     /// Performs an operation that is not simply forwarded to an agent: an admin operation, or
     /// anything that involves push notifications.
     fn perform<'a>(
@@ -53,14 +58,14 @@ pub trait ControlPlane: Send + Sync {
         base_url: &'a Address,
     ) -> BoxFuture<'a, Result<Done, Failure>>;
 
-    /// Answers a message to the built-in agent `agent`.
+    /// Answers the message of `call`, for the built-in agent of this name.
     fn builtin<'a>(
         &'a self,
         exchange: &'a Exchange,
         it: &'a mut Interaction,
         who: &'a Principal,
-        agent: &'a str,
-        message: &'a Message,
+        to: (&'a str, &'a Message),
+        call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>>;
 
     /// Starts push notifications for the task in a response that arrived after its caller left.

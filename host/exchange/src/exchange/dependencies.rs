@@ -6,6 +6,7 @@ use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::ports::{Audit, Budget, Catalog, Identity, Policy, Random, Upstream};
 use crate::ports::{Interceptor, Router};
+use crate::principal::Principal;
 use kgents_a2a::Address;
 use kgents_types::{Call, Failure, Payload, ReplyHead};
 use std::sync::Arc;
@@ -17,8 +18,19 @@ pub struct InboundCall {
     pub call: Result<Call, Failure>,
     /// The caller's bearer token, if one came.
     pub token: Option<String>,
+    /// The caller, if it proved who it is by mutual TLS. The token is then ignored.
+    pub peer: Option<Peer>,
     /// How callers reach this mesh, `http://host:port`, for cards.
     pub base_url: Address,
+}
+
+/// A caller with a verified X.509-SVID.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// The identity in its certificate.
+    pub who: Principal,
+    /// The audit event under which its sidecar records this call.
+    pub event: Option<String>,
 }
 
 /// What goes back.

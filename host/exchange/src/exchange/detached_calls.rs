@@ -8,7 +8,7 @@ use super::control::PushRequest;
 use super::interaction::Interaction;
 use super::{Exchange, bug, input};
 use crate::ownership::caller;
-use crate::ports::{Answer, CallContext, PolicyDecision, Upstream};
+use crate::ports::{Answer, CallContext, CallOrigin, PolicyDecision, Upstream};
 use crate::principal::Principal;
 use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
@@ -55,7 +55,12 @@ impl Exchange {
     ) -> Result<Answer, Failure> {
         let deadline = self.deadline(it);
         let (dial, to) = (Arc::clone(&self.dial), Arc::clone(agent));
-        let asking = ask(dial, to, call.clone(), it.trace.clone());
+        let asking = ask(
+            dial,
+            (who.clone(), to),
+            call.clone(),
+            (it.trace.clone(), it.event.clone()),
+        );
         let sent = SentMessage {
             exchange: self,
             it,
@@ -73,19 +78,23 @@ impl Exchange {
 
 async fn ask(
     dial: Arc<dyn Upstream>,
-    agent: Arc<Agent>,
+    (who, agent): (Principal, Arc<Agent>),
     call: Call,
-    trace: TraceContext,
+    (trace, event): (TraceContext, String),
 ) -> Result<Answered, Failure> {
     let activated = OnceLock::new();
     let about = CallContext {
         trace: &trace,
         extensions: call.extensions.as_deref(),
         activated: Some(&activated),
-        who: None,
+        who: Some(&who),
         deadline: Instant::now() + WAIT_MAX,
         activity: None,
         is_routed: false,
+        origin: Some(CallOrigin {
+            event: &event,
+            headers: &call.headers,
+        }),
     };
     let answer = dial.dial(&agent, &call.operation, &about).await?;
     Ok((answer, activated.into_inner()))

@@ -5,7 +5,7 @@ use super::interaction::Interaction;
 use super::shutdown::blocking;
 use super::{Done, Exchange};
 use crate::ownership::caller;
-use crate::ports::{Action, Answer, CallContext, PolicyRequest, Resource};
+use crate::ports::{Action, Answer, CallContext, CallOrigin, PolicyRequest, Resource};
 use crate::principal::Principal;
 use crate::task_page::{ListedTask, page};
 use futures_util::stream::{self, StreamExt};
@@ -77,6 +77,10 @@ impl Exchange {
             deadline: patience,
             activity: None,
             is_routed: false,
+            origin: Some(CallOrigin {
+                event: &it.event,
+                headers: &call.headers,
+            }),
         };
         let heard: Vec<(Arc<Agent>, AgentTasks)> = stream::iter(asked)
             .map(|(agent, tasks)| async {

@@ -43,7 +43,7 @@ impl Exchange {
         };
         let params = seal.open(&asked.params)?;
         if asked.acts() {
-            self.check_rate_limit(it, who, &agent)?;
+            self.check_rate_limit(it, who, &agent).await?;
             self.reserve(it, who, &agent).await?;
         } else {
             self.intend(it).await?;

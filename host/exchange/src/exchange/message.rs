@@ -1,14 +1,14 @@
 //! Forwards a message to the agent that it names, or to the one that the router picks.
 
 use super::interaction::Interaction;
-use super::request_rules::rule;
+use super::request_rules::{LEASE_ATTEMPTS, rule};
 use super::subscription::began;
 use super::{Done, Exchange};
 use crate::ownership::caller;
 use crate::ports::Route;
 use crate::ports::RouteOverride;
 use crate::ports::RouteRequest;
-use crate::ports::{Action, Answer, CallContext, PolicyRequest, Resource};
+use crate::ports::{Action, Answer, CallContext, CallOrigin, PolicyRequest, Resource};
 use crate::principal::Principal;
 use futures_util::StreamExt;
 use futures_util::stream;
@@ -39,11 +39,11 @@ impl Exchange {
         for task in message.task_id.iter().chain(&message.reference_task_ids) {
             self.check_owner(who, &agent, task)?;
         }
-        self.check_rate_limit(it, who, &agent)?;
+        self.check_rate_limit(it, who, &agent).await?;
         if agent.is_builtin() {
             let done = self
                 .control
-                .builtin(self, it, who, &agent.name, message)
+                .builtin(self, it, who, (&agent.name, message), call)
                 .await?;
             if let Done::Once(payload) = &done {
                 it.converse(&ResultMetadata::of(payload));
@@ -149,17 +149,35 @@ impl Exchange {
         who: &Principal,
         agent: &Agent,
     ) -> Result<(), Failure> {
-        let place = {
-            let span = tracing::debug_span!("budget.reserve", tokens = tracing::field::Empty);
-            let _entered = span.enter();
-            let reservation = self.budget.quote(who, agent);
-            let tokens = reservation.tokens;
-            span.record("tokens", tokens);
-            let place = self.audit.intend(it.intent(), Some(reservation))?;
-            it.reserved = Some(tokens);
-            place
-        };
-        self.intended(place).await
+        let mut reserved = self.try_reserve(it, who, agent);
+        for _ in 0..LEASE_ATTEMPTS {
+            let is_short = matches!(&reserved, Err(it) if it.kind == FailureKind::BudgetExhausted);
+            let Some(asking) = is_short.then(|| self.budget.replenish()).flatten() else {
+                break;
+            };
+            let may_help = asking.await;
+            reserved = self.try_reserve(it, who, agent);
+            if !may_help {
+                break;
+            }
+        }
+        self.intended(reserved?).await
+    }
+
+    fn try_reserve(
+        &self,
+        it: &mut Interaction,
+        who: &Principal,
+        agent: &Agent,
+    ) -> Result<crate::ports::LogPosition, Failure> {
+        let span = tracing::debug_span!("budget.reserve", tokens = tracing::field::Empty);
+        let _entered = span.enter();
+        let reservation = self.budget.quote(who, agent);
+        let tokens = reservation.tokens;
+        span.record("tokens", tokens);
+        let place = self.audit.intend(it.intent(), Some(reservation))?;
+        it.reserved = Some(tokens);
+        Ok(place)
     }
 
     /// Says in the trail what is about to be done, when nothing is spent on it.
@@ -237,6 +255,10 @@ impl Exchange {
             deadline: self.deadline(it),
             activity: it.activity.as_ref(),
             is_routed: call.target == Target::Mesh,
+            origin: Some(CallOrigin {
+                event: &it.event,
+                headers: &call.headers,
+            }),
         };
         let dialling = self.dial.dial(agent, &call.operation, &about);
         let answer = dialling.instrument(span).await?;

@@ -22,6 +22,7 @@ mod interaction;
 mod list;
 mod mcp;
 mod message;
+mod notice;
 mod reauthorize;
 mod request_rules;
 mod request_state;
@@ -34,8 +35,9 @@ mod unauthenticated_limit;
 pub use audit_context::AuditContext;
 pub use authorize::denied;
 pub use control::{ChangeCounts, ControlPlane, PushRequest};
-pub use dependencies::{InboundCall, Limits, Parts, Reply, ReplyBody};
+pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody};
 pub use interaction::Interaction;
+pub use notice::Notice;
 pub use request_rules::rule;
 pub use shutdown::blocking;
 pub use stream::EventStream;
@@ -120,6 +122,7 @@ impl Exchange {
         let InboundCall {
             call,
             token,
+            peer,
             base_url,
         } = arrival;
         if let Some(public) = call
@@ -138,15 +141,15 @@ impl Exchange {
                     .control
                     .webhook_owner(&notice.secret)
                     .ok_or_else(unknown_webhook),
-                _ => self.identity.identify(token.as_deref(), now_ms),
+                _ => self.identify(peer.as_ref(), token.as_deref()),
             }
         };
         match (call, identified) {
             (Ok(call), Ok(who)) => {
                 // From before it is judged, so that no change after that is missed.
-                let standing = StreamAuthorization::of(self, &call, token);
-                let lineage = Lineage::default();
-                let mut reply = self.open_interaction(who, &call, lineage, &base_url).await;
+                let standing = StreamAuthorization::of(self, &call, peer.as_ref(), token);
+                let origin = (Lineage::default(), peer.and_then(|peer| peer.event));
+                let mut reply = self.interact(who, &call, origin, &base_url).await;
                 if let ReplyBody::Events(events) = &mut reply.body {
                     events.standing = standing.map(Box::new);
                 }
@@ -158,6 +161,17 @@ impl Exchange {
         }
     }
 
+    /// The caller: the peer of its connection, else the subject of its token.
+    ///
+    /// # Errors
+    /// As [`Identity::identify`](crate::ports::Identity::identify).
+    pub fn identify(&self, peer: Option<&Peer>, token: Option<&str>) -> Result<Principal, Failure> {
+        match peer {
+            Some(peer) => Ok(peer.who.clone()),
+            None => self.identity.identify(token, self.clock.now_ms()),
+        }
+    }
+
     /// Takes the request of somebody who is known through the path.
     pub async fn open_interaction(
         &self,
@@ -166,10 +180,20 @@ impl Exchange {
         lineage: Lineage,
         base_url: &Address,
     ) -> Reply {
+        self.interact(who, call, (lineage, None), base_url).await
+    }
+
+    async fn interact(
+        &self,
+        who: Principal,
+        call: &Call,
+        (lineage, caller_event): (Lineage, Option<String>),
+        base_url: &Address,
+    ) -> Reply {
         let input_hash = self.audit.input_hash(input(&call.operation));
         let (who, now_ms) = (Some(who), self.clock.now_ms());
         let mut case = AuditContext::open(call, who, input_hash, now_ms, self.random.as_ref());
-        case.lineage = lineage;
+        (case.lineage, case.caller_event) = (lineage, caller_event);
         let span = tracing::debug_span!(
             "exchange.run",
             event = case.event,
@@ -276,6 +300,9 @@ impl Exchange {
             agent.card.check_tenant(tenant)?;
         }
         match &call.operation {
+            _ if self.control.performs_all() => {
+                self.control.perform(self, it, &who, call, base_url).await
+            }
             Operation::SendMessage(message) | Operation::StreamMessage(message)
                 if message.push.is_none() =>
             {

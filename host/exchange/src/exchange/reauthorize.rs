@@ -1,7 +1,7 @@
 //! Re-authorizes long-lived MCP subscriptions, which can outlive a token or a policy.
 
-use super::Exchange;
 use super::audit_context::AuditContext;
+use super::{Exchange, Peer};
 use crate::ports::Action;
 use kgents_types::{Call, Failure, Operation};
 use std::time::Duration;
@@ -13,6 +13,7 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// On what it rests that a caller may listen.
 pub(super) struct StreamAuthorization {
     exchange: Exchange,
+    peer: Option<Peer>,
     token: Option<String>,
     /// The policies and agents by which it was judged last.
     judged: (u64, u64),
@@ -20,10 +21,16 @@ pub(super) struct StreamAuthorization {
 
 impl StreamAuthorization {
     /// Of a call that listens; none of others, which have an end.
-    pub fn of(exchange: &Exchange, call: &Call, token: Option<String>) -> Option<Self> {
+    pub fn of(
+        exchange: &Exchange,
+        call: &Call,
+        peer: Option<&Peer>,
+        token: Option<String>,
+    ) -> Option<Self> {
         match &call.operation {
             Operation::Mcp(asked) if asked.listens() => Some(Self {
                 exchange: exchange.clone(),
+                peer: peer.cloned(),
                 token,
                 judged: in_force(exchange),
             }),
@@ -34,8 +41,7 @@ impl StreamAuthorization {
     /// Fails when the caller may not listen any more. Policies are asked after a change alone.
     pub fn check(&mut self, case: &mut AuditContext) -> Result<(), Failure> {
         let exchange = &self.exchange;
-        let now_ms = exchange.clock.now_ms();
-        let who = exchange.identity.identify(self.token.as_deref(), now_ms)?;
+        let who = exchange.identify(self.peer.as_ref(), self.token.as_deref())?;
         let now = in_force(exchange);
         if now == self.judged {
             return Ok(());

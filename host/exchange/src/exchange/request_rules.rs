@@ -12,6 +12,9 @@ use kgents_directory::Agent;
 use kgents_types::{Call, Failure, FailureKind, Operation, Target};
 use std::sync::Arc;
 
+/// How often a request waits for a lease. Others may take what arrives first.
+pub(super) const LEASE_ATTEMPTS: usize = 8;
+
 impl Exchange {
     /// Lets the reflexes see a request before it is routed; tells where one leads it.
     pub fn run_pre_route_rules(
@@ -112,13 +115,24 @@ impl Exchange {
     }
 
     /// Holds a message back where a reflex has put a limit in force.
-    pub(super) fn check_rate_limit(
+    pub(super) async fn check_rate_limit(
         &self,
         it: &mut Interaction,
         who: &Principal,
         agent: &Agent,
     ) -> Result<(), Failure> {
-        let Err(held) = self.interceptor.check_rate_limit(&agent.name, who) else {
+        let mut checked = self.interceptor.check_rate_limit(&agent.name, who);
+        for _ in 0..LEASE_ATTEMPTS {
+            let held = checked.as_ref().err();
+            let Some(asking) = held.and_then(|held| self.interceptor.replenish(held)) else {
+                break;
+            };
+            if !asking.await {
+                break;
+            }
+            checked = self.interceptor.check_rate_limit(&agent.name, who);
+        }
+        let Err(held) = checked else {
             return Ok(());
         };
         it.judgement = Some(by_reflex(&held.reflex));

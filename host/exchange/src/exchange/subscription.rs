@@ -40,6 +40,7 @@ impl Exchange {
             deadline: self.deadline(it),
             activity: None,
             is_routed: false,
+            origin: None,
         };
         let get = Operation::GetTask(task.clone());
         let first = body_of_task(&self.tell(agent, &get, &about).await?);
@@ -72,6 +73,7 @@ impl Exchange {
             deadline: tokio::time::Instant::now() + self.limits.answer,
             activity: None,
             is_routed: false,
+            origin: None,
         };
         let task = self.tell(&agent, &get, &about).await.ok()?;
         let empty = Payload::of(&serde_json::json!({}));

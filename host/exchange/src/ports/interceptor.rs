@@ -2,6 +2,7 @@
 
 use crate::lineage::Lineage;
 use crate::principal::Principal;
+use futures_util::future::BoxFuture;
 use kgents_types::Call;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,4 +76,10 @@ pub trait Interceptor: Send + Sync {
     /// # Errors
     /// The rule whose limit is exceeded, and how long to wait.
     fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled>;
+
+    /// After a request was throttled: asks for more permits, where they are leased. Resolves to
+    /// whether trying again may help.
+    fn replenish(&self, _throttled: &Throttled) -> Option<BoxFuture<'_, bool>> {
+        None
+    }
 }

@@ -15,7 +15,8 @@ pub use interceptor::{
 pub use policy::{Action, Policy, PolicyDecision, PolicyRequest, Resource};
 pub use router::{Route, RouteRequest, Router, Rule, rounded};
 pub use upstream::{
-    Answer, CallContext, DeliveryError, ServerStatus, SvidIssuer, Upstream, WebhookSender,
+    Answer, CallContext, CallOrigin, DeliveryError, ServerStatus, SvidIssuer, Upstream,
+    WebhookSender,
 };
 
 use crate::ownership::{Owned, TaskOwner};
@@ -102,6 +103,12 @@ pub trait Catalog: Send + Sync {
 pub trait Budget: Send + Sync {
     /// What has to be set aside before this caller may call that agent.
     fn quote(&self, who: &Principal, agent: &Agent) -> Reservation;
+
+    /// After a reservation was refused: asks for more tokens, where they are leased. Resolves to
+    /// whether trying again may help.
+    fn replenish(&self) -> Option<BoxFuture<'_, bool>> {
+        None
+    }
 }
 
 /// Tokens set aside for one interaction.

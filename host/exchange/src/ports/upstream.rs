@@ -37,6 +37,17 @@ pub struct CallContext<'a> {
     pub activity: Option<&'a Activity>,
     /// Whether the router chose the agent, not the caller.
     pub is_routed: bool,
+    /// The request behind it; none for what the mesh asks by itself.
+    pub origin: Option<CallOrigin<'a>>,
+}
+
+/// What the next sidecar needs to know of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct CallOrigin<'a> {
+    /// The name of its audit event.
+    pub event: &'a str,
+    /// The headers that reflexes may read.
+    pub headers: &'a [(String, String)],
 }
 
 /// The outcome of the last attempt to list an MCP server's tools.

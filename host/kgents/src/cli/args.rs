@@ -67,6 +67,9 @@ pub struct DemoArgs {
     /// Only serve the demo's calculator agent at --listen, as a sample A2A agent
     #[arg(long, requires = "listen", conflicts_with = "keep")]
     pub agent: bool,
+    /// Show two agents that call each other through sidecars, also while the nucleus is stopped
+    #[arg(long, conflicts_with = "agent")]
+    pub sidecars: bool,
 }
 
 /// `kgents agents …`

@@ -7,6 +7,7 @@ mod card;
 mod cluster;
 mod reflex;
 mod router;
+mod sidecar;
 mod spin;
 mod tasks;
 
@@ -20,6 +21,7 @@ pub use card::*;
 pub use cluster::*;
 pub use reflex::*;
 pub use router::*;
+pub use sidecar::*;
 pub use spin::*;
 pub use tasks::*;
 
@@ -130,6 +132,23 @@ pub enum Command {
         after_help = "Examples:\n  kgents controller --nucleus http://kgents-admin:8421 --token-file token --identity pod-1"
     )]
     Controller(ControllerArgs),
+    /// Run a sidecar beside one agent
+    ///
+    /// The agent calls the mesh at --listen, without a token. Others call it through the sidecar,
+    /// over mutual TLS. Without --data, its files are in sidecars/NAME in the data folder.
+    #[command(
+        after_help = "Examples:\n  kgents sidecar --agent planner --upstream http://127.0.0.1:9999 --server http://127.0.0.1:8420 --join TOKEN"
+    )]
+    Sidecar(Box<SidecarArgs>),
+    /// Show the mesh's sidecars
+    #[command(subcommand, after_help = "Examples:\n  kgents sidecars list")]
+    Sidecars(SidecarsCommand),
+    /// Manage the certificate authority and the identities of sidecars
+    #[command(subcommand, after_help = "Examples:\n  kgents identity join planner")]
+    Identity(IdentityCommand),
+    /// Add the sidecar to the pods of Kubernetes manifests, and print them
+    #[command(after_help = "Examples:\n  kgents inject -f deployment.yaml | kubectl apply -f -")]
+    Inject(InjectArgs),
     /// Push and pull Spin applications
     #[command(
         subcommand,

@@ -11,7 +11,9 @@ mod card;
 mod check;
 pub mod controller;
 mod demo;
+mod identity;
 mod init;
+mod inject;
 mod mcp;
 mod model;
 mod pheromones;
@@ -21,6 +23,7 @@ mod reflex;
 mod route;
 mod router;
 mod schema;
+pub mod sidecars;
 pub mod spin_up;
 mod tasks;
 mod terminate;
@@ -74,6 +77,7 @@ pub const fn reach(command: &Command) -> Reach {
     use crate::cli::{ReflexCommand as Reflex, RouterCommand as Router};
     match command {
         Command::Audit(_)
+        | Command::Identity(_)
         | Command::Router(Router::Replay(_) | Router::Forget(_))
         | Command::Reflex(Reflex::Replay(_)) => Reach::DataFolder,
         Command::Router(Router::Eval(_) | Router::Fit(_))
@@ -85,6 +89,7 @@ pub const fn reach(command: &Command) -> Reach {
         | Command::Ask(_)
         | Command::Call(_)
         | Command::Tasks(_)
+        | Command::Sidecars(_)
         | Command::Token(_)
         | Command::Pheromones(_)
         | Command::Reflex(Reflex::Explain(_) | Reflex::Forget(_))
@@ -93,7 +98,7 @@ pub const fn reach(command: &Command) -> Reach {
     }
 }
 
-/// Runs any command but `up` and `controller`, on the local mesh or on `target`.
+/// Runs any command but `up`, `controller` and `sidecar`, on the local mesh or on `target`.
 pub async fn run(
     command: Command,
     mut context: Context,
@@ -111,7 +116,7 @@ pub async fn run(
     let context = &context;
     match command {
         Command::Init(args) => init::run(&args, context),
-        Command::Up(_) | Command::Controller(_) => Err(Failure::new(
+        Command::Up(_) | Command::Controller(_) | Command::Sidecar(_) => Err(Failure::new(
             Exit::Failed,
             "UP",
             "internal error: `up` must be handled before other commands",
@@ -127,6 +132,9 @@ pub async fn run(
         Command::Call(args) => ask::call(&args, context).await,
         Command::Tasks(command) => tasks::run(command, context).await,
         Command::Audit(command) => audit::run(command, context).await,
+        Command::Sidecars(command) => sidecars::list(&command, context).await,
+        Command::Identity(command) => identity::run(command, context),
+        Command::Inject(args) => inject::run(&args, context, target).await,
         Command::Token(args) => token::run(&args, context),
         Command::Pheromones(command) => pheromones::run(command, context).await,
         Command::Reflex(command) => reflex::run(command, context).await,

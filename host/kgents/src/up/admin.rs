@@ -3,9 +3,7 @@
 use super::problems::Inspector;
 use super::reflexes::ReflexLoader;
 use super::remote_reflexes::Problems;
-use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode, header};
-use http_body_util::{Either, Full};
+use http::{Response, StatusCode};
 use kgents_authorization::PolicyStore;
 use kgents_directory::heirless;
 use kgents_exchange::exchange::Exchange;
@@ -26,6 +24,7 @@ pub(super) struct Admin {
     pub rules: Arc<ReflexLoader>,
     /// Of the applications that `reflexes.elsewhere` names.
     pub elsewhere: Problems,
+    pub sidecars: Arc<kgents_sidecar_api::Sidecars>,
     pub inspector: Inspector,
     /// Serves `/v1/` in Kubernetes.
     pub cluster: Option<Arc<kgents_cluster::Cluster>>,
@@ -44,7 +43,7 @@ impl Admin {
 
     fn page(&self, path: &str) -> Response<Body> {
         match path {
-            "/metrics" => self.encode_metrics(),
+            "/metrics" => front::metrics(&self.metrics),
             "/model" => front::json(&self.model()),
             "/policies" => front::json(&self.policies()),
             "/problems" => front::json(&json!(tokio::task::block_in_place(|| self
@@ -52,26 +51,15 @@ impl Admin {
                 .problems()))),
             "/servers" => front::json(&json!(self.inspector.servers())),
             "/reflexes" => front::json(&self.reflexes()),
+            "/sidecars" => front::json(&json!({ "sidecars": self.sidecars.list() })),
             "/routing" => front::json(&self.routing()),
             "/healthz" => front::text(StatusCode::OK, "ok\n"),
             _ => front::text(
                 StatusCode::NOT_FOUND,
                 "not found; the endpoints are /metrics, /model, /policies, /problems, \
-                 /reflexes, /routing, /servers and /healthz\n",
+                 /reflexes, /routing, /servers, /sidecars and /healthz\n",
             ),
         }
-    }
-
-    fn encode_metrics(&self) -> Response<Body> {
-        let mut text = String::new();
-        if prometheus_client::encoding::text::encode(&mut text, &self.metrics).is_err() {
-            return front::text(StatusCode::INTERNAL_SERVER_ERROR, "metrics\n");
-        }
-        let mut response = Response::new(Either::Left(Full::new(Bytes::from(text))));
-        let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-        let kind = HeaderValue::from_static(kind);
-        response.headers_mut().insert(header::CONTENT_TYPE, kind);
-        response
     }
 
     fn model(&self) -> Value {

@@ -64,6 +64,14 @@ pub fn router() -> Result<Router, Error> {
     Router::load(&Engine::new(single_instance())?, &embedded!("router"))
 }
 
+/// The deciders of a sidecar.
+///
+/// # Errors
+/// When one cannot be loaded.
+pub fn sidecar() -> anyhow::Result<kgents_sidecar::Deciders> {
+    kgents_sidecar::Deciders::load(&embedded!("router"), &embedded!("policy"))
+}
+
 fn built_in() -> Result<Deciders, Error> {
     let artifacts = Artifacts {
         router: embedded!("router"),

@@ -14,10 +14,14 @@ mod problems;
 mod reflexes;
 mod remote_reflexes;
 mod settings;
+pub mod sidecars;
 mod watch;
 
 pub use cards::trusted;
-pub use deciders::{HttpRemote, pheromones, policy, router, router_of, sources, validate_policies};
+pub use deciders::{
+    HttpRemote, pheromones, policy, router, router_of, sidecar as sidecar_deciders, sources,
+    validate_policies,
+};
 pub use encoder::open_endpoint;
 pub use kgents_server::serve::serve;
 pub use oauth::settings as issuer;
@@ -37,6 +41,7 @@ use kgents_nucleus::nucleus;
 use kgents_nucleus::nucleus::Nucleus;
 use kgents_server::http_handler::HttpHandler;
 use kgents_server::serve;
+use kgents_sidecar_api::Sidecars;
 use prometheus_client::registry::Registry as Metrics;
 use reflexes::ReflexLoader;
 use std::fs::{File, TryLockError};
@@ -109,6 +114,7 @@ async fn serve_until_stopped(
     let mut metrics = Metrics::default();
     let own = [listener.local_addr()?, admin.local_addr()?];
     let mut settings = settings::of(&config, own)?;
+    let for_sidecars = sidecars::settings(&config, listener.local_addr()?)?;
     let stored = tokio::task::block_in_place(|| kubernetes::open(&config, &mut settings))?;
     let opened = tokio::task::block_in_place(|| -> anyhow::Result<Nucleus> {
         let elsewhere = config.mesh.deciders.as_ref();
@@ -116,6 +122,7 @@ async fn serve_until_stopped(
         Nucleus::open(settings, &deciders, &mut metrics).map_err(open_error)
     })?;
     let nucleus = Arc::new(opened);
+    let sidecars = Sidecars::open(Arc::clone(&nucleus), &data_dir, for_sidecars)?;
     let (rules, elsewhere) = tokio::task::block_in_place(|| -> anyhow::Result<_> {
         let shipped = config.mesh.reflexes.shipped.clone();
         let mut rules = ReflexLoader::open(&data_dir, Arc::clone(&nucleus.reflexes), shipped)?;
@@ -155,7 +162,7 @@ async fn serve_until_stopped(
     } else {
         None
     };
-    let handler = Arc::new(handler(&config, &run, &nucleus));
+    let handler = Arc::new(handler(&config, &run, &nucleus, &sidecars));
     let _watcher = match &config.mesh_dir {
         Some(dir) => Some(watch::start(
             dir,
@@ -174,18 +181,22 @@ async fn serve_until_stopped(
         rules,
         elsewhere,
         cluster: cluster.clone(),
+        sidecars: Arc::clone(&sidecars),
         inspector: problems::Inspector::new(&nucleus, config.mesh_dir.as_deref()),
     });
     tokio::spawn(serve::serve(admin, stopping.clone(), move |request, _| {
         let told = Arc::clone(&told);
         async move { told.answer(request).await }
     }));
-    let tending = Arc::clone(&nucleus);
+    let (tending, tls) = (Arc::clone(&nucleus), sidecars.tls());
     let tend = tokio::spawn(async move {
-        match cluster {
-            Some(cluster) => drop(tokio::join!(tending.tend(), cluster.tend())),
-            None => tending.tend().await,
-        }
+        let mesh_key = sidecars.mesh_key().to_string();
+        let in_cluster = async {
+            if let Some(cluster) = cluster {
+                cluster.tend(&mesh_key).await;
+            }
+        };
+        tokio::join!(tending.tend(), sidecars.tend(), in_cluster);
     });
     let fetch = tokio::spawn(watch::fetch(Arc::clone(&nucleus), config.cards));
     run.write(&data_dir)
@@ -195,7 +206,13 @@ async fn serve_until_stopped(
         Some(gateway) => gateway.announce(&run, output, &invocation),
         None => announce(&run, output, &invocation, routing),
     }
-    let serving = tokio::spawn(Arc::clone(&handler).serve(listener, stopping));
+    let only = Arc::clone(&handler);
+    let serving = tokio::spawn(HttpHandler::serve(
+        Arc::new(move |_| Arc::clone(&only)),
+        listener,
+        Some(tls),
+        stopping,
+    ));
     shutdown_signal().await;
     tracing::info!("stopping");
     let _ = std::fs::remove_file(data_dir.join(RUN_FILE));
@@ -254,7 +271,7 @@ fn describe(config: &Config, listen: SocketAddr, admin: SocketAddr, gateway_only
     }
 }
 
-fn handler(config: &Config, run: &Run, nucleus: &Nucleus) -> HttpHandler {
+fn handler(config: &Config, run: &Run, nucleus: &Nucleus, sidecars: &Arc<Sidecars>) -> HttpHandler {
     let public_url = config.mesh.public_url.as_ref();
     HttpHandler {
         exchange: nucleus.exchange.clone(),
@@ -275,6 +292,8 @@ fn handler(config: &Config, run: &Run, nucleus: &Nucleus) -> HttpHandler {
         },
         listen_url: run.listen.clone(),
         gateway_only: run.gateway_only,
+        sidecars: Some(Arc::clone(sidecars) as _),
+        agent: None,
     }
 }
 

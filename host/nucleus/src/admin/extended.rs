@@ -37,6 +37,7 @@ impl Admin {
             deadline: self.deadline(it),
             activity: None,
             is_routed: false,
+            origin: None,
         };
         let told = self.tell(&agent, &Operation::ExtendedCard, &about).await?;
         let card = Card::parse(told).map_err(|refused| {

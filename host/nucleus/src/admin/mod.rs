@@ -115,8 +115,8 @@ impl ControlPlane for Services {
         exchange: &'a Exchange,
         it: &'a mut Interaction,
         who: &'a Principal,
-        agent: &'a str,
-        message: &'a Message,
+        (agent, message): (&'a str, &'a Message),
+        _call: &'a Call,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         Box::pin(async move { self.with(exchange).own(it, who, agent, message).await })
     }

@@ -250,6 +250,7 @@ impl Admin {
             deadline: tokio::time::Instant::now() + self.limits.answer,
             activity: None,
             is_routed: false,
+            origin: None,
         }
     }
 }

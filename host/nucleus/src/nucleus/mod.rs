@@ -175,6 +175,8 @@ pub struct Nucleus {
     pub policies: Arc<PolicyStore>,
     /// The agents.
     pub registry: Arc<Registry>,
+    /// Calls agents.
+    pub upstream: Arc<UpstreamClient>,
     /// Audit and ledger.
     pub journal: Arc<Journal>,
     /// What the probes say.
@@ -311,7 +313,7 @@ impl Nucleus {
             policy: Arc::clone(&state.policies) as Arc<dyn Policy>,
             budget: Arc::clone(&state.journal) as Arc<dyn ports::Budget>,
             audit: Arc::clone(&state.journal) as Arc<dyn Audit>,
-            dial: client,
+            dial: Arc::clone(&client) as Arc<dyn ports::Upstream>,
             clock,
             random: Arc::new(ports::FastRandom),
             metrics,
@@ -329,6 +331,7 @@ impl Nucleus {
             service_accounts,
             policies: state.policies,
             registry: state.registry,
+            upstream: client,
             journal: state.journal,
             health,
             trainer,

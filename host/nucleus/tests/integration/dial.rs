@@ -172,6 +172,7 @@ impl World {
             deadline: Instant::now() + within,
             activity: None,
             is_routed: false,
+            origin: None,
         };
         self.dialler.dial(&self.agent, operation, &about).await
     }

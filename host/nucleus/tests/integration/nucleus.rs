@@ -102,6 +102,7 @@ async fn say(nucleus: &Nucleus, who: &str, agent: &str, text: &str) -> Result<Pa
         headers: Vec::new(),
     };
     let arrival = InboundCall {
+        peer: None,
         call: Ok(call),
         token: Some(token.unwrap()),
         base_url: "http://mesh.example".into(),

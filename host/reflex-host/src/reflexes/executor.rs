@@ -17,7 +17,6 @@ use kgents_exchange::lineage::Lineage;
 use kgents_exchange::ports::{Policy, PolicyRequest};
 use kgents_pheromone_store::Pheromones;
 use kgents_registry::health::{Health, Mark};
-use kgents_registry::registry::Registry;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,9 +31,10 @@ const IN_FLIGHT_MAX: usize = 32;
 /// What reflexes act with.
 pub(super) struct Executor {
     pub policy: Arc<dyn Policy>,
-    pub registry: Arc<Registry>,
-    pub pheromones: Arc<Pheromones>,
-    pub health: Arc<Health>,
+    pub directory: Box<dyn Fn() -> Arc<Directory> + Send + Sync>,
+    /// `None` in a sidecar, like `health`. It deploys no reflex that needs them.
+    pub pheromones: Option<Arc<Pheromones>>,
+    pub health: Option<Arc<Health>>,
     pub limits: Limits,
     pub outbox: Outbox,
     pub metrics: ReflexMetrics,
@@ -103,7 +103,9 @@ impl Executor {
     /// Lifts what a reflex has put in force: its limits and its marks.
     pub fn revoke(&self, reflex: &str) {
         self.limits.revoke(reflex);
-        self.health.lift(reflex);
+        if let Some(health) = &self.health {
+            health.lift(reflex);
+        }
     }
 
     fn act_all(
@@ -114,7 +116,7 @@ impl Executor {
         actions: &[Action],
     ) -> Result<(RequestDecision, Vec<String>), Refusal> {
         declared(manifest, actions)?;
-        let directory = self.registry.directory();
+        let directory = (self.directory)();
         self.judge(by, activation, actions, &directory)?;
         let summaries: Vec<String> = actions.iter().map(summary).collect();
         let lineage = self.lineage(by, activation, actions)?;
@@ -216,9 +218,10 @@ impl Executor {
                 }
                 Action::Emit(emission) => {
                     let draft = outbox::draft(emission)?;
-                    let accepted = self
-                        .pheromones
-                        .accept(&by.name, &draft, activation.now.wall_ms);
+                    let pheromones = self.pheromones.as_ref();
+                    let pheromones =
+                        pheromones.ok_or_else(|| Refusal::new("only the nucleus can emit"))?;
+                    let accepted = pheromones.accept(&by.name, &draft, activation.now.wall_ms);
                     accepted.map_err(|failure| Refusal::new(failure.message))?;
                     outbox::emit(draft)
                 }
@@ -270,11 +273,11 @@ impl Executor {
         directory: &Directory,
         lineage: &Lineage,
     ) {
-        let Some(agent) = directory.agent(&mark.agent) else {
+        let (Some(agent), Some(health)) = (directory.agent(&mark.agent), &self.health) else {
             return;
         };
         let lasts = length("mark.for", mark.lasts).unwrap_or_default();
-        self.health.mark(
+        health.mark(
             agent,
             Mark {
                 status: status(mark.status),

@@ -49,6 +49,15 @@ impl RequestFilters {
         request_filters
     }
 
+    /// All of them, in no order.
+    pub fn each(&self) -> impl Iterator<Item = &Arc<Deployed>> {
+        self.to
+            .values()
+            .chain(self.from.values())
+            .flatten()
+            .chain(&self.all)
+    }
+
     /// Those whose filter fits, in the order of their names.
     fn fitting(&self, to: Option<&str>, from: &str) -> Vec<&Arc<Deployed>> {
         let mut fitting = to.map_or_else(Vec::new, |to| self.guarding(to, from));

@@ -3,9 +3,16 @@
 //!
 //! Callers pass in the time, as a duration since a common start.
 
+mod permits;
+mod shared;
+
+pub use permits::Lent;
+pub use shared::{LimitSpec, PermitRequest};
+
 use kgents_exchange::ports::Throttled;
 use kgents_resilience::RateLimiter;
 use parking_lot::{Mutex, RwLock};
+use permits::Permits;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -37,7 +44,8 @@ pub struct Scope {
 }
 
 /// How much is let through.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Allowance {
     /// This share, 0.0 to 1.0, of what went through in the last [`LATELY`].
     Factor(f64),
@@ -64,6 +72,8 @@ pub struct Limits {
     count: AtomicUsize,
     is_counting: AtomicBool,
     flows: Mutex<HashMap<String, Flow>>,
+    /// In a sidecar, where a fixed rate is counted in permits from the nucleus.
+    is_leased: bool,
 }
 
 struct Limit {
@@ -73,6 +83,10 @@ struct Limit {
     /// What went through lately when it came into force.
     lately: f64,
     bucket: RateLimiter,
+    /// In a sidecar: used instead of the bucket, for a fixed rate.
+    permits: Option<Mutex<Permits>>,
+    /// In the nucleus: sidecars draw on the bucket until then, also while it is not in force.
+    lent_until: Duration,
 }
 
 impl Limits {
@@ -105,12 +119,16 @@ impl Limits {
                 until,
                 lately,
                 bucket: bucket(allowance, lately),
+                permits: self.is_leased.then(Mutex::default),
+                lent_until: Duration::ZERO,
             }
         };
         let known = in_force.get_mut(&key);
         let same = known.and_then(|all| all.iter_mut().find(|one| one.origin == *origin));
         match same {
-            Some(same) if same.until > now => same.renew(allowance, until, now),
+            Some(same) if same.until.max(same.lent_until) > now => {
+                same.renew(allowance, until, now)
+            }
             Some(over) => *over = fresh(),
             None if self.count.load(Ordering::Relaxed) >= LIMITS_MAX => return Err(Full),
             None => {
@@ -137,7 +155,7 @@ impl Limits {
             for (place, limit) in fitting(&in_force, agent, caller, now).enumerate() {
                 if let Err(held) = limit.check_rate_limit(now) {
                     let passed = fitting(&in_force, agent, caller, now).take(place);
-                    passed.for_each(|limit| limit.bucket.give_back());
+                    passed.for_each(Limit::give_back);
                     return Err(held);
                 }
             }
@@ -151,7 +169,8 @@ impl Limits {
     /// Whether what goes through is counted, for limits that are a share of it. Counting
     /// begins with the first reflex that may limit.
     pub fn count(&self, is_counting: bool) {
-        self.is_counting.store(is_counting, Ordering::Relaxed);
+        self.is_counting
+            .store(is_counting || self.is_leased, Ordering::Relaxed);
     }
 
     /// Forgets what is over.
@@ -159,7 +178,7 @@ impl Limits {
         if self.count.load(Ordering::Relaxed) > 0 {
             let mut in_force = self.in_force.write();
             in_force.retain(|_, limits| {
-                limits.retain(|limit| limit.until > now);
+                limits.retain(|limit| limit.until.max(limit.lent_until) > now);
                 !limits.is_empty()
             });
             let left = in_force.values().map(Vec::len).sum();
@@ -237,8 +256,26 @@ impl Limit {
         (self.allowance, self.until) = (allowance, until);
     }
 
+    /// A share of a process's own traffic needs no permits.
+    fn permits(&self) -> Option<&Mutex<Permits>> {
+        self.permits
+            .as_ref()
+            .filter(|_| matches!(self.allowance, Allowance::Rate { .. }))
+    }
+
+    fn give_back(&self) {
+        match self.permits() {
+            Some(permits) => permits.lock().give_back(),
+            None => self.bucket.give_back(),
+        }
+    }
+
     fn check_rate_limit(&self, now: Duration) -> Result<(), Throttled> {
-        self.bucket.take(now).map_err(|wait| Throttled {
+        let taken = match self.permits() {
+            Some(permits) => permits.lock().take(now),
+            None => self.bucket.take(now),
+        };
+        taken.map_err(|wait| Throttled {
             reflex: Arc::clone(&self.origin.reflex),
             wait: wait.min(self.until.saturating_sub(now)),
         })

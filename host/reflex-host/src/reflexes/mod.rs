@@ -19,6 +19,7 @@ mod rule;
 mod run_log;
 mod schedule;
 mod scheduler;
+mod sidecar;
 mod signal_snapshot;
 mod state_flusher;
 mod supervisor;
@@ -29,7 +30,7 @@ pub use deploy::{DEPLOYED_MAX, Deployment, Error};
 pub use deployed::Now;
 pub use dry_run::{DryRun, PheromoneReplay};
 pub use executor::kubernetes_request;
-pub use limits::LATELY;
+pub use limits::{LATELY, Lent, LimitSpec, PermitRequest};
 pub use outbox::ReflexCall;
 pub use rule::{Rule, moment};
 pub use views::{ForgottenReflex, ReflexDetail, ReflexList};
@@ -115,27 +116,37 @@ impl Reflexes {
             }
             listener.put(Event::Health(change, lineage));
         }));
+        let executor = Executor {
+            policy: parts.policy,
+            directory: Box::new(move || parts.registry.directory()),
+            pheromones: Some(parts.pheromones),
+            health: Some(parts.health),
+            limits: limits::Limits::default(),
+            outbox: Outbox::new(),
+            metrics: parts.metrics,
+        };
         Self {
-            executor: Executor {
-                policy: parts.policy,
-                registry: parts.registry,
-                pheromones: parts.pheromones,
-                health: parts.health,
-                limits: limits::Limits::default(),
-                outbox: Outbox::new(),
-                metrics: parts.metrics,
-            },
-            clock: parts.clock,
-            trust_domain: parts.trust_domain,
+            inbox,
+            flusher: Arc::new(StateFlusher::new(Some(parts.store))),
+            keeping: parts.keeping,
+            ..Self::without_state(executor, parts.clock, parts.trust_domain)
+        }
+    }
+
+    fn without_state(executor: Executor, clock: Arc<dyn Clock>, trust_domain: String) -> Self {
+        Self {
+            executor,
+            clock,
+            trust_domain,
             began: Instant::now(),
             deployed: RwLock::default(),
             changing: Mutex::default(),
             timers: Mutex::default(),
             request_filters: ArcSwap::default(),
             health_watchers: ArcSwap::default(),
-            inbox,
-            flusher: Arc::new(StateFlusher::new(parts.store)),
-            keeping: parts.keeping,
+            inbox: Arc::default(),
+            flusher: Arc::new(StateFlusher::new(None)),
+            keeping: None,
             expired_at: Mutex::default(),
             taken_back: Notify::new(),
         }

@@ -16,7 +16,7 @@ impl Reflexes {
     /// with the policy that it lacks.
     pub fn unpermitted(&self) -> Vec<String> {
         let deployed: Vec<_> = self.deployed.read().values().cloned().collect();
-        let directory = self.executor.registry.directory();
+        let directory = (self.executor.directory)();
         let found = deployed.iter().filter_map(|reflex| {
             let actions = self.missing_actions(reflex, &directory);
             if actions.is_empty() {
@@ -42,7 +42,7 @@ impl Reflexes {
     /// The Cedar actions that the reflex of this name needs and no policy permits it.
     pub fn unpermitted_actions(&self, name: &str) -> Vec<&'static str> {
         let reflex = self.deployed.read().get(name).cloned();
-        let directory = self.executor.registry.directory();
+        let directory = (self.executor.directory)();
         reflex.map_or_else(Vec::new, |one| self.missing_actions(&one, &directory))
     }
 

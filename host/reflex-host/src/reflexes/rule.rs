@@ -2,8 +2,8 @@
 
 use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{
-    Cause, Change, Deployed, Elsewhere, Entry, Error, Fault, Manifest, Moment, Reaction, Reflex,
-    Request, Status, Stimulus, Trigger,
+    Cause, Change, Deployed, Elsewhere, Entry, Error, Fault, Manifest, Moment, Precompiled,
+    Reaction, Reflex, Request, Status, Stimulus, Trigger,
 };
 
 /// A rule that says what it is, and what it makes of a stimulus. The same arguments
@@ -31,6 +31,11 @@ pub trait Rule: Send + Sync {
     fn component(&self) -> Option<Digest> {
         None
     }
+
+    /// The rule for a sidecar; none where its component is not kept here.
+    fn precompiled(&self) -> Option<Result<Precompiled, Error>> {
+        None
+    }
 }
 
 /// The forms of a compiled reflex: loaded, loaded when it is needed, elsewhere.
@@ -55,6 +60,10 @@ macro_rules! rules {
 
             $(fn component(&self) -> Option<Digest> {
                 Some(*Self::$digest(self))
+            }
+
+            fn precompiled(&self) -> Option<Result<Precompiled, Error>> {
+                Some(Self::precompiled(self))
             })?
         }
     )*};

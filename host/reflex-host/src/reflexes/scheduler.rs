@@ -69,7 +69,9 @@ impl Reflexes {
             *expired_at = now.steady;
         }
         self.executor.limits.expire(now.steady);
-        self.executor.health.end_marks(now.steady);
+        if let Some(health) = &self.executor.health {
+            health.end_marks(now.steady);
+        }
     }
 
     fn run(
@@ -87,8 +89,11 @@ impl Reflexes {
             }
             TimerTrigger::Sense { kind, group_by, .. } => {
                 let snapshot = snapshots.entry(kind.clone()).or_insert_with(|| {
-                    let snapshot =
-                        SignalSnapshot::sense(&self.executor.pheromones, kind, now.wall_ms);
+                    let snapshot = SignalSnapshot::sense(
+                        self.executor.pheromones.as_ref()?,
+                        kind,
+                        now.wall_ms,
+                    );
                     // The decider's failure is logged where it happens.
                     snapshot.ok()
                 });

@@ -16,7 +16,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Keeps memories durable, some moments late.
 pub(super) struct StateFlusher {
-    store: Arc<Store>,
+    /// `None` in a sidecar, whose reflexes remember only while it runs.
+    store: Option<Arc<Store>>,
     /// By key; none for what is forgotten.
     unsaved: Mutex<HashMap<String, Option<Vec<u8>>>>,
     /// Held while something is on its way to the store.
@@ -25,7 +26,7 @@ pub(super) struct StateFlusher {
 }
 
 impl StateFlusher {
-    pub fn new(store: Arc<Store>) -> Self {
+    pub fn new(store: Option<Arc<Store>>) -> Self {
         Self {
             store,
             unsaved: Mutex::default(),
@@ -39,7 +40,7 @@ impl StateFlusher {
     /// # Errors
     /// When the store fails.
     pub fn stored(&self, reflex: &str) -> Result<Vec<(String, Vec<Entry>)>, store::Error> {
-        let rows = self.store.reflex_memory(&key(reflex, ""))?;
+        let rows = self.rows(reflex)?;
         let entries = |(key, bytes): (String, Vec<u8>)| {
             let group = key.split_once('\0')?.1.to_owned();
             let entries = decode(&bytes);
@@ -53,6 +54,9 @@ impl StateFlusher {
 
     /// A group's memory from now on; none: it is forgotten.
     pub fn keep(&self, reflex: &str, group: &str, entries: Option<&[Entry]>) {
+        if self.store.is_none() {
+            return;
+        }
         let mut unsaved = self.unsaved.lock();
         unsaved.insert(key(reflex, group), entries.map(encode));
         drop(unsaved);
@@ -66,10 +70,10 @@ impl StateFlusher {
     pub fn save(&self) -> Result<(), store::Error> {
         let _one_at_a_time = self.saving.lock();
         let changes = std::mem::take(&mut *self.unsaved.lock());
-        if changes.is_empty() {
+        let Some(store) = self.store.as_ref().filter(|_| !changes.is_empty()) else {
             return Ok(());
-        }
-        self.store.change_reflex_memory(&changes).inspect_err(|_| {
+        };
+        store.change_reflex_memory(&changes).inspect_err(|_| {
             let mut unsaved = self.unsaved.lock();
             for (key, value) in changes {
                 unsaved.entry(key).or_insert(value);
@@ -84,12 +88,20 @@ impl StateFlusher {
     pub fn forget(&self, reflex: &str) -> Result<usize, store::Error> {
         // What is on its way to the store is there before it is looked for.
         self.save()?;
-        let stored = self.store.reflex_memory(&key(reflex, ""))?;
+        let stored = self.rows(reflex)?;
         let groups = stored.len();
         let gone = stored.into_iter().map(|(key, _)| (key, None));
         self.unsaved.lock().extend(gone);
         self.save()?;
         Ok(groups)
+    }
+
+    fn rows(&self, reflex: &str) -> Result<Vec<(String, Vec<u8>)>, store::Error> {
+        let store = self.store.as_ref();
+        store.map_or_else(
+            || Ok(Vec::new()),
+            |store| store.reflex_memory(&key(reflex, "")),
+        )
     }
 
     /// Saves whatever changes, for ever.

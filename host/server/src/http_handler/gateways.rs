@@ -13,7 +13,8 @@ use hyper::body::Incoming;
 use kgents_a2a::exchange_wire::{ExchangeRequest, LINES, Line};
 use kgents_a2a::ingress::{HEARTBEAT_AFTER, bearer, bearer_in};
 use kgents_a2a::{Encoded, passthrough};
-use kgents_exchange::exchange::{InboundCall, Reply, ReplyBody};
+use kgents_exchange::exchange::{EventStream, InboundCall, Reply, ReplyBody};
+use kgents_exchange::ports::Answer;
 use kgents_exchange::principal::PrincipalKind;
 use kgents_types::{Failure, FailureKind, Payload, ReplyHead};
 use std::time::Duration;
@@ -39,6 +40,7 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
         Err(failure) => return refused(&failure),
     };
     let arrival = InboundCall {
+        peer: None,
         call: Ok(carried.call),
         token: carried.token,
         base_url: carried.base_url.into(),
@@ -94,6 +96,35 @@ fn admit(handler: &HttpHandler, token: Option<&str>) -> Result<(), Failure> {
     .hint("this needs a gateway token: kgents token --gateway NAME"))
 }
 
+/// Answers with what the exchange replies, in lines.
+pub async fn respond_in_lines(
+    running: impl Future<Output = Reply> + Send + 'static,
+) -> Response<Body> {
+    respond(running, HEARTBEAT_AFTER).await
+}
+
+/// An agent's answer in lines, for a call that did not pass the exchange here.
+pub fn answer_lines(head: ReplyHead, answer: Result<Answer, Failure>) -> Response<Body> {
+    let result = match answer {
+        Ok(Answer::Once(payload)) => Ok(payload),
+        Err(failure) => Err(failure),
+        Ok(Answer::Events(events)) => {
+            return streamed(&ReplyHead::default(), LINES, event_lines(head, events));
+        }
+    };
+    whole_lines(head, result)
+}
+
+fn whole_lines(head: ReplyHead, result: Result<Payload, Failure>) -> Response<Body> {
+    let encoded = Encoded {
+        status: StatusCode::OK,
+        content_type: LINES,
+        headers: Vec::new(),
+        body: once(head, result),
+    };
+    whole(&ReplyHead::default(), encoded)
+}
+
 /// Answers with what `running` comes to. What is there soon leaves in one piece;
 /// whoever waits longer than `after` is told by heartbeats that it is worked on.
 async fn respond(
@@ -107,15 +138,7 @@ async fn respond(
         Ok(Reply {
             head,
             body: ReplyBody::Once(result),
-        }) => {
-            let encoded = Encoded {
-                status: StatusCode::OK,
-                content_type: LINES,
-                headers: Vec::new(),
-                body: once(head, result),
-            };
-            whole(&none, encoded)
-        }
+        }) => whole_lines(head, result),
         Ok(reply) => streamed(&none, LINES, beating(lines(reply), beat(), after)),
         Err(_) => {
             let rest = stream::once(running).flat_map(lines).boxed();
@@ -132,15 +155,17 @@ fn lines(reply: Reply) -> BoxStream<'static, Bytes> {
         ReplyBody::Once(result) => return stream::iter([once(head, result)]).boxed(),
         ReplyBody::Events(events) => events,
     };
+    let next = |mut events: EventStream| async move { Some((events.next().await?, events)) };
+    event_lines(head, stream::unfold(events, next).boxed())
+}
+
+fn event_lines(
+    head: ReplyHead,
+    events: BoxStream<'static, Result<Payload, Failure>>,
+) -> BoxStream<'static, Bytes> {
     let stream = true;
     let head = stream::iter([Line::Head { head, stream }.encode()]);
-    let events = stream::unfold(events, |mut events| async move {
-        let line = match events.next().await? {
-            Ok(payload) => Line::Event(payload),
-            Err(failure) => Line::Failure(failure),
-        };
-        Some((line.encode(), events))
-    });
+    let events = events.map(|event| event.map_or_else(Line::Failure, Line::Event).encode());
     let end = stream::iter([Line::End.encode()]);
     head.chain(events).chain(end).boxed()
 }

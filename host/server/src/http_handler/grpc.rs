@@ -23,6 +23,7 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
     let token = ingress::bearer(request.headers());
     let base_url = handler.base_url(&request);
     let (parts, body) = request.into_parts();
+    let peer = super::peers::peer(&parts.extensions);
     let deadline = grpc::timeout(&parts.headers).and_then(|time| Instant::now().checked_add(time));
     let head = RequestHead {
         method: &parts.method,
@@ -32,7 +33,7 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
     };
     let (method, call) = match grpc::requested_method(&head) {
         Ok(method) => {
-            let max = handler.body_bytes(token.as_deref(), "");
+            let max = handler.body_bytes(peer.as_ref(), token.as_deref(), "");
             let call = read(handler, body, max).await;
             (
                 Some(method),
@@ -44,8 +45,9 @@ pub async fn answer(handler: &HttpHandler, request: Request<Incoming>) -> Respon
     let reply = run(
         handler,
         InboundCall {
-            call,
+            call: call.map(|call| handler.addressed(call)),
             token,
+            peer,
             base_url,
         },
         deadline,

@@ -15,7 +15,7 @@ use hyper::body::{Frame, Incoming};
 use kgents_a2a::ingress::bearer;
 use kgents_a2a::{Address, RequestHead, passthrough};
 use kgents_directory::Agent;
-use kgents_exchange::exchange::{Exchange, InboundCall, ReplyBody};
+use kgents_exchange::exchange::{Exchange, InboundCall, Peer, ReplyBody};
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
     Answered, Exchange as _, Known, Mesh, Passthrough, Replied, Revision, agent_part,
@@ -29,6 +29,7 @@ use std::sync::Arc;
 struct Caller {
     exchange: Exchange,
     token: Option<String>,
+    peer: Option<Peer>,
     base_url: Address,
     /// What rules may go by of the request's headers.
     headers: Vec<(String, String)>,
@@ -71,14 +72,17 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
         return refuse(handler, body, *reply).await;
     }
     let token = bearer(&parts.headers);
-    let now = handler.exchange.clock.now_ms();
     let mut caller = Caller {
         exchange: handler.exchange.clone(),
         token: token.clone(),
+        peer: super::peers::peer(&parts.extensions),
         base_url: base_url.clone(),
         headers: Vec::new(),
     };
-    let who = match handler.exchange.identity.identify(token.as_deref(), now) {
+    let who = match handler
+        .exchange
+        .identify(caller.peer.as_ref(), token.as_deref())
+    {
         Ok(who) => who,
         Err(failure) => {
             // The trail hears of strangers as it does at the other doors.
@@ -113,7 +117,10 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
             Some(passthrough::Server::Agent(agent)) => {
                 Arc::new(Passthrough::new(Arc::new(caller), agent.to_owned()))
             }
-            _ => Arc::new(Mesh::new(Arc::new(caller))),
+            _ => match &handler.agent {
+                Some(agent) => Arc::new(Passthrough::new(Arc::new(caller), agent.clone())),
+                None => Arc::new(Mesh::new(Arc::new(caller))),
+            },
         },
     };
     respond(handler.mcp.answer(head, &body, to).await)
@@ -212,6 +219,7 @@ impl kgents_mcp::mesh::Exchange for Caller {
         let arrival = InboundCall {
             call: Ok(call),
             token: self.token.clone(),
+            peer: self.peer.clone(),
             base_url: self.base_url.clone(),
         };
         Box::pin(async move {

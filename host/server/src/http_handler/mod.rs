@@ -4,9 +4,13 @@
 mod gateways;
 mod grpc;
 mod mcp;
+pub mod peers;
+
+pub use gateways::{answer_lines, respond_in_lines};
 
 use crate::heartbeat::beating;
-use crate::serve::serve;
+use crate::serve::serve_with;
+use crate::tls::{Connection, Tls};
 use Unread::{Broken, TooLong};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -22,8 +26,8 @@ use kgents_a2a::{
     Address, Encoded, ReplyBinding, ReplyShape, RequestHead, exchange_wire, passthrough,
 };
 use kgents_authorization::{PolicyStatus, PolicyStore};
-use kgents_exchange::exchange::{EventStream, Exchange, InboundCall, Reply, ReplyBody};
-use kgents_types::{Failure, FailureKind, ReplyHead};
+use kgents_exchange::exchange::{EventStream, Exchange, InboundCall, Peer, Reply, ReplyBody};
+use kgents_types::{Call, Failure, FailureKind, ReplyHead, Target};
 use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -60,7 +64,14 @@ pub struct HttpHandler {
     pub mcp: kgents_mcp::Endpoint,
     /// Who gives tokens for it, beside the mesh.
     pub oauth: Option<OAuth>,
+    /// Serves sidecars.
+    pub sidecars: Option<Arc<dyn peers::Routes>>,
+    /// In a sidecar: the agent that requests to `/` are for.
+    pub agent: Option<String>,
 }
+
+/// Picks the handler of a request, which it may change.
+pub type Select = Arc<dyn Fn(&mut Request<Incoming>) -> Arc<HttpHandler> + Send + Sync>;
 
 impl HttpHandler {
     /// Serves `listener` until `stop` turns true.
@@ -68,18 +79,27 @@ impl HttpHandler {
     /// The future is boxed so that the request path is compiled in this crate, fully optimised,
     /// and not again in each binary.
     pub fn serve(
-        self: Arc<Self>,
+        select: Select,
         listener: TcpListener,
+        tls: Option<Arc<dyn Tls>>,
         stop: watch::Receiver<bool>,
     ) -> BoxFuture<'static, ()> {
-        Box::pin(serve(listener, stop, move |request, _| {
-            let handler = Arc::clone(&self);
+        Box::pin(serve_with(listener, tls, stop, move |mut request, _| {
+            let handler = select(&mut request);
             async move { handler.answer(request).await }
         }))
     }
 
     /// Answers one request.
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+        if let Some(refusal) = peers::refusal(self, &request) {
+            return refusal;
+        }
+        if let Some(routes) = &self.sidecars
+            && request.uri().path().starts_with(peers::SIDECAR_PREFIX)
+        {
+            return Arc::clone(routes).answer(self, request).await;
+        }
         match request.uri().path() {
             ingress::HEALTH_PATH => return text(StatusCode::OK, "ok\n"),
             ingress::READY_PATH => return self.ready(),
@@ -105,18 +125,38 @@ impl HttpHandler {
             query: parts.uri.query(),
             headers: &parts.headers,
         };
-        let read = || self.read(body, self.body_bytes(token.as_deref(), head.path));
+        let peer = peers::peer(&parts.extensions);
+        let read = || {
+            self.read(
+                body,
+                self.body_bytes(peer.as_ref(), token.as_deref(), head.path),
+            )
+        };
         let (call, shape) = ingress::read_request(head, read).await;
-        let call = self.check_page(token.as_deref(), &parts).and(call);
+        let call = self
+            .check_page(token.as_deref(), &parts)
+            .and(call)
+            .map(|call| self.addressed(call));
         let reply = self
             .exchange
             .run(InboundCall {
                 call,
                 token,
+                peer,
                 base_url,
             })
             .await;
         respond(reply, shape)
+    }
+
+    fn addressed(&self, call: Call) -> Call {
+        match (&self.agent, &call.target) {
+            (Some(agent), Target::Mesh) => Call {
+                target: Target::Agent(agent.clone()),
+                ..call
+            },
+            _ => call,
+        }
     }
 
     /// Whoever is let in without a token is so for being near. A browser here is, but not the
@@ -135,10 +175,9 @@ impl HttpHandler {
 
     /// How large a body may be for who shows this token, or posts to what only an agent
     /// knows.
-    pub(super) fn body_bytes(&self, token: Option<&str>, path: &str) -> usize {
-        let now = self.exchange.clock.now_ms();
+    pub(super) fn body_bytes(&self, peer: Option<&Peer>, token: Option<&str>, path: &str) -> usize {
         let tells = |secret| self.exchange.control.webhook_owner(secret).is_some();
-        let known = self.exchange.identity.identify(token, now).is_ok()
+        let known = self.exchange.identify(peer, token).is_ok()
             || path
                 .strip_prefix(ingress::NOTIFICATIONS_PATH)
                 .is_some_and(tells);
@@ -148,7 +187,10 @@ impl HttpHandler {
     /// Reads a whole body of at most `max` bytes. What is beyond is read too and
     /// thrown away, within bounds, before that is said: a connection that is
     /// closed on unread bytes is reset, and the answer with it.
-    pub(super) async fn read(&self, mut body: Incoming, max: usize) -> Result<Bytes, Failure> {
+    ///
+    /// # Errors
+    /// When it is too large, truncated or late.
+    pub async fn read(&self, mut body: Incoming, max: usize) -> Result<Bytes, Failure> {
         match tokio::time::timeout(ingress::BODY_TIMEOUT, within(&mut body, max)).await {
             Ok(Ok(whole)) => Ok(whole),
             Ok(Err(TooLong)) => {
@@ -165,7 +207,13 @@ impl HttpHandler {
         let host = request.headers().get(header::HOST);
         let host = host.and_then(|value| value.to_str().ok());
         let host = host.or_else(|| request.uri().authority().map(|a| a.as_str()));
-        let url = ingress::base_url(self.public_url.as_deref(), host, &self.listen_url);
+        let mut url = ingress::base_url(self.public_url.as_deref(), host, &self.listen_url);
+        let connection = peers::connection(request.extensions());
+        if self.public_url.is_none()
+            && matches!(connection, Connection::Tls | Connection::Mutual { .. })
+        {
+            url = url.replacen("http://", "https://", 1);
+        }
         Address::with_grpc(url)
     }
 
@@ -272,7 +320,7 @@ fn respond(reply: Reply, shape: ReplyShape) -> Response<Body> {
 }
 
 /// A response whose body is there.
-pub(super) fn whole(head: &ReplyHead, encoded: Encoded) -> Response<Body> {
+pub fn whole(head: &ReplyHead, encoded: Encoded) -> Response<Body> {
     let headers = ingress::whole_headers(head, &encoded);
     let mut response = Response::new(Either::Left(Full::new(encoded.body)));
     *response.status_mut() = encoded.status;
@@ -317,6 +365,19 @@ pub fn json(value: &serde_json::Value) -> Response<Body> {
     response
         .headers_mut()
         .insert(header::CONTENT_TYPE, content_type);
+    response
+}
+
+/// The metrics of a registry, in OpenMetrics.
+pub fn metrics(registry: &prometheus_client::registry::Registry) -> Response<Body> {
+    let mut page = String::new();
+    if prometheus_client::encoding::text::encode(&mut page, registry).is_err() {
+        return text(StatusCode::INTERNAL_SERVER_ERROR, "metrics\n");
+    }
+    let mut response = Response::new(Either::Left(Full::new(Bytes::from(page))));
+    let kind =
+        HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
     response
 }
 

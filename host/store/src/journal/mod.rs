@@ -8,11 +8,15 @@
 //! The log therefore has the changes in order, and a snapshot taken under the lock reflects
 //! exactly the records up to the newest one.
 
+mod sidecars;
 mod state;
+
+pub use sidecars::Shipped;
 
 use crate::store::{self, LedgerAt, Store};
 use crate::tasks::Tasks;
 use futures_util::future::BoxFuture;
+use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_audit::{AgentAuditEvent, Intent, Log, Outcome, Record};
 use kgents_budget as ledger;
 use kgents_budget::{Account, Budget, Entry, Ledger};
@@ -27,12 +31,6 @@ use parking_lot::Mutex;
 use state::{JournalState, RecordEffects};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-/// Tokens set aside for a call whose agent does not say how many it may use.
-/// Small, since most agents report their usage and the rest use none we know.
-const RESERVE_TOKENS: u64 = 100;
-/// Label with which a card says how many tokens a call may use at most.
-const RESERVE_LABEL: &str = "kgents.io/reserve-tokens";
 
 /// The journal cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -131,6 +129,7 @@ impl Journal {
         let mut state = JournalState {
             ledger: at.ledger,
             open: at.open,
+            sidecars: at.sidecars,
             last: None,
         };
         state.ledger.configure(budgets, now_ms);
@@ -243,6 +242,7 @@ impl Journal {
                 position: last.next().index(),
                 ledger: state.ledger.clone(),
                 open: state.open.clone(),
+                sidecars: state.sidecars.clone(),
             };
             (at, last)
         };
@@ -280,7 +280,7 @@ impl Audit for Journal {
         let done = state
             .ledger
             .apply(Entry::Reserve(reservation.clone()), at_ms)
-            .map_err(|error| exhausted(&error))?;
+            .map_err(|error| exhausted(&error, &state.ledger, at_ms))?;
         let carried = RecordEffects {
             at_ms,
             ledger: vec![done],
@@ -324,6 +324,7 @@ impl Audit for Journal {
             ledger: settled.into_iter().collect(),
             task,
             conversations,
+            sidecar: None,
         };
         let carried = carried.raw();
         state.append(&self.log, &Record::Outcome(Outcome { event, carried }))
@@ -344,12 +345,7 @@ impl Audit for Journal {
 
 impl ports::Budget for Journal {
     fn quote(&self, who: &Principal, agent: &Agent) -> Reservation {
-        let tokens = agent
-            .card
-            .labels
-            .get(RESERVE_LABEL)
-            .and_then(|text| text.parse().ok())
-            .unwrap_or(RESERVE_TOKENS);
+        let tokens = agent.reserve_tokens();
         let consumer = who.entity().to_owned();
         let account = self.ledger(|ledger| ledger.payer(&consumer).to_owned());
         Reservation {
@@ -360,12 +356,18 @@ impl ports::Budget for Journal {
     }
 }
 
-fn exhausted(error: &ledger::Error) -> Failure {
+fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> Failure {
     let failure = Failure::new(FailureKind::BudgetExhausted, error.to_string())
         .hint("ask b-gent for the balance, or raise the budget in budgets/");
     match error {
-        ledger::Error::Insufficient { available, .. } => {
-            failure.fact("available", available.to_string())
+        ledger::Error::Insufficient {
+            account,
+            available,
+            asked,
+        } => {
+            let failure = failure.fact("available", available.to_string());
+            let seconds = ledger.retry_after_seconds(account, *asked, now_ms);
+            failure.fact(RETRY_AFTER_FACT, seconds.to_string())
         }
         ledger::Error::NoAccount { .. } | ledger::Error::OtherWindow { .. } => failure,
     }

@@ -2,8 +2,10 @@
 //! appends and replay update it.
 
 use super::{Error, unavailable};
+use crate::store::SidecarAccount;
 use crate::tasks::Tasks;
 use kgents_audit::{Log, Record};
+use kgents_budget::lease::Grant;
 use kgents_budget::{Entry, Ledger};
 use kgents_exchange::ownership::TaskOwner;
 use kgents_exchange::ports::LogPosition;
@@ -19,6 +21,7 @@ pub(super) struct JournalState {
     pub ledger: Ledger,
     /// Reservations of interactions under way, by event.
     pub open: BTreeMap<String, Reservation>,
+    pub sidecars: BTreeMap<String, SidecarAccount>,
     /// The newest record; none while nothing was appended.
     pub last: Option<LogPosition>,
 }
@@ -37,6 +40,22 @@ pub(super) struct RecordEffects {
     /// Conversations that began.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conversations: Vec<TaskOwner>,
+    /// What changed for a sidecar.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sidecar: Option<SidecarChange>,
+}
+
+/// The new state of a sidecar's account.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct SidecarChange {
+    pub id: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shipped: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grant: Option<Grant>,
+    /// Ledger entries of the lease, whose reservation outlasts this record.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ledger: Vec<Entry>,
 }
 
 impl JournalState {
@@ -80,12 +99,24 @@ impl JournalState {
             Record::Intent(intent) => (&intent.event, &intent.carried, true),
             Record::Outcome(outcome) => (&outcome.event.metadata.name, &outcome.carried, false),
         };
-        let reserved = if began { None } else { self.open.remove(event) };
-        let Some(carried) = carried else {
-            return Ok(());
+        let carried: RecordEffects = match carried {
+            None => RecordEffects::default(),
+            Some(carried) => serde_json::from_str(carried.get())
+                .map_err(|source| Error::Carried { position, source })?,
         };
-        let carried: RecordEffects = serde_json::from_str(carried.get())
-            .map_err(|source| Error::Carried { position, source })?;
+        // A sidecar names its own events, so they end none of ours.
+        let ends = !began && carried.sidecar.is_none();
+        let reserved = ends.then(|| self.open.remove(event)).flatten();
+        if let Some(change) = carried.sidecar {
+            let account = self.sidecars.entry(change.id).or_default();
+            account.shipped = change.shipped.unwrap_or(account.shipped);
+            if let Some(grant) = change.grant {
+                account.grant = grant;
+            }
+            for entry in &change.ledger {
+                self.ledger.replay(entry, carried.at_ms);
+            }
+        }
         for entry in carried.ledger {
             match entry {
                 Entry::Reserve(reservation) => {
@@ -118,7 +149,8 @@ impl JournalState {
 
 impl RecordEffects {
     pub fn raw(&self) -> Option<Box<RawValue>> {
-        if self.ledger.is_empty() && self.task.is_none() && self.conversations.is_empty() {
+        let has_owners = self.task.is_some() || !self.conversations.is_empty();
+        if self.ledger.is_empty() && !has_owners && self.sidecar.is_none() {
             return None;
         }
         serde_json::value::to_raw_value(self).ok()

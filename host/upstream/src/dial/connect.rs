@@ -53,12 +53,12 @@ pub(super) fn connector(
     connector_with_roots(allow, connect, version, None)
 }
 
-/// The same, trusting `roots` instead of the system's certificate authorities.
+/// The same with another TLS configuration, and optionally a fixed TLS server name.
 pub(super) fn connector_with_roots(
     allow: Arc<Allow>,
     connect: Duration,
     version: HttpVersion,
-    roots: Option<ClientConfig>,
+    roots: Option<(ClientConfig, Option<&'static str>)>,
 ) -> io::Result<Connector> {
     let mut http = HttpConnector::new_with_resolver(FilteringResolver {
         resolver: GaiResolver::new(),
@@ -67,16 +67,21 @@ pub(super) fn connector_with_roots(
     http.enforce_http(false);
     http.set_nodelay(true);
     http.set_connect_timeout(Some(connect));
+    let server_name = roots.as_ref().and_then(|(_, name)| *name);
     let config = match roots {
-        Some(config) => config,
+        Some((config, _)) => config,
         None => client_config(Roots::System).or_else(|error| {
             tracing::warn!(%error, "no CA certificates found, so HTTPS agents cannot be called; install ca-certificates");
             client_config(Roots::Empty)
         })?,
     };
-    let tls = HttpsConnectorBuilder::new()
+    let mut tls = HttpsConnectorBuilder::new()
         .with_tls_config(config)
         .https_or_http();
+    if let Some(name) = server_name {
+        let name = name.try_into().map_err(io::Error::other)?;
+        tls = tls.with_server_name_resolver(hyper_rustls::FixedServerNameResolver::new(name));
+    }
     Ok(match version {
         HttpVersion::Http1 => tls.enable_http1().wrap_connector(http),
         HttpVersion::Http2 => tls.enable_http2().wrap_connector(http),

@@ -2,7 +2,8 @@
 
 use super::failures::{request_failed, timed_out};
 use super::http2_conn::Reply;
-use super::{ANSWER_BYTES_MAX, UpstreamClient, millis, record_extensions};
+use super::probing::millis;
+use super::{ANSWER_BYTES_MAX, UpstreamClient, record_extensions};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::BodyExt;

@@ -57,8 +57,12 @@ impl InternalHttpClient {
             Rule::Net(IpNet::V6(Ipv6Net::default())),
         ];
         let allow = Arc::new(Allow::new(everywhere));
-        let connector =
-            connect::connector_with_roots(Arc::clone(&allow), connect, HttpVersion::Http1, roots)?;
+        let connector = connect::connector_with_roots(
+            Arc::clone(&allow),
+            connect,
+            HttpVersion::Http1,
+            roots.map(|roots| (roots, None)),
+        )?;
         Ok(Self {
             pool: Pool::new(connector, allow, PoolLimits::default()),
         })

@@ -5,6 +5,7 @@
 mod child;
 mod connect;
 mod credentials;
+mod detour;
 mod discovery;
 mod egress_allowlist;
 mod elicitation_routing;
@@ -17,9 +18,11 @@ mod json;
 mod launch;
 mod mcp_http;
 mod mcp_sse;
+mod mtls;
 mod multiplexer;
 mod oauth;
 mod pool;
+mod probing;
 mod process_group;
 mod redirect;
 mod servers;
@@ -27,11 +30,12 @@ pub mod variables;
 mod webhook;
 
 pub use credentials::{secret_file, stored_header};
+pub use detour::Detour;
 pub use egress_allowlist::{Allow, Rule};
 pub use internal_http::{InternalHttpClient, PostError};
+pub use mtls::{MtlsClient, MtlsError, MtlsResponse, SERVER_NAME};
 pub use webhook::WebhookClient;
 
-use crate::probe::Probe;
 use connect::HttpVersion;
 use credentials::{Callee, CredentialProvider};
 use failures::{named, timed_out};
@@ -43,13 +47,12 @@ use http2_conn::Http2Pool;
 use kgents_a2a::card::interface::STDIO_SCHEME;
 use kgents_a2a::{head, upstream};
 use kgents_directory::{Agent, Freshness, Newer};
-use kgents_engine::deciders::health::Outcome;
 use kgents_exchange::ports::SvidIssuer;
 use kgents_exchange::ports::{Answer, CallContext, ServerStatus, Upstream};
 use kgents_types::{Binding, Failure, FailureKind, Operation, Payload};
 use pool::{Outgoing, Pool, PoolLimits};
 use servers::Servers;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Largest whole answer that is read.
@@ -57,6 +60,10 @@ const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Room for the headers of a request, so that they need one allocation.
 const HEADERS_ROOM: usize = 8;
 
+/// Tools behind a sidecar announce no changes, so they are listed this often.
+const OFFER_POLL: Duration = Duration::from_secs(10);
+
+static CALLER: HeaderName = HeaderName::from_static("kgents-caller");
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 static EXTENSIONS: HeaderName = HeaderName::from_static(head::EXTENSIONS_HEADER);
 
@@ -82,6 +89,8 @@ pub struct UpstreamClient {
     default_headers: HeaderMap,
     credentials: Arc<CredentialProvider>,
     clock: Arc<dyn kgents_exchange::clock::Clock>,
+    detour: OnceLock<Arc<dyn Detour>>,
+    names_caller: bool,
 }
 
 impl UpstreamClient {
@@ -113,7 +122,35 @@ impl UpstreamClient {
             default_headers: default_headers(),
             credentials,
             clock,
+            detour: OnceLock::new(),
+            names_caller: false,
         })
+    }
+
+    /// The same client, which also tells agents the caller's SPIFFE ID.
+    #[must_use]
+    pub fn naming_caller(self) -> Self {
+        Self {
+            names_caller: true,
+            ..self
+        }
+    }
+
+    /// Installs the detour; only the first counts.
+    pub fn divert(&self, detour: Arc<dyn Detour>) {
+        let _ = self.detour.set(detour);
+    }
+
+    fn detour(&self, agent: &Agent) -> Option<&Arc<dyn Detour>> {
+        self.detour.get().filter(|detour| detour.takes(agent))
+    }
+
+    /// The SPIFFE ID to tell the agent.
+    fn caller<'a>(&self, about: &CallContext<'a>) -> Option<&'a str> {
+        about
+            .who
+            .filter(|who| self.names_caller && who.is_identified())
+            .map(|who| who.svid())
     }
 
     /// All headers of a request that accepts the first of these types and has a body of
@@ -137,6 +174,9 @@ impl UpstreamClient {
             if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), value.try_into()) {
                 headers.insert(name, value);
             }
+        }
+        if let Some(caller) = self.caller(about) {
+            headers.insert(&CALLER, HeaderValue::try_from(caller).map_err(odd)?);
         }
         if let Some(extensions) = about.extensions {
             let extensions = HeaderValue::try_from(extensions).map_err(odd)?;
@@ -181,6 +221,9 @@ impl Upstream for UpstreamClient {
         operation: &'a Operation,
         about: &'a CallContext<'a>,
     ) -> BoxFuture<'a, Result<Answer, Failure>> {
+        if let Some(detour) = self.detour(agent) {
+            return detour.dial(agent, operation, about);
+        }
         Box::pin(async move {
             match self.call(agent, operation, about).await {
                 Ok(Answer::Events(events)) => {
@@ -244,7 +287,8 @@ impl Upstream for UpstreamClient {
     }
 
     fn offer(&self, agent: &Agent) -> Option<Payload> {
-        self.servers.offer(agent)
+        self.detour(agent)
+            .map_or_else(|| self.servers.offer(agent), |detour| detour.offer(agent))
     }
 
     fn server_status(&self, agent: &Agent) -> ServerStatus {
@@ -252,10 +296,13 @@ impl Upstream for UpstreamClient {
     }
 
     fn offers(&self) -> u64 {
-        self.servers.offers()
+        self.servers.offers() + self.detour.get().map_or(0, |detour| detour.offers())
     }
 
     fn offer_changed<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, ()> {
+        if self.detour(agent).is_some() {
+            return Box::pin(tokio::time::sleep(OFFER_POLL));
+        }
         Box::pin(async move {
             let remote = self.servers.of(agent);
             // It may not say so to the mesh, which listens in a session of its own.
@@ -280,6 +327,9 @@ impl Upstream for UpstreamClient {
     }
 
     fn read_offer<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Result<Payload, Failure>> {
+        if let Some(detour) = self.detour(agent) {
+            return detour.read_offer(agent);
+        }
         Box::pin(async move {
             let reading = tokio::time::timeout(self.timeouts.answer, self.servers.read(agent));
             reading.await.map_err(|_| timed_out(&agent.name))?
@@ -292,52 +342,6 @@ fn has_userinfo(url: &str) -> bool {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     authority.contains('@')
-}
-
-impl Probe for UpstreamClient {
-    fn probe<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Outcome> {
-        Box::pin(async move {
-            let Some(interface) = agent.card.interface() else {
-                return Outcome::Unreachable;
-            };
-            if interface.binding == Binding::Grpc {
-                return self.probe_grpc(&interface.url).await;
-            }
-            let budget = self.timeouts.probe;
-            let asked = tokio::time::Instant::now();
-            if agent.card.program.is_some() {
-                let answering = self.servers.is_responsive(agent);
-                return match tokio::time::timeout(budget, answering).await {
-                    Err(_) => Outcome::TimedOut(millis(budget)),
-                    Ok(false) => Outcome::Unreachable,
-                    Ok(true) => Outcome::Answered(millis(asked.elapsed())),
-                };
-            }
-            // Something answers there, but never as an MCP server.
-            let status = agent.card.is_server().then(|| self.servers.status(agent));
-            if status.is_some_and(|status| status.tools.is_none() && status.error.is_some()) {
-                return Outcome::Unreachable;
-            }
-            let asking = self.pool.ask(interface.url.clone(), get());
-            match tokio::time::timeout(budget, asking).await {
-                Err(_) => Outcome::TimedOut(millis(budget)),
-                Ok(Err(_)) => Outcome::Unreachable,
-                Ok(Ok(reply)) => {
-                    let (status, elapsed) = (reply.status, asked.elapsed());
-                    reply.discard();
-                    if status.is_server_error() {
-                        Outcome::Status(status.as_u16())
-                    } else {
-                        Outcome::Answered(millis(elapsed))
-                    }
-                }
-            }
-        })
-    }
-}
-
-fn millis(duration: Duration) -> u32 {
-    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
 /// Notes which extensions an answer says were used.

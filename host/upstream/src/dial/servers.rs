@@ -366,6 +366,10 @@ impl UpstreamClient {
         {
             meta.set(name, value);
         }
+        if self.names_caller {
+            // Always, so that a caller cannot supply its own.
+            meta.set("kgents.io/caller", &self.caller(about));
+        }
         ask.params.set("_meta", &meta);
         let events = remote.answer(ask).map(exchange_adapter::piece).boxed();
         Ok(Answer::Events(events))

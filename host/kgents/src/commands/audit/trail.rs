@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
+use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::{
     AgentAuditEvent, DecisionOutcome, Error, FsDisk, Position, Record, replay, timestamp,
 };
@@ -76,6 +77,7 @@ pub struct Latest {
     next: Position,
     ended: VecDeque<(u64, Entry)>,
     open: BTreeMap<String, (u64, Unknown)>,
+    calls: Calls,
     follows: bool,
 }
 
@@ -87,6 +89,7 @@ impl Latest {
             next: Position::START,
             ended: VecDeque::new(),
             open: BTreeMap::new(),
+            calls: Calls::default(),
             follows: false,
         }
     }
@@ -125,6 +128,17 @@ impl Latest {
             }
             Record::Outcome(outcome) => {
                 self.open.remove(&outcome.event.metadata.name);
+                match self.calls.pair(&outcome.event) {
+                    Pairing::First => {}
+                    Pairing::Repeats => return,
+                    Pairing::Replaces(name) => {
+                        let mut shown = self.ended.iter_mut().rev();
+                        if let Some((_, entry)) = shown.find(|(_, one)| one.event() == name) {
+                            *entry = Entry::Ended(Box::new(outcome.event));
+                        }
+                        return;
+                    }
+                }
                 self.ended
                     .push_back((index, Entry::Ended(Box::new(outcome.event))));
                 if !self.follows && self.ended.len() > self.count {

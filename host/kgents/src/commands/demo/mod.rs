@@ -9,6 +9,7 @@ mod process;
 mod reporter;
 mod requests;
 mod scenario;
+mod sidecars;
 mod trail;
 
 use std::time::Instant;
@@ -97,7 +98,12 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
     let result = tokio::select! {
         biased;
         () = shutdown_signal() => Err(interrupted()),
-        result = scenario::run(&mut reporter, &mut facts, &mut mesh, &own, &folder) => result,
+        result = async {
+            match args.sidecars {
+                true => sidecars::run(&mut reporter, &mut facts, &mut mesh, &own, &folder).await,
+                false => scenario::run(&mut reporter, &mut facts, &mut mesh, &own, &folder).await,
+            }
+        } => result,
     };
     if result.is_err() {
         let _ = mesh.stop().await;
@@ -167,7 +173,7 @@ fn summary(report: &Report<'_>, style: &Style) -> String {
         "\n{verdict} {}",
         style.dim(&format!("({})", facts.join(", ")))
     );
-    if report.facts.encoder.is_none() {
+    if report.facts.encoder.is_none() && report.facts.first_answer_ms.is_some() {
         text.push_str(&format!(
             "\n{} requests were routed by keywords only; `kgents model install` adds routing by \
              meaning",

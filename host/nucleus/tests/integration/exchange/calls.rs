@@ -190,6 +190,7 @@ async fn what_no_codec_understood_is_told_to_the_known_only_and_is_no_interactio
         (None, FailureKind::Unauthenticated),
     ] {
         let arrival = InboundCall {
+            peer: None,
             call: Err(Failure::new(FailureKind::Malformed, "not JSON")),
             token: token.map(str::to_owned),
             base_url: "".into(),

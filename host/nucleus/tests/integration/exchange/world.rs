@@ -407,6 +407,7 @@ pub fn arrival(who: &str, target: &str, operation: Operation) -> InboundCall {
         name => Target::Agent(name.into()),
     };
     InboundCall {
+        peer: None,
         call: Ok(Call {
             target,
             operation,

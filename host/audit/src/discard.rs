@@ -1,0 +1,45 @@
+//! Frees the space of old records that are kept elsewhere, as a sidecar's are in the nucleus.
+
+use std::io;
+
+use crate::disk::Disk;
+use crate::error::{Error, Failure};
+use crate::replay::Span;
+use crate::segment::{Part, file_name};
+
+/// Empties the sealed segments whose records all lie before `index`. Returns the index of the
+/// first record that is still there.
+pub(crate) fn before(disk: &dyn Disk, spans: &[Span], index: u64) -> Result<u64, Error> {
+    let mut first_kept = 0;
+    for (span, next) in spans.iter().zip(spans.iter().skip(1)) {
+        let name = file_name(span.number, Part::Log);
+        let is_empty = empty(disk, span, next.first <= index);
+        if !is_empty.map_err(|error| Failure::new("empty", &name, error))? {
+            break;
+        }
+        first_kept = next.first;
+    }
+    Ok(first_kept)
+}
+
+/// Whether the segment is empty afterwards. Its header and heads stay, since recovery reads them.
+fn empty(disk: &dyn Disk, span: &Span, may_empty: bool) -> io::Result<bool> {
+    let name = file_name(span.number, Part::Log);
+    let file = disk.open(&name)?;
+    let is_empty = file.length()? <= span.start;
+    if is_empty || !may_empty {
+        return Ok(is_empty);
+    }
+    let mut header = vec![0; usize::try_from(span.start).map_err(io::Error::other)?];
+    if file.read(0, &mut header)? < header.len() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let temporary = format!("{name}.new");
+    // Either may be absent, and creating the first fails if it is not.
+    let _ = disk.remove(&temporary);
+    let _ = disk.remove(&file_name(span.number, Part::Leaves));
+    let mut emptied = disk.create(&temporary)?;
+    emptied.append(&header)?;
+    emptied.sync()?;
+    disk.rename(&temporary, &name).map(|()| true)
+}

@@ -1,0 +1,132 @@
+//! The sidecar's side of a lease.
+
+use super::{Answer, Report};
+
+/// What an idle sidecar asks for: 32 calls at the default reservation.
+const WANTED_MIN: u64 = 3200;
+/// A lease should last this long at the recent rate of spending: a minute without the nucleus,
+/// even when it is half used and due for renewal.
+const HORIZON_MS: u64 = 180_000;
+/// The time constant of that rate.
+const RATE_WINDOW_MS: u64 = 10_000;
+
+/// The tokens that a sidecar holds. Time is in milliseconds, by any monotonic clock.
+#[derive(Debug, Default)]
+pub struct Wallet {
+    totals: Report,
+    /// Reserved for calls in flight.
+    reserved: u64,
+    /// The most that was reserved or asked for at once since the last report.
+    peak: u64,
+    keep: u64,
+    /// Tokens spent, decayed by [`RATE_WINDOW_MS`], and the time of that.
+    recent: (f64, u64),
+    is_closing: bool,
+}
+
+impl Wallet {
+    /// An empty wallet. `lease` must be random, so that no earlier process had it.
+    pub fn new(lease: u64) -> Self {
+        Self {
+            totals: Report {
+                lease,
+                ..Report::default()
+            },
+            keep: u64::MAX,
+            ..Self::default()
+        }
+    }
+
+    /// The tokens that calls can reserve.
+    pub const fn available(&self) -> u64 {
+        self.held().saturating_sub(self.reserved)
+    }
+
+    /// Reserves tokens for a call, if they are there.
+    pub fn reserve(&mut self, tokens: u64) -> bool {
+        self.peak = self.peak.max(self.reserved.saturating_add(tokens));
+        let is_covered = self.available() >= tokens;
+        self.reserved += if is_covered { tokens } else { 0 };
+        is_covered
+    }
+
+    /// Ends a reservation with what the call used.
+    pub fn settle(&mut self, reserved: u64, used: u64, now_ms: u64) {
+        self.reserved = self.reserved.saturating_sub(reserved);
+        if used > 0 {
+            self.totals.used = self.totals.used.saturating_add(used);
+            self.recent = (self.recent(now_ms) + used as f64, now_ms);
+        }
+    }
+
+    /// Whether the lease runs low, or holds tokens that the ledger wants back.
+    pub fn is_due(&self, now_ms: u64) -> bool {
+        self.held() < self.wanted(now_ms).min(self.keep) / 2 || self.excess(now_ms) > 0
+    }
+
+    /// Gives everything back with the next report.
+    pub const fn close(&mut self) {
+        self.is_closing = true;
+    }
+
+    /// The next report. Tokens that it returns are gone, whether or not it arrives.
+    pub fn report(&mut self, now_ms: u64) -> Report {
+        self.totals.returned = self.totals.returned.saturating_add(self.excess(now_ms));
+        let wanted = self.wanted(now_ms);
+        let needed = std::mem::take(&mut self.peak).max(self.reserved);
+        Report {
+            needed: if self.is_closing { 0 } else { needed },
+            wanted,
+            ..self.totals
+        }
+    }
+
+    /// Takes in the answer to `report`.
+    pub fn answered(&mut self, report: &Report, answer: Answer) {
+        match answer {
+            _ if report.lease != self.totals.lease => {}
+            Answer::Open { granted, keep } => {
+                self.totals.granted = self.totals.granted.max(granted);
+                self.keep = keep;
+            }
+            Answer::Closed => {
+                self.totals = Report {
+                    lease: report.lease.wrapping_add(1),
+                    ..Report::default()
+                };
+                self.keep = u64::MAX;
+            }
+        }
+    }
+
+    const fn held(&self) -> u64 {
+        let Report {
+            granted,
+            used,
+            returned,
+            ..
+        } = self.totals;
+        granted.saturating_sub(used).saturating_sub(returned)
+    }
+
+    fn wanted(&self, now_ms: u64) -> u64 {
+        let spending = self.recent(now_ms) * (HORIZON_MS / RATE_WINDOW_MS) as f64;
+        let in_flight = self.peak.max(self.reserved).saturating_mul(2);
+        let wanted = (spending as u64).saturating_add(in_flight).max(WANTED_MIN);
+        if self.is_closing { 0 } else { wanted }
+    }
+
+    /// Nothing until it holds well over its limit, so that small changes cause no reports.
+    fn excess(&self, now_ms: u64) -> u64 {
+        let limit = self.wanted(now_ms).saturating_mul(2).min(self.keep);
+        match self.held() > limit.saturating_mul(2) {
+            true => (self.held() - limit).min(self.available()),
+            false => 0,
+        }
+    }
+
+    fn recent(&self, now_ms: u64) -> f64 {
+        let (tokens, at_ms) = self.recent;
+        tokens * (-(now_ms.saturating_sub(at_ms) as f64) / RATE_WINDOW_MS as f64).exp()
+    }
+}

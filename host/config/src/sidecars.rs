@@ -1,0 +1,49 @@
+//! `tls` and `sidecars` in mesh.yaml.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::values::Span;
+
+/// Renewed at half of this, so an SVID outlasts any outage that `max_age` allows.
+const SVID_TTL: Duration = Duration::from_secs(3600);
+/// Long enough for a pod to move to another node.
+const MAX_AGE: Duration = Duration::from_secs(600);
+
+/// TLS on the callers' listener. It always accepts TLS, with the nucleus's SVID by default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Tls {
+    /// A PEM file with the certificate chain to present instead; reloaded when it changes.
+    pub certificate: Option<String>,
+    /// A PEM file with its private key.
+    pub key: Option<String>,
+    /// If true, plaintext from other machines is refused, except for probes.
+    pub required: bool,
+}
+
+/// The identities of sidecars, and how long they work without the nucleus.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Sidecars {
+    /// The lifetime of an X.509-SVID, at least `4s`. It is renewed at half of that.
+    pub svid_ttl: Span,
+    /// A sidecar that has not reached the nucleus for this long, at least `2s`, refuses all
+    /// calls, and its budget lease counts as spent.
+    pub max_age: Span,
+    /// PEM files with further CAs that may issue SVIDs of this trust domain, such as SPIRE's;
+    /// reloaded when they change.
+    pub trust: Vec<String>,
+}
+
+impl Default for Sidecars {
+    fn default() -> Self {
+        Self {
+            svid_ttl: Span::of(SVID_TTL),
+            max_age: Span::of(MAX_AGE),
+            trust: Vec::new(),
+        }
+    }
+}

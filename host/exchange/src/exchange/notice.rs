@@ -1,0 +1,91 @@
+//! Audit events for what happens outside a call, such as a refused connection.
+
+use super::Exchange;
+use crate::metrics::Refused;
+use crate::ports::Effects;
+use crate::trace::TraceContext;
+use kgents_audit::{
+    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Trace, event_name, timestamp,
+};
+use kgents_types::FailureKind;
+use tokio::time::Instant;
+
+/// What such an event says.
+#[derive(Clone, Copy, Debug)]
+pub struct Notice<'a> {
+    /// The action type, such as `CONNECT`.
+    pub kind: &'static str,
+    /// The SPIFFE ID of the actor; empty if it is unknown.
+    pub svid: &'a str,
+    /// What was acted on.
+    pub target: &'a str,
+    /// Details, in a phrase.
+    pub operation: &'a str,
+    /// How it ended.
+    pub outcome: DecisionOutcome,
+    /// The code of a denial or failure.
+    pub reason: Option<&'a str>,
+}
+
+impl Exchange {
+    /// The event for a notice, at the current time. It is not recorded yet.
+    pub fn event(&self, notice: Notice<'_>) -> AgentAuditEvent {
+        let (mut trace_random, mut name_random) = ([0; 24], [0; 5]);
+        self.random.fill(&mut trace_random);
+        self.random.fill(&mut name_random);
+        let TraceContext {
+            trace_id, span_id, ..
+        } = TraceContext::new(None, trace_random);
+        let name = notice
+            .svid
+            .rsplit_once('/')
+            .map_or("unknown", |(_, name)| name);
+        let now_ms = self.clock.now_ms();
+        let spec = kgents_audit::event::Spec {
+            timestamp: timestamp(now_ms),
+            agent: Agent {
+                name: name.to_owned(),
+                svid: notice.svid.to_owned(),
+                cluster: self.cluster.clone(),
+            },
+            action: Action {
+                kind: notice.kind.to_owned(),
+                target: notice.target.to_owned(),
+                method: "Sidecar".to_owned(),
+                operation: Some(notice.operation.to_owned()),
+                input_hash: self.audit.input_hash(&[]),
+            },
+            decision: Decision {
+                outcome: notice.outcome,
+                policy: "mesh".to_owned(),
+                policies_checked: Vec::new(),
+                latency_ms: 0,
+                reason: notice.reason.map(str::to_owned),
+            },
+            routing: None,
+            trace: Trace { trace_id, span_id },
+        };
+        AgentAuditEvent::new(event_name(now_ms, name_random), spec)
+    }
+
+    /// Audits that a peer was refused before it made a call, up to the rate for unauthenticated
+    /// callers. `svid` is empty unless it is verified.
+    pub fn refuse_peer(&self, svid: &str, target: &str, operation: &str, reason: &str) {
+        let Some(left_out) = self.0.strangers.record(Instant::now()) else {
+            let code = FailureKind::Unauthenticated.code();
+            self.metrics.refused.get_or_create(&Refused { code }).inc();
+            return;
+        };
+        let reason = super::audit_context::with_count(reason, left_out);
+        let event = self.event(Notice {
+            kind: "CONNECT",
+            svid,
+            target,
+            operation,
+            outcome: DecisionOutcome::Denied,
+            reason: Some(&reason),
+        });
+        // The adapter logs a failure, and the peer is refused either way.
+        let _ = self.audit.conclude(event, Effects::default());
+    }
+}

@@ -1,0 +1,149 @@
+//! `kgents identity`: works on the data folder, whether or not the mesh runs.
+
+use std::time::Duration;
+
+use kgents_audit::timestamp;
+use kgents_peer::join::JoinGrant;
+use kgents_sidecar_api::keys::Keys;
+use kgents_svid::{Authorities, files};
+use serde_json::json;
+
+use super::Context;
+use crate::cli::IdentityCommand;
+use crate::clock;
+use crate::config::run::{self, Found};
+use crate::config::{self, MeshFile, folder};
+use crate::exit::{Exit, Failure};
+use crate::output::table;
+
+pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure> {
+    let (keys, now_ms, output) = (
+        Keys::in_data_folder(&context.data_dir),
+        clock::now_ms(),
+        context.output,
+    );
+    let Some(authorities) = keys.stored_authorities().map_err(failed)? else {
+        let message = format!("no mesh has run on `{}`", context.data_dir.display());
+        return Err(Failure::new(Exit::Unavailable, "NOT_RUNNING", message)
+            .hint("start one with `kgents up`, or set its data folder with --data"));
+    };
+    let settings = mesh_file(context)?.sidecars;
+    let ttl = settings.svid_ttl.get();
+    match command {
+        IdentityCommand::Show => show(&keys, (&authorities, ttl), context)?,
+        IdentityCommand::Bundle => {
+            let bundle: Vec<_> = authorities
+                .bundle(ttl, now_ms)
+                .into_iter()
+                .map(|one| one.certificate)
+                .collect();
+            let pem = files::to_pem(&bundle);
+            output.show(&json!({ "bundle": pem }), |_| pem.trim_end().to_owned());
+        }
+        IdentityCommand::Rotate { after } => {
+            let delay = after.unwrap_or(settings.max_age.get());
+            if delay > Duration::from_secs(7 * 24 * 3600) {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    "USAGE",
+                    "`--after` must be at most 7 days",
+                ));
+            }
+            let rotated = keys
+                .rotate(authorities.trust_domain(), delay, now_ms)
+                .map_err(failed)?;
+            show(&keys, (&rotated, ttl), context)?;
+        }
+        IdentityCommand::Join {
+            agent,
+            ttl,
+            reusable,
+        } => {
+            if kgents_directory::BUILTIN_AGENTS.contains(&agent.get()) {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    "USAGE",
+                    format!("`{agent}` is the name of a built-in agent"),
+                ));
+            }
+            let mut serial = [0; 8];
+            getrandom::fill(&mut serial).map_err(failed)?;
+            let grant = JoinGrant {
+                agent: agent.get().to_owned(),
+                serial: u64::from_le_bytes(serial),
+                issued_ms: now_ms,
+                expires_ms: now_ms
+                    .saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
+                is_reusable: reusable,
+            };
+            let token = grant
+                .token(&keys.signer().map_err(failed)?)
+                .map_err(failed)?;
+            let shown = json!({ "token": token, "agent": grant.agent, "expires_at": timestamp(grant.expires_ms) });
+            output.show(&shown, |_| token.clone());
+        }
+        IdentityCommand::Revoke { agent } => {
+            keys.revoke(agent.get(), now_ms).map_err(failed)?;
+            let within = humantime::format_duration(ttl);
+            let said = format!(
+                "revoked the join tokens of `{agent}`; its sidecars stop working within {within}"
+            );
+            output.show(&json!({ "revoked": agent.get() }), |_| said);
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn show(
+    keys: &Keys,
+    (authorities, ttl): (&Authorities, Duration),
+    context: &Context,
+) -> Result<(), Failure> {
+    let (trust_domain, key) = (
+        authorities.trust_domain(),
+        keys.signer().map_err(failed)?.public_key().to_string(),
+    );
+    let (mut listed, mut rows) = (Vec::new(), Vec::new());
+    for one in authorities.bundle(ttl, clock::now_ms()) {
+        let (from, until) = (
+            timestamp(one.signs_from_ms),
+            timestamp(one.trusted_until_ms),
+        );
+        listed.push(json!({ "fingerprint": one.fingerprint, "state": one.state, "signs_from": from, "trusted_until": until }));
+        rows.push(vec![
+            format!("{:.16}", one.fingerprint),
+            one.state.to_owned(),
+            from,
+            until,
+        ]);
+    }
+    let shown = json!({ "trust_domain": trust_domain, "mesh_key": key, "authorities": listed });
+    context.output.show(&shown, |style| {
+        let authorities = table(
+            style,
+            context.output.columns,
+            &["CA", "STATE", "SIGNS FROM", "TRUSTED UNTIL"],
+            &rows,
+            |_, _, cell| cell.to_owned(),
+        );
+        format!("trust domain  {trust_domain}\nmesh key      {key}\n\n{authorities}")
+    });
+    Ok(())
+}
+
+/// That of the mesh that runs here, else of the current folder, else the defaults.
+fn mesh_file(context: &Context) -> Result<MeshFile, Failure> {
+    let dir = match run::find(&context.data_dir) {
+        Found::Running(run) | Found::Stale(run) => run.mesh_dir,
+        _ => config::mesh_dir(&context.environment.current_dir, None)
+            .map_err(|problems| super::failure_of(&problems))?,
+    };
+    let read = dir.map(|dir| folder::read_mesh(&dir)).transpose();
+    Ok(read
+        .map_err(|mistakes| super::failure_of(&config::Problems::Mistakes(mistakes)))?
+        .unwrap_or_default())
+}
+
+fn failed(error: impl std::fmt::Display) -> Failure {
+    Failure::new(Exit::Failed, "IDENTITY", error.to_string())
+}

@@ -1,0 +1,96 @@
+//! `kgents sidecar` runs one, and `kgents sidecars` lists them.
+
+use kgents_sidecar_api::SidecarView;
+use serde::{Deserialize, Serialize};
+
+use super::Context;
+use crate::cli::{Global, SidecarArgs, SidecarsCommand};
+use crate::exit::{Exit, Failure};
+use crate::output::{Style, ago, table};
+use crate::up::{logs, sidecar_deciders};
+
+#[derive(Serialize, Deserialize)]
+struct List {
+    sidecars: Vec<SidecarView>,
+}
+
+/// Runs a sidecar until it is told to stop.
+///
+/// # Errors
+/// When it cannot start.
+pub fn run(args: &SidecarArgs, global: &Global, context: &Context) -> Result<Exit, Failure> {
+    logs::start(
+        args.log,
+        global.verbose,
+        context.output.error_style.is_coloured(),
+    );
+    let name = args
+        .sidecar
+        .agent_name()
+        .filter(|name| kgents_exchange::principal::is_segment(name));
+    let data = match (&global.data, name) {
+        (Some(_), _) => context.data_dir.clone(),
+        (None, name) => context
+            .data_dir
+            .join("sidecars")
+            .join(name.as_deref().unwrap_or("default")),
+    };
+    let announce = |listening: &kgents_sidecar::Listening| {
+        context
+            .output
+            .show_next(listening, |_| listening.to_string())
+    };
+    let ended = sidecar_deciders()
+        .and_then(|deciders| kgents_sidecar::run(&args.sidecar, &data, deciders, announce));
+    ended
+        .map(|()| Exit::Done)
+        .map_err(|error| Failure::new(Exit::Failed, "SIDECAR", format!("{error:#}")))
+}
+
+pub async fn list(command: &SidecarsCommand, context: &Context) -> Result<Exit, Failure> {
+    let SidecarsCommand::List { all } = command;
+    let page = context.mesh()?.admin("/sidecars").await?;
+    let mut list: List = serde_json::from_str(&page).map_err(|error| {
+        Failure::new(
+            Exit::Failed,
+            "MALFORMED_ANSWER",
+            format!("cannot read the list of sidecars: {error}"),
+        )
+    })?;
+    list.sidecars
+        .retain(|sidecar| *all || sidecar.state != "stopped");
+    context.output.show(&list, |style| {
+        text(&list.sidecars, style, context.output.columns)
+    });
+    Ok(Exit::Done)
+}
+
+fn text(sidecars: &[SidecarView], style: &Style, columns: Option<usize>) -> String {
+    if sidecars.is_empty() {
+        return "no sidecars; see `kgents sidecar --help`".to_owned();
+    }
+    let row = |one: &SidecarView| {
+        vec![
+            one.id.clone(),
+            one.state.clone(),
+            ago(0, one.seen_ms_ago),
+            one.lag.to_string(),
+            one.unshipped.to_string(),
+            one.leased_tokens.to_string(),
+            one.version.clone(),
+            one.address.clone().unwrap_or_else(|| "-".to_owned()),
+        ]
+    };
+    let rows: Vec<_> = sidecars.iter().map(row).collect();
+    let head = [
+        "SIDECAR",
+        "STATE",
+        "SYNCED",
+        "LAG",
+        "UNSHIPPED",
+        "LEASED",
+        "VERSION",
+        "ADDRESS",
+    ];
+    table(style, columns, &head, &rows, |_, _, cell| cell.to_owned())
+}

@@ -1,0 +1,51 @@
+//! Maps SPIFFE IDs to principals, and agents to the one ID that may serve them.
+
+use kgents_directory::Agent;
+use kgents_exchange::principal::{Principal, PrincipalKind};
+
+/// The agent that an X.509-SVID of `trust_domain` names. `NAME.NAMESPACE` is a ServiceAccount,
+/// and is in its namespace's group as with a token.
+pub fn principal(id: &str, trust_domain: &str) -> Option<Principal> {
+    let who = Principal::parse(id, trust_domain).ok()?;
+    if who.kind() != PrincipalKind::Agent || who.trust_domain() != trust_domain {
+        return None;
+    }
+    let namespace = who.name().rsplit_once('.');
+    let groups = namespace.map(|(_, namespace)| format!("namespace.{namespace}"));
+    Some(who.in_groups(groups.into_iter().collect()))
+}
+
+/// The name of the agent that a sidecar with this identity can serve.
+pub fn agent_name(who: &Principal) -> &str {
+    who.name()
+        .rsplit_once('.')
+        .map_or(who.name(), |(name, _)| name)
+}
+
+/// Whether `who` is the identity of this agent. That of an AgentCard resource is the
+/// ServiceAccount with its name, in its namespace.
+pub fn serves(who: &Principal, agent: &Agent) -> bool {
+    let namespace = who.name().rsplit_once('.').map(|(_, namespace)| namespace);
+    !agent.is_builtin() && agent_name(who) == agent.name && namespace == agent.origin.namespace()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_agents_of_the_trust_domain_are_peers() {
+        let pod = principal("spiffe://mesh.local/agents/planner.team", "mesh.local").unwrap();
+        assert_eq!(
+            (agent_name(&pod), pod.groups()),
+            ("planner", &["namespace.team".to_owned()][..])
+        );
+        for id in [
+            "spiffe://other/agents/a",
+            "spiffe://mesh.local/users/a",
+            "spiffe://mesh.local/nucleus",
+        ] {
+            assert_eq!(principal(id, "mesh.local"), None, "{id}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Request reflexes in sidecars, and the rate limits that they share with the nucleus.
+
+use super::executor::Executor;
+use super::limits::{Lent, LimitSpec, Limits, PermitRequest};
+use super::outbox::Outbox;
+use super::{Reflexes, Rule};
+use crate::metrics::ReflexMetrics;
+use kgents_directory::Directory;
+use kgents_engine::reflexes::{Deed, Manifest, Trigger};
+use kgents_exchange::clock::Clock;
+use kgents_exchange::ports::Policy;
+use std::sync::Arc;
+
+impl Reflexes {
+    /// The reflexes of a sidecar. They keep their memory only while it runs, and take the permits
+    /// of their rate limits from the nucleus.
+    pub fn in_sidecar(
+        policy: Arc<dyn Policy>,
+        directory: Box<dyn Fn() -> Arc<Directory> + Send + Sync>,
+        clock: Arc<dyn Clock>,
+        trust_domain: String,
+        metrics: ReflexMetrics,
+    ) -> Self {
+        let executor = Executor {
+            policy,
+            directory,
+            pheromones: None,
+            health: None,
+            limits: Limits::leased(),
+            outbox: Outbox::new(),
+            metrics,
+        };
+        Self::without_state(executor, clock, trust_domain)
+    }
+
+    /// Whether a sidecar can do all that this reflex may.
+    pub fn fits_sidecar(manifest: &Manifest) -> bool {
+        manifest.may.iter().all(|deed| match deed {
+            Deed::Route | Deed::Allow | Deed::Deny | Deed::Limit | Deed::Log | Deed::Count => true,
+            Deed::Emit | Deed::Call | Deed::Mark | Deed::Event | Deed::Annotate | Deed::Scale => {
+                false
+            }
+        })
+    }
+
+    /// The rules in force that requests trigger.
+    pub fn request_rules(&self) -> Vec<Arc<dyn Rule>> {
+        let filters = self.request_filters.load();
+        filters
+            .each()
+            .map(|one| Arc::clone(&one.current().rule))
+            .collect()
+    }
+
+    /// The limits in force that sidecars cannot set themselves, since no request caused them.
+    pub fn published_limits(&self) -> Vec<LimitSpec> {
+        let mut limits = self.executor.limits.in_force(self.began.elapsed());
+        let deployed = self.deployed.read();
+        limits.retain(|limit| {
+            let reflex = deployed.get(&*limit.reflex);
+            reflex.is_some_and(|one| {
+                !matches!(one.current().manifest().trigger, Trigger::Request { .. })
+            })
+        });
+        limits
+    }
+
+    /// In a sidecar: replaces the limits `before`, which the nucleus published, by `limits`.
+    pub fn adopt_limits(&self, before: &[LimitSpec], limits: &[LimitSpec]) {
+        self.executor
+            .limits
+            .adopt(before, limits, self.began.elapsed());
+    }
+
+    /// In the nucleus: takes permits from a limit's one bucket. A reflex that may not limit has
+    /// none.
+    pub fn lend_permits(&self, request: &PermitRequest) -> Option<Lent> {
+        let reflex = self.deployed.read().get(&*request.limit.reflex).cloned()?;
+        let may_limit = reflex.current().manifest().may.contains(&Deed::Limit);
+        may_limit.then(|| self.executor.limits.lend(request, self.began.elapsed()))?
+    }
+
+    /// In a sidecar: the permits to ask the nucleus for now.
+    pub fn permit_requests(&self) -> Vec<PermitRequest> {
+        self.executor.limits.requests(self.began.elapsed())
+    }
+
+    /// In a sidecar: takes in the answer to a request. Without one, the limit goes on at its rate
+    /// divided by `processes`.
+    pub fn permits_answered(&self, request: &PermitRequest, lent: Option<Lent>, processes: u32) {
+        self.executor
+            .limits
+            .answered(request, lent, processes, self.began.elapsed());
+    }
+}

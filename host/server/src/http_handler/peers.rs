@@ -1,0 +1,80 @@
+//! What a request's connection says about its caller, and the routes between sidecars.
+
+use super::{Body, HttpHandler, refused};
+use crate::tls::Connection;
+use futures_util::future::BoxFuture;
+use http::{Extensions, HeaderValue, Request, Response, header};
+use hyper::body::Incoming;
+use kgents_a2a::ingress::{HEALTH_PATH, READY_PATH};
+use kgents_exchange::exchange::Peer;
+use kgents_types::{Failure, FailureKind};
+use std::sync::Arc;
+
+/// What the paths of [`Routes`] start with.
+pub const SIDECAR_PREFIX: &str = "/v1/sidecar/";
+/// The signed trust bundle, which a sidecar needs before it can verify TLS.
+pub const TRUST_PATH: &str = "/v1/sidecar/trust";
+
+/// Serves the paths below [`SIDECAR_PREFIX`].
+pub trait Routes: Send + Sync {
+    /// Answers one request.
+    fn answer<'a>(
+        self: Arc<Self>,
+        handler: &'a HttpHandler,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'a, Response<Body>>;
+}
+
+/// The connection of a request.
+pub fn connection(extensions: &Extensions) -> &Connection {
+    extensions
+        .get::<Arc<Connection>>()
+        .map_or(&Connection::Plaintext, |known| known)
+}
+
+/// The agent at the other end of a request's connection, if it presented an SVID.
+pub fn peer(extensions: &Extensions) -> Option<Peer> {
+    match connection(extensions) {
+        Connection::Mutual {
+            agent: Some(who), ..
+        } => Some(Peer {
+            who: who.clone(),
+            event: None,
+        }),
+        _ => None,
+    }
+}
+
+/// The refusal of a request whose connection does not, or no longer, qualify.
+pub(super) fn refusal(
+    handler: &HttpHandler,
+    request: &Request<Incoming>,
+) -> Option<Response<Body>> {
+    let failure = match connection(request.extensions()) {
+        Connection::Restricted
+            if ![HEALTH_PATH, READY_PATH, TRUST_PATH].contains(&request.uri().path()) =>
+        {
+            Failure::new(FailureKind::Denied, "this mesh requires TLS").hint("use https://")
+        }
+        Connection::Mutual { agent, expires_ms }
+            if handler.exchange.clock.now_ms() >= *expires_ms =>
+        {
+            let svid = agent.as_ref().map_or("", |who| who.svid());
+            let target = handler.agent.as_deref().unwrap_or("mesh");
+            handler
+                .exchange
+                .refuse_peer(svid, target, "open connection", "CERTIFICATE_EXPIRED");
+            Failure::new(
+                FailureKind::Unauthenticated,
+                "the client certificate has expired",
+            )
+            .hint("connect again with a new one")
+        }
+        _ => return None,
+    };
+    let mut response = refused(&failure);
+    response
+        .headers_mut()
+        .insert(header::CONNECTION, HeaderValue::from_static("close"));
+    Some(response)
+}

@@ -1,0 +1,92 @@
+//! Tells TLS from plaintext on one port, and does the handshake.
+
+use kgents_exchange::principal::Principal;
+use rustls::ServerConfig;
+use rustls::server::Acceptor;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::LazyConfigAcceptor;
+
+/// The first byte of a TLS handshake. Source: RFC 8446, section 5.1.
+pub(crate) const HANDSHAKE: u8 = 22;
+const TLS_REQUIRED: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 53\r\n\r\n\
+    this port requires mutual TLS; call through the mesh\n";
+
+/// A listener's certificates, and its rule for who may connect.
+pub trait Tls: Send + Sync {
+    /// The configuration for a client that asked for this server name.
+    fn config(&self, server_name: Option<&str>) -> Option<Arc<ServerConfig>>;
+
+    /// Decides on a connection; `None` closes it.
+    fn admit(&self, from: SocketAddr, handshake: Handshake<'_>) -> Option<Connection>;
+}
+
+/// How a connection began.
+#[derive(Clone, Copy, Debug)]
+pub enum Handshake<'a> {
+    /// Without TLS.
+    Plaintext,
+    /// With TLS, and with this verified client certificate in DER if one came.
+    Done(Option<&'a [u8]>),
+    /// With a failed handshake.
+    Failed(&'a io::Error),
+}
+
+/// What is known of a connection. Requests carry it as an `Arc` in their extensions, unless it
+/// is [`Connection::Plaintext`].
+#[derive(Clone, Debug)]
+pub enum Connection {
+    /// No TLS.
+    Plaintext,
+    /// No TLS although that is required, so only probes and the trust bundle are served.
+    Restricted,
+    /// TLS without a client certificate.
+    Tls,
+    /// Mutual TLS.
+    Mutual {
+        /// The client; `None` for the nucleus.
+        agent: Option<Principal>,
+        /// When its certificate expires, in milliseconds since the epoch.
+        expires_ms: u64,
+    },
+}
+
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+/// An admitted TLS connection, and whether it speaks HTTP/2.
+pub(crate) async fn accept(
+    tls: &dyn Tls,
+    socket: TcpStream,
+    from: SocketAddr,
+) -> Option<(Box<dyn Io>, Connection, bool)> {
+    let start = LazyConfigAcceptor::new(Acceptor::default(), socket)
+        .await
+        .ok()?;
+    let config = tls.config(start.client_hello().server_name())?;
+    let stream = match start.into_stream(config).await {
+        Ok(stream) => stream,
+        Err(error) => {
+            tls.admit(from, Handshake::Failed(&error));
+            return None;
+        }
+    };
+    let (_, session) = stream.get_ref();
+    let leaf = session.peer_certificates().and_then(<[_]>::first);
+    let connection = tls.admit(from, Handshake::Done(leaf.map(|leaf| &**leaf)))?;
+    let is_http2 = session.alpn_protocol() == Some(b"h2");
+    Some((Box::new(stream), connection, is_http2))
+}
+
+/// Tells a plaintext client why it is not served.
+pub(crate) async fn turn_away(mut socket: TcpStream) {
+    if socket.write_all(TLS_REQUIRED).await.is_ok() && socket.shutdown().await.is_ok() {
+        // Closing on unread bytes would reset the connection, and lose the response.
+        let _ = tokio::io::copy(&mut socket.take(1 << 20), &mut tokio::io::sink()).await;
+    }
+}

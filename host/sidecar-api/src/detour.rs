@@ -1,0 +1,123 @@
+//! Reaches agents that have a sidecar, over mutual TLS.
+
+use crate::certificates::Certificates;
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use kgents_directory::Agent;
+use kgents_engine::deciders::health::Outcome;
+use kgents_exchange::ports::{Answer, CallContext};
+use kgents_peer::call::{self, Delivery};
+use kgents_peer::items::EndpointItem;
+use kgents_peer::read_body;
+use kgents_types::{Failure, FailureKind, Operation, Payload};
+use kgents_upstream::dial::Detour;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// Longer than the sidecar's own timeout for a probe.
+const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct ToSidecars {
+    /// Weak, since the certificates hold the exchange, which holds this.
+    pub certificates: Weak<Certificates>,
+    pub endpoints: ArcSwap<BTreeMap<String, EndpointItem>>,
+    offers: Mutex<HashMap<String, Payload>>,
+    offer_changes: AtomicU64,
+}
+
+impl ToSidecars {
+    pub fn new(certificates: &Arc<Certificates>) -> Self {
+        Self {
+            certificates: Arc::downgrade(certificates),
+            ..Self::default()
+        }
+    }
+
+    fn route(&self, agent: &Agent) -> Result<(Arc<Certificates>, kgents_peer::Endpoint), Failure> {
+        let endpoint = self
+            .endpoints
+            .load()
+            .get(&agent.name)
+            .map(|item| item.endpoint.clone());
+        self.certificates.upgrade().zip(endpoint).ok_or_else(|| {
+            Failure::new(
+                FailureKind::Unreachable,
+                format!("`{}` has no running sidecar", agent.name),
+            )
+            .hint("start it, or remove the agent: kgents agents remove NAME")
+        })
+    }
+
+    async fn ask(&self, agent: &Agent, path: &str) -> Result<Bytes, Failure> {
+        let (certificates, to) = self.route(agent)?;
+        let asking =
+            async { read_body(certificates.peers.post(&to, path, Bytes::new()).await?).await };
+        let timed_out =
+            |_| Failure::new(FailureKind::TimedOut, format!("`{}` timed out", agent.name));
+        tokio::time::timeout(ASK_TIMEOUT, asking)
+            .await
+            .map_err(timed_out)?
+    }
+}
+
+impl Detour for ToSidecars {
+    fn takes(&self, agent: &Agent) -> bool {
+        agent.origin.is_sidecar() || self.endpoints.load().contains_key(&agent.name)
+    }
+
+    fn dial<'a>(
+        &'a self,
+        agent: &'a Agent,
+        operation: &'a Operation,
+        about: &'a CallContext<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>> {
+        Box::pin(async move {
+            let (certificates, to) = self.route(agent)?;
+            let delivery = Delivery::new(&agent.name, operation, about);
+            call::send(&certificates.peers, &to, (call::DELIVER, &delivery), about).await
+        })
+    }
+
+    fn offer(&self, agent: &Agent) -> Option<Payload> {
+        self.offers.lock().get(&agent.name).cloned()
+    }
+
+    fn offers(&self) -> u64 {
+        self.offer_changes.load(Ordering::Relaxed)
+    }
+
+    fn read_offer<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Result<Payload, Failure>> {
+        Box::pin(async move {
+            let offer = Payload::parse(self.ask(agent, call::OFFER).await?).map_err(|_| {
+                Failure::new(
+                    FailureKind::InvalidAgentResponse,
+                    "its sidecar sent an invalid list of tools",
+                )
+            })?;
+            if self
+                .offers
+                .lock()
+                .insert(agent.name.clone(), offer.clone())
+                .as_ref()
+                != Some(&offer)
+            {
+                self.offer_changes.fetch_add(1, Ordering::Relaxed);
+            }
+            Ok(offer)
+        })
+    }
+
+    fn probe<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Outcome> {
+        Box::pin(async move {
+            match self.ask(agent, call::PROBE).await {
+                Ok(body) => serde_json::from_slice(&body).unwrap_or(Outcome::Malformed),
+                Err(_) => Outcome::Unreachable,
+            }
+        })
+    }
+}

@@ -1,0 +1,159 @@
+//! The control plane port. Cards come from the replica. The outbound side has the nucleus do the
+//! rest, and the inbound side refuses it.
+
+use crate::outbound::Outbound;
+use crate::replica::Replica;
+use futures_util::future::{BoxFuture, ready};
+use kgents_a2a::Address;
+use kgents_exchange::exchange::{
+    ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
+};
+use kgents_exchange::ports::{Answer, CallContext, CallOrigin, PolicyDecision, Route};
+use kgents_exchange::principal::Principal;
+use kgents_types::{Call, Failure, FailureKind, Message, Operation, Payload, Target};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+pub struct Control {
+    pub replica: Arc<Replica>,
+    /// `None` on the inbound side.
+    pub outbound: Option<Arc<Outbound>>,
+}
+
+impl Control {
+    async fn relay(
+        &self,
+        exchange: &Exchange,
+        it: &mut Interaction,
+        call: &Call,
+    ) -> Result<Done, Failure> {
+        let outbound = self.outbound.as_ref().ok_or_else(unsupported)?;
+        it.judgement = Some(PolicyDecision {
+            allowed: true,
+            policy: "nucleus".into(),
+            ..PolicyDecision::none()
+        });
+        exchange.intend(it).await?;
+        let about = CallContext {
+            trace: &it.trace,
+            extensions: call.extensions.as_deref(),
+            activated: None,
+            who: None,
+            deadline: exchange.deadline(it),
+            activity: it.activity.as_ref(),
+            is_routed: false,
+            origin: Some(CallOrigin {
+                event: &it.event,
+                headers: &call.headers,
+            }),
+        };
+        Ok(
+            match outbound
+                .relay(call.target.clone(), &call.operation, &about)
+                .await?
+            {
+                Answer::Once(payload) => Done::Once(payload),
+                Answer::Events(events) => Done::Events(events),
+            },
+        )
+    }
+
+    fn card(
+        &self,
+        exchange: &Exchange,
+        it: &mut Interaction,
+        (who, call): (&Principal, &Call),
+        base_url: &Address,
+    ) -> Result<Done, Failure> {
+        let agent = exchange.visible(it, who, &call.target)?;
+        exchange.router.by_name(&agent.name)?;
+        Ok(Done::Once(
+            agent.card.rewrite(base_url.of_agent(&agent.name)),
+        ))
+    }
+}
+
+impl ControlPlane for Control {
+    fn public(&self, call: &Call, base_url: &Address) -> Option<Payload> {
+        let is_own = self.outbound.is_some()
+            && (&call.target, &call.operation) == (&Target::Mesh, &Operation::Card);
+        let description = "An agent mesh, through this agent's sidecar.";
+        is_own.then(|| {
+            kgents_a2a::mesh_card(
+                base_url.clone(),
+                "kgents",
+                description,
+                env!("CARGO_PKG_VERSION"),
+            )
+        })
+    }
+
+    fn webhook_owner(&self, _secret: &str) -> Option<Principal> {
+        None
+    }
+
+    fn performs_all(&self) -> bool {
+        let outbound = self.outbound.as_ref();
+        outbound.is_some_and(|outbound| {
+            self.replica
+                .rules
+                .at_nucleus(None, &outbound.link.who)
+                .is_some()
+        })
+    }
+
+    fn perform<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        it: &'a mut Interaction,
+        who: &'a Principal,
+        call: &'a Call,
+        base_url: &'a Address,
+    ) -> BoxFuture<'a, Result<Done, Failure>> {
+        match call.operation {
+            Operation::Card => Box::pin(ready(self.card(exchange, it, (who, call), base_url))),
+            _ => Box::pin(self.relay(exchange, it, call)),
+        }
+    }
+
+    fn builtin<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+        it: &'a mut Interaction,
+        _who: &'a Principal,
+        (agent, _): (&'a str, &'a Message),
+        call: &'a Call,
+    ) -> BoxFuture<'a, Result<Done, Failure>> {
+        let call = Call {
+            target: Target::Agent(agent.to_owned()),
+            ..call.clone()
+        };
+        Box::pin(async move { self.relay(exchange, it, &call).await })
+    }
+
+    fn notify<'a>(
+        &'a self,
+        _exchange: &'a Exchange,
+        _wanted: PushRequest<'a>,
+        _answer: &'a Payload,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(ready(Err(unsupported())))
+    }
+
+    fn routed(&self, _event: &str, _who: &Principal, _text: &str, _route: &Route) {}
+
+    fn changes(&self) -> ChangeCounts {
+        ChangeCounts {
+            health: self.replica.agents.health_changes.load(Ordering::Relaxed),
+            pheromones: 0,
+        }
+    }
+}
+
+fn unsupported() -> Failure {
+    Failure::new(
+        FailureKind::Unsupported,
+        "this port only takes calls to the sidecar's agent",
+    )
+    .hint("send this request to your own sidecar, or to the nucleus")
+}

@@ -1,0 +1,216 @@
+//! Holds and renews the sidecar's budget lease and its permits of rate limits.
+
+use crate::link::{Link, Trouble};
+use crate::replica::Replica;
+use crate::rounds::Rounds;
+use futures_util::future::BoxFuture;
+use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_budget::lease::Wallet;
+use kgents_exchange::ports::Throttled;
+use kgents_peer::messages::{self, LeaseAnswer, LeaseRequest, PermitsAnswer};
+use kgents_reflex_host::reflexes::Reflexes;
+use kgents_types::{Failure, FailureKind};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+/// How often spending is reported, and the lease learns of a changed budget.
+const REPORT_EVERY: Duration = Duration::from_secs(5);
+/// How often the lease and the permits are checked for running low.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// How long an exhausted budget is taken for granted, so that refusals cost no hop.
+const EXHAUSTED_FOR: Duration = Duration::from_secs(1);
+
+pub struct Leases {
+    link: Arc<Link>,
+    replica: Arc<Replica>,
+    began: Instant,
+    state: Mutex<State>,
+    budget: Rounds,
+    permits: Rounds,
+}
+
+struct State {
+    wallet: Wallet,
+    /// The reservations of calls in flight, by event.
+    open: HashMap<String, u64>,
+    /// Whether a call waits for tokens.
+    is_short: bool,
+    reported: Option<Instant>,
+    is_exhausted: bool,
+    account: String,
+    retry_after_seconds: u64,
+}
+
+impl Leases {
+    pub fn new(link: Arc<Link>, replica: Arc<Replica>, lease: u64) -> Self {
+        let state = State {
+            wallet: Wallet::new(lease),
+            open: HashMap::new(),
+            is_short: false,
+            reported: None,
+            is_exhausted: false,
+            account: String::new(),
+            retry_after_seconds: 1,
+        };
+        Self {
+            link,
+            replica,
+            began: Instant::now(),
+            state: Mutex::new(state),
+            budget: Rounds::default(),
+            permits: Rounds::default(),
+        }
+    }
+
+    pub fn reserve(&self, event: &str, tokens: u64) -> Result<(), Failure> {
+        let mut state = self.state.lock();
+        if state.wallet.reserve(tokens) {
+            state.open.insert(event.to_owned(), tokens);
+            return Ok(());
+        }
+        let (available, account) = (state.wallet.available(), &state.account);
+        let (message, hint, seconds) = match self.link.is_up() {
+            true => (
+                format!(
+                    "`{account}` has {available} tokens available, but {tokens} were requested"
+                ),
+                "ask b-gent for the balance, or raise the budget in budgets/",
+                state.retry_after_seconds,
+            ),
+            false => (
+                format!(
+                    "the sidecar's lease has {available} tokens left, but {tokens} were requested"
+                ),
+                "it is renewed when the nucleus can be reached again",
+                1,
+            ),
+        };
+        let failure = Failure::new(FailureKind::BudgetExhausted, message).hint(hint);
+        Err(failure
+            .fact("available", available.to_string())
+            .fact(RETRY_AFTER_FACT, seconds.to_string()))
+    }
+
+    /// Ends the reservation of an event, if it has one.
+    pub fn settle(&self, event: &str, used: u64) {
+        let mut state = self.state.lock();
+        if let Some(reserved) = state.open.remove(event) {
+            state.wallet.settle(reserved, used, self.now_ms());
+        }
+    }
+
+    pub fn is_reserved(&self, event: &str) -> bool {
+        self.state.lock().open.contains_key(event)
+    }
+
+    /// Waits for the next renewal, unless that is known to be of no use.
+    pub fn more_tokens(&self) -> Option<BoxFuture<'_, bool>> {
+        let mut state = self.state.lock();
+        let is_exhausted = state.is_exhausted
+            && state
+                .reported
+                .is_some_and(|at| at.elapsed() < EXHAUSTED_FOR);
+        if is_exhausted || !self.link.is_up() {
+            return None;
+        }
+        state.is_short = true;
+        Some(Box::pin(self.budget.request()))
+    }
+
+    /// Waits for permits, if a limit has only run out of those at hand.
+    pub fn more_permits(&self, throttled: &Throttled) -> Option<BoxFuture<'_, bool>> {
+        throttled
+            .wait
+            .is_zero()
+            .then(|| Box::pin(self.permits.request()) as _)
+    }
+
+    /// Renews both for ever.
+    pub async fn keep_current(&self) {
+        let budget = async {
+            let mut trouble = Trouble::default();
+            loop {
+                let round = async {
+                    if !self.is_due() {
+                        return true;
+                    }
+                    let renewed = self.renew().await;
+                    trouble.note("renew the budget lease", &renewed);
+                    renewed.is_ok()
+                };
+                self.budget.run(round).await;
+                self.budget.due(CHECK_EVERY).await;
+            }
+        };
+        let permits = async {
+            let rules = &self.replica.rules;
+            loop {
+                let round = async {
+                    tokio::join!(self.lend(&rules.outbound), self.lend(&rules.inbound));
+                    true
+                };
+                self.permits.run(round).await;
+                self.permits.due(CHECK_EVERY).await;
+            }
+        };
+        tokio::join!(budget, permits);
+    }
+
+    /// Gives the lease back.
+    pub async fn close(&self) -> Result<(), Failure> {
+        self.state.lock().wallet.close();
+        self.renew().await
+    }
+
+    /// Reports, and takes in the answer.
+    pub async fn renew(&self) -> Result<(), Failure> {
+        let report = self.state.lock().wallet.report(self.now_ms());
+        let request = LeaseRequest {
+            id: self.link.id.clone(),
+            report,
+        };
+        let answered: LeaseAnswer = self.link.ask(messages::LEASE, &request).await?;
+        let mut state = self.state.lock();
+        state.wallet.answered(&report, answered.answer);
+        state.is_exhausted = matches!(answered.answer, kgents_budget::lease::Answer::Open { keep, .. } if keep < report.needed);
+        (state.account, state.retry_after_seconds) =
+            (answered.account, answered.retry_after_seconds);
+        state.reported = Some(Instant::now());
+        Ok(())
+    }
+
+    fn is_due(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_late = state.reported.is_none_or(|at| at.elapsed() >= REPORT_EVERY);
+        let is_wanted =
+            std::mem::take(&mut state.is_short) || is_late || state.wallet.is_due(self.now_ms());
+        is_wanted && self.link.is_up()
+    }
+
+    async fn lend(&self, reflexes: &Reflexes) {
+        let requests = reflexes.permit_requests();
+        let answer = match !requests.is_empty() && self.link.is_up() {
+            true => self
+                .link
+                .ask::<PermitsAnswer>(messages::PERMITS, &requests)
+                .await
+                .ok(),
+            false => None,
+        };
+        let mut lent = answer.into_iter().flat_map(|answer| answer.lent);
+        for request in &requests {
+            reflexes.permits_answered(
+                request,
+                lent.next().flatten(),
+                self.replica.processes.load(Ordering::Relaxed),
+            );
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}

@@ -1,0 +1,105 @@
+//! The connection to the nucleus.
+
+use bytes::Bytes;
+use kgents_exchange::principal::Principal;
+use kgents_peer::server::json;
+use kgents_peer::{Endpoint, Peers, read_body};
+use kgents_types::{Failure, FailureKind};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// For the head of a response. Longer than the nucleus holds a request for changes.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// For its body, which may be a snapshot.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub struct Link {
+    pub peers: Arc<Peers>,
+    pub nucleus: Endpoint,
+    /// The sidecar's agent.
+    pub who: Principal,
+    /// The sidecar's id.
+    pub id: String,
+    pub is_up: AtomicBool,
+}
+
+impl Link {
+    /// Whether the last request got a response. Calls do not wait for a nucleus that is away.
+    pub fn is_up(&self) -> bool {
+        self.is_up.load(Ordering::Relaxed)
+    }
+
+    pub async fn post(&self, path: &str, message: &impl Serialize) -> Result<Bytes, Failure> {
+        let timed_out = |_| {
+            Failure::new(
+                FailureKind::Unreachable,
+                "timed out waiting for the nucleus",
+            )
+        };
+        let asking = tokio::time::timeout(
+            HEAD_TIMEOUT,
+            self.peers.post(&self.nucleus, path, json(message)),
+        );
+        let response = asking.await.map_err(timed_out).flatten();
+        self.is_up.store(response.is_ok(), Ordering::Relaxed);
+        tokio::time::timeout(BODY_TIMEOUT, read_body(response?))
+            .await
+            .map_err(timed_out)?
+    }
+
+    pub async fn ask<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        message: &impl Serialize,
+    ) -> Result<T, Failure> {
+        parse(&self.post(path, message).await?)
+    }
+
+    /// [`Self::post`] for the ports that are not async.
+    pub fn post_blocking(&self, path: &str, message: &impl Serialize) -> Result<Bytes, Failure> {
+        let runtime = tokio::runtime::Handle::try_current()
+            .ok()
+            .filter(|_| self.is_up());
+        let runtime = runtime.ok_or_else(away)?;
+        tokio::task::block_in_place(|| runtime.block_on(self.post(path, message)))
+    }
+}
+
+pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+    serde_json::from_slice(body).map_err(|error| {
+        Failure::new(
+            FailureKind::Unavailable,
+            format!("cannot read the nucleus's response: {error}"),
+        )
+    })
+}
+
+/// The failure of a request that needs the nucleus while it is away.
+pub fn away() -> Failure {
+    Failure::new(
+        FailureKind::Unavailable,
+        "this request needs the nucleus, which cannot be reached",
+    )
+    .fact(kgents_a2a::reply::RETRY_AFTER_FACT, "1")
+}
+
+/// Logs the failures of a task that retries, each once in a row.
+#[derive(Default)]
+pub struct Trouble(Option<String>);
+
+impl Trouble {
+    pub fn note<T, E: std::fmt::Display>(&mut self, task: &str, result: &Result<T, E>) {
+        let problem = result.as_ref().err().map(|error| format!("{error:#}"));
+        match (&problem, &self.0) {
+            (Some(problem), before) if before.as_ref() != Some(problem) => {
+                tracing::warn!(problem, "cannot {task}; retrying")
+            }
+            (None, Some(_)) => tracing::info!("can {task} again"),
+            _ => {}
+        }
+        self.0 = problem;
+    }
+}

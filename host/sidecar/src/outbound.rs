@@ -1,0 +1,159 @@
+//! The ports of the exchange that serves the sidecar's own agent.
+//!
+//! A call goes directly to the callee's sidecar, and is paid from the lease. A call that cannot
+//! is relayed by the nucleus, which then applies reflexes, rate limits and the budget itself.
+
+use crate::leases::Leases;
+use crate::link::{Link, away};
+use crate::replica::Replica;
+use futures_util::future::BoxFuture;
+use kgents_directory::Agent;
+use kgents_exchange::ports::{
+    Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, Reservation, RuleDenial,
+    Throttled, Verdict,
+};
+use kgents_exchange::principal::Principal;
+use kgents_peer::call::{self, PeerCall};
+use kgents_peer::items::EndpointItem;
+use kgents_types::{Call, Failure, Operation, Payload, Target};
+use kgents_upstream::dial::Detour;
+use std::sync::Arc;
+
+pub struct Outbound {
+    pub link: Arc<Link>,
+    pub replica: Arc<Replica>,
+    pub leases: Arc<Leases>,
+}
+
+impl Outbound {
+    /// Has the nucleus perform an operation as the sidecar's agent.
+    pub async fn relay(
+        &self,
+        target: Target,
+        operation: &Operation,
+        about: &CallContext<'_>,
+    ) -> Result<Answer, Failure> {
+        if !self.link.is_up() {
+            return Err(away());
+        }
+        let call = PeerCall::new(target, operation, about);
+        call::send(
+            &self.link.peers,
+            &self.link.nucleus,
+            (call::CALL, &call),
+            about,
+        )
+        .await
+    }
+
+    /// The sidecars of an agent, if it can be called directly.
+    fn direct(&self, agent: &str) -> Option<Arc<EndpointItem>> {
+        let item = self.replica.agents.endpoints.read().get(agent).cloned();
+        item.filter(|_| {
+            self.replica
+                .rules
+                .at_nucleus(Some(agent), &self.link.who)
+                .is_none()
+        })
+    }
+}
+
+impl Identity for Outbound {
+    /// The listener is on loopback and removes tokens, so every caller is the agent.
+    fn identify(&self, _token: Option<&str>, _now_ms: u64) -> Result<Principal, Failure> {
+        Ok(self.link.who.clone())
+    }
+}
+
+impl Budget for Outbound {
+    fn quote(&self, who: &Principal, agent: &Agent) -> Reservation {
+        let account = self
+            .direct(&agent.name)
+            .map(|_| who.entity().to_owned())
+            .unwrap_or_default();
+        Reservation {
+            account,
+            consumer: String::new(),
+            tokens: agent.reserve_tokens(),
+        }
+    }
+
+    fn replenish(&self) -> Option<BoxFuture<'_, bool>> {
+        self.leases.more_tokens()
+    }
+}
+
+impl Interceptor for Outbound {
+    fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict {
+        match &seen.call.target {
+            Target::Agent(name) if self.direct(name).is_none() => Verdict::default(),
+            _ => self.replica.rules.outbound.run_pre_route_rules(seen),
+        }
+    }
+
+    fn run_post_route_rules(
+        &self,
+        seen: &InterceptedCall<'_>,
+        agent: &str,
+        skill: Option<String>,
+    ) -> Option<RuleDenial> {
+        self.direct(agent)?;
+        self.replica
+            .rules
+            .outbound
+            .run_post_route_rules(seen, agent, skill)
+    }
+
+    fn needs_skill(&self, who: &Principal, call: &Call, agent: &str) -> bool {
+        self.replica.rules.outbound.needs_skill(who, call, agent)
+    }
+
+    fn check_rate_limit(&self, agent: &str, caller: &Principal) -> Result<(), Throttled> {
+        self.direct(agent).map_or(Ok(()), |_| {
+            self.replica.rules.outbound.check_rate_limit(agent, caller)
+        })
+    }
+
+    fn replenish(&self, throttled: &Throttled) -> Option<BoxFuture<'_, bool>> {
+        self.leases.more_permits(throttled)
+    }
+}
+
+impl Detour for Outbound {
+    fn dial<'a>(
+        &'a self,
+        agent: &'a Agent,
+        operation: &'a Operation,
+        about: &'a CallContext<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>> {
+        let spends = match operation {
+            Operation::Mcp(call) => call.acts(),
+            operation => matches!(
+                operation,
+                Operation::SendMessage(_) | Operation::StreamMessage(_)
+            ),
+        };
+        // The agent may have got a sidecar since this call was found to need no reservation.
+        let is_paid = !spends
+            || about
+                .origin
+                .is_some_and(|origin| self.leases.is_reserved(origin.event));
+        let target = Target::Agent(agent.name.clone());
+        match self.direct(&agent.name).filter(|_| is_paid) {
+            Some(item) => Box::pin(async move {
+                let call = PeerCall::new(target, operation, about);
+                call::send(&self.link.peers, &item.endpoint, (call::CALL, &call), about).await
+            }),
+            None => Box::pin(self.relay(target, operation, about)),
+        }
+    }
+
+    fn offer(&self, agent: &Agent) -> Option<Payload> {
+        self.replica.agents.offers.read().get(&agent.name).cloned()
+    }
+
+    /// An offer changes with its agent's item, and so with the directory's revision.
+    fn offers(&self) -> u64 {
+        0
+    }
+}

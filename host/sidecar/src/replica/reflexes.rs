@@ -1,0 +1,158 @@
+//! The replicated request reflexes.
+//!
+//! One that guards an agent (`to`) runs at that agent's sidecar, and the others at the caller's,
+//! so each sees a call once. Calls that a reflex would see but that cannot run here go through
+//! the nucleus.
+
+use super::{Agents, Changes, Policies};
+use anyhow::Context as _;
+use kgents_engine::reflexes::{Precompiled, ReflexConfig, ReflexEngine};
+use kgents_exchange::clock::SystemClock;
+use kgents_exchange::principal::Principal;
+use kgents_peer::identity::agent_name;
+use kgents_peer::items::{self, ReflexItem};
+use kgents_reflex_host::metrics::ReflexMetrics;
+use kgents_reflex_host::reflexes::{LimitSpec, Reflexes};
+use parking_lot::{Mutex, RwLock};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Instances of reflexes at once. They cost only address space.
+const INSTANCES_MAX: u32 = 2048;
+
+pub struct Rules {
+    pub outbound: Arc<Reflexes>,
+    pub inbound: Arc<Reflexes>,
+    who: Principal,
+    /// The reflexes that only the nucleus can run, without their code.
+    at_nucleus: RwLock<BTreeMap<String, ReflexItem>>,
+    engine: Mutex<Option<ReflexEngine>>,
+    limits: Mutex<Vec<LimitSpec>>,
+}
+
+impl Rules {
+    pub(super) fn new(
+        who: &Principal,
+        policies: &Arc<Policies>,
+        agents: &Arc<Agents>,
+        metrics: &ReflexMetrics,
+    ) -> std::io::Result<Self> {
+        let start = || {
+            let agents = Arc::clone(agents);
+            let directory = Box::new(move || agents.directory.load_full());
+            // The store itself: a stale replica refuses the call, and must not just mute a rule.
+            let (policy, trust_domain) =
+                (Arc::clone(&policies.store), who.trust_domain().to_owned());
+            let reflexes = Arc::new(Reflexes::in_sidecar(
+                policy,
+                directory,
+                Arc::new(SystemClock),
+                trust_domain,
+                metrics.clone(),
+            ));
+            reflexes.start().map(|()| reflexes)
+        };
+        Ok(Self {
+            outbound: start()?,
+            inbound: start()?,
+            who: who.clone(),
+            at_nucleus: RwLock::default(),
+            engine: Mutex::default(),
+            limits: Mutex::default(),
+        })
+    }
+
+    /// A reflex that only the nucleus can run, with `to` as its filter, which sees this caller.
+    pub fn at_nucleus(&self, to: Option<&str>, caller: &Principal) -> Option<String> {
+        let sees = |item: &ReflexItem| {
+            item.to.as_deref() == to
+                && item
+                    .from
+                    .as_ref()
+                    .is_none_or(|from| from == caller.entity())
+        };
+        self.at_nucleus
+            .read()
+            .iter()
+            .find(|(_, item)| sees(item))
+            .map(|(name, _)| name.clone())
+    }
+
+    pub(super) fn apply(&self, changes: &Changes<'_>) -> anyhow::Result<()> {
+        for (name, value) in changes.below(items::REFLEX) {
+            let item = value
+                .map(postcard::from_bytes)
+                .transpose()
+                .with_context(|| format!("cannot read the reflex `{name}`"))?;
+            self.replace(name, item);
+        }
+        if let Some(limits) = changes.json::<Vec<LimitSpec>>(items::LIMITS)? {
+            let own = limits.into_iter().filter(|limit| {
+                limit
+                    .caller
+                    .as_ref()
+                    .is_none_or(|caller| caller == self.who.entity())
+            });
+            let (limits, mut before) = (own.collect::<Vec<_>>(), self.limits.lock());
+            self.outbound.adopt_limits(&before, &limits);
+            *before = limits;
+        }
+        Ok(())
+    }
+
+    /// The new version is in force before the old one goes.
+    fn replace(&self, name: &str, mut item: Option<ReflexItem>) {
+        let mut host = item.as_ref().and_then(|item| match (&item.to, &item.from) {
+            (Some(to), _) => (to == agent_name(&self.who)).then_some(&self.inbound),
+            (None, from) => from
+                .as_ref()
+                .is_none_or(|from| from == self.who.entity())
+                .then_some(&self.outbound),
+        });
+        let code = item.as_mut().and_then(|item| item.code.take());
+        let mut runs_in_sidecars = code.is_some();
+        if let (Some(reflexes), Some(code)) = (host, &code)
+            && let Err(error) = self.deploy(reflexes, code)
+        {
+            tracing::error!(
+                reflex = name,
+                error = format!("{error:#}"),
+                "cannot run a reflex here"
+            );
+            runs_in_sidecars = false;
+        }
+        match item.filter(|_| !runs_in_sidecars) {
+            Some(item) => {
+                host = None;
+                self.at_nucleus.write().insert(name.to_owned(), item)
+            }
+            None => self.at_nucleus.write().remove(name),
+        };
+        for reflexes in [&self.outbound, &self.inbound] {
+            if !host.is_some_and(|host| Arc::ptr_eq(host, reflexes)) {
+                reflexes.withdraw(name);
+            }
+        }
+    }
+
+    fn deploy(&self, reflexes: &Reflexes, reflex: &Precompiled) -> anyhow::Result<()> {
+        let mut slot = self.engine.lock();
+        let engine = match slot
+            .take()
+            .filter(|engine| engine.compatibility() == reflex.compatibility)
+        {
+            Some(engine) => engine,
+            None => {
+                let config = ReflexConfig {
+                    instances_max: INSTANCES_MAX,
+                    ..ReflexConfig::default()
+                };
+                ReflexEngine::without_compiler(config, &reflex.compatibility)?
+            }
+        };
+        let rule = slot
+            .insert(engine)
+            .load(&reflex.component, Some(&reflex.code))?;
+        Ok(reflexes.deploy(Arc::new(rule)).map(drop)?)
+    }
+}

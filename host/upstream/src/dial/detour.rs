@@ -1,0 +1,40 @@
+//! The hook through which agents are reached by way of a sidecar, instead of their card's URL.
+
+use futures_util::future::{BoxFuture, ready};
+use kgents_directory::Agent;
+use kgents_engine::deciders::health::Outcome;
+use kgents_exchange::ports::{Answer, CallContext};
+use kgents_types::{Failure, FailureKind, Operation, Payload};
+
+/// Takes over the calls to some agents. The methods are those of `Upstream` and `Probe`.
+pub trait Detour: Send + Sync {
+    /// Whether this agent is reached through the detour.
+    fn takes(&self, _agent: &Agent) -> bool {
+        true
+    }
+
+    /// Sends an operation.
+    fn dial<'a>(
+        &'a self,
+        agent: &'a Agent,
+        operation: &'a Operation,
+        about: &'a CallContext<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>>;
+
+    /// What an MCP server offered when it was last read.
+    fn offer(&self, agent: &Agent) -> Option<Payload>;
+
+    /// A number that grows when an offer changes.
+    fn offers(&self) -> u64;
+
+    /// Reads what an MCP server offers.
+    fn read_offer<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, Result<Payload, Failure>> {
+        let unknown = || Failure::new(FailureKind::Unavailable, "its tools are not known yet");
+        Box::pin(ready(self.offer(agent).ok_or_else(unknown)))
+    }
+
+    /// Probes an agent. Only the nucleus does.
+    fn probe<'a>(&'a self, _agent: &'a Agent) -> BoxFuture<'a, Outcome> {
+        Box::pin(ready(Outcome::Unreachable))
+    }
+}

@@ -1,0 +1,98 @@
+//! Posts to one sidecar or nucleus over mutual TLS.
+
+use super::connect::{self, HttpVersion};
+use super::json::read_body;
+use super::pool::{Error, Outgoing, Pool, PoolLimits, Reply};
+use super::{Allow, Rule};
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use rustls::ClientConfig;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The TLS server name of these connections. It selects the SVID on a listener that has other
+/// certificates too.
+pub const SERVER_NAME: &str = "svid.kgents.invalid";
+/// Peers are near, and another replica may be tried after this.
+const CONNECT: Duration = Duration::from_secs(2);
+/// Less than the 15 s after which our servers close an idle connection.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// A connection pool with one TLS configuration.
+pub struct MtlsClient(Pool);
+
+/// A request got no response.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct MtlsError(Error);
+
+/// A response, with its body still to be read.
+pub struct MtlsResponse(Reply);
+
+impl MtlsClient {
+    /// A client for public, private and loopback addresses. The egress allowlist does not apply,
+    /// since nothing is sent to a server without the expected SVID.
+    ///
+    /// # Errors
+    /// When TLS cannot be set up.
+    pub fn new(config: ClientConfig) -> std::io::Result<Self> {
+        let allow = Arc::new(Allow::new(vec![Rule::Loopback, Rule::Private]));
+        let tls = Some((config, Some(SERVER_NAME)));
+        let connector =
+            connect::connector_with_roots(Arc::clone(&allow), CONNECT, HttpVersion::Http1, tls)?;
+        let limits = PoolLimits {
+            idle: IDLE,
+            ..PoolLimits::default()
+        };
+        Ok(Self(Pool::new(connector, allow, limits)))
+    }
+
+    /// Sends a request. It has no timeout.
+    ///
+    /// # Errors
+    /// When the connection fails.
+    pub async fn post(&self, url: String, body: Bytes) -> Result<MtlsResponse, MtlsError> {
+        let outgoing = Outgoing {
+            method: Method::POST,
+            body,
+            ..Outgoing::default()
+        };
+        self.0
+            .ask(url, outgoing)
+            .await
+            .map(MtlsResponse)
+            .map_err(MtlsError)
+    }
+}
+
+impl MtlsError {
+    /// Whether the server may have received the request.
+    pub const fn was_sent(&self) -> bool {
+        matches!(self.0, Error::Broken(_))
+    }
+}
+
+impl MtlsResponse {
+    /// Its status.
+    pub const fn status(&self) -> StatusCode {
+        self.0.status
+    }
+
+    /// The next bytes of the body; `None` at its end, or when the connection breaks.
+    pub async fn data(&mut self) -> Option<Bytes> {
+        self.0.data().await?.ok()
+    }
+
+    /// Ends it, and keeps the connection if the rest of the body has arrived.
+    pub fn discard(self) {
+        self.0.discard();
+    }
+
+    /// The whole body.
+    ///
+    /// # Errors
+    /// What is wrong with it, as a phrase.
+    pub async fn body(self, bytes_max: usize) -> Result<Bytes, String> {
+        read_body(self.0, bytes_max).await
+    }
+}
