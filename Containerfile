@@ -1,16 +1,24 @@
 # The images of `cargo xtask image`, for Podman, Buildah or Docker:
 #   podman build --target kgents    -t ghcr.io/kgents/kgents:0.1.0 .
 #   podman build --target toolchain -t ghcr.io/kgents/kgents:0.1.0-toolchain .
+#   podman build --target sidecar   -t ghcr.io/kgents/kgents:0.1.0-sidecar .
 FROM docker.io/library/rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libcap2-bin
 WORKDIR /src
 COPY . .
 RUN cargo xtask image \
- && mkdir /kgents /toolchain \
+ && mkdir /kgents /toolchain /sidecar \
  && tar -C /kgents -xf target/images/layers/base.tar \
  && tar -C /kgents -xf target/images/layers/binary.tar \
  && tar -C /toolchain -xf target/images/layers/toolchain.tar \
+ && tar -C /sidecar -xf target/images/layers/sidecar.tar \
  && setcap cap_net_bind_service=p /kgents/usr/local/bin/kgents
+
+FROM scratch AS sidecar
+COPY --from=build /sidecar /
+ENV KGENTS_DATA=/var/lib/kgents/data
+USER 65532:65532
+ENTRYPOINT ["/usr/local/bin/kgents-sidecar"]
 
 FROM scratch AS kgents
 COPY --from=build /kgents /

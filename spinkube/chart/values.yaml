@@ -56,6 +56,14 @@ controller:
   tolerations: []
   affinity: {}
 
+sidecar:
+  # Add the sidecar to pods in namespaces labelled `kgents.io/inject=enabled`. This needs
+  # MutatingAdmissionPolicy; without it, use `kgents inject`.
+  inject: true
+  resources:
+    requests: { cpu: 10m, memory: 48Mi }
+    limits: { memory: 512Mi }
+
 crds:
   # They are upgraded with the chart, and kept by `helm uninstall`.
   install: true

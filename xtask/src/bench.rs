@@ -39,7 +39,14 @@ pub struct Arguments {
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     build::components(workspace, build::Scope::Tests)?;
     let mut programs = workspace.cargo_release("build");
-    programs.args(["--bin", "kgents", "--example", EXAMPLE]);
+    programs.args([
+        "--bin",
+        "kgents",
+        "--bin",
+        "kgents-sidecar",
+        "--example",
+        EXAMPLE,
+    ]);
     step("binary and benchmarks", &mut programs)?;
     let mut measurement = Command::new(workspace.example(EXAMPLE));
     if arguments.subject.as_deref() == Some("reflex") {

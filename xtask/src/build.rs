@@ -78,14 +78,16 @@ pub fn bootstrap(workspace: &Workspace) -> Result<()> {
     build_components(workspace, Scope::Embedded, "bootstrap")
 }
 
-/// Builds `target/release/kgents`. The embedded components must exist.
+/// Builds `kgents` and `kgents-sidecar` in `target/release`. The embedded components must exist.
 ///
 /// # Errors
 /// When it does not build.
 pub fn binary(workspace: &Workspace) -> Result<()> {
     step(
         "binary",
-        workspace.cargo_release("build").args(["--bin", "kgents"]),
+        workspace
+            .cargo_release("build")
+            .args(["--bin", "kgents", "--bin", "kgents-sidecar"]),
     )?;
     println!("{}", workspace.binary("kgents").display());
     Ok(())

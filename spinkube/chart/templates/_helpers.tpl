@@ -56,6 +56,17 @@ readOnlyRootFilesystem: true
 capabilities: { drop: [ALL] }
 {{- end }}
 
+{{/* The API version of MutatingAdmissionPolicy; empty if the cluster has none or it is not wanted. */}}
+{{- define "kgents.admissionVersion" -}}
+{{- $found := "" -}}
+{{- range list "admissionregistration.k8s.io/v1beta1" "admissionregistration.k8s.io/v1" -}}
+{{- if and $.Values.sidecar.inject ($.Capabilities.APIVersions.Has (printf "%s/MutatingAdmissionPolicy" .)) -}}
+{{- $found = . -}}
+{{- end -}}
+{{- end -}}
+{{ $found }}
+{{- end }}
+
 {{- define "kgents.meshFile" -}}
 {{- $fixed := dict "listen" "0.0.0.0:8420" "admin" "0.0.0.0:8421" "kubernetes" (dict "namespace" .Release.Namespace "domain" .Values.clusterDomain) -}}
 {{- $defaults := dict "public_url" (printf "http://kgents.%s:8420" (include "kgents.domain" .)) -}}

@@ -95,6 +95,24 @@ metadata:
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: kgents-nucleus }
 subjects: [{ kind: ServiceAccount, name: kgents, namespace: {{ $.Release.Namespace }} }]
 ---
+# Publishes the mesh key for sidecars.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "kgents.metadata" (list $ "kgents-nucleus") | nindent 2 }}
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kgents-sidecar]
+    verbs: [patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "kgents.metadata" (list $ "kgents-nucleus") | nindent 2 }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: kgents-nucleus }
+subjects: [{ kind: ServiceAccount, name: kgents, namespace: {{ $.Release.Namespace }} }]
+---
 # What reflexes may do in the namespaces where it is bound, if a policy permits it too.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -166,6 +184,10 @@ rules:
     resources: [pods/portforward]
     resourceNames: [kgents-0]
     verbs: [get, create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kgents-sidecar]
+    verbs: [get]
 ---
 # Makes a user a member of the Cedar group `kgents-admins`.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -2,7 +2,8 @@
 //! engine. The archive is an OCI layout that `docker load` reads too.
 //!
 //! There is no base image: the layers hold the binary, this machine's C library and CA roots,
-//! the embedding model, and for the second image the Rust compiler.
+//! the embedding model, and for the second image the Rust compiler. The third has only the
+//! sidecar, its deciders and the C library.
 
 mod layer;
 
@@ -20,10 +21,11 @@ use layer::Layer;
 
 const REPOSITORY: &str = "ghcr.io/kgents/kgents";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Each image's tag suffix and layers. The binary comes last, since it changes most often.
-const IMAGES: [(&str, &[&str]); 2] = [
-    ("", &["base", "binary"]),
-    ("-toolchain", &["base", "toolchain", "binary"]),
+/// Each image's tag suffix, program and layers. The binary comes last, since it changes most often.
+const IMAGES: [(&str, &str, &[&str]); 3] = [
+    ("", "kgents", &["base", "binary"]),
+    ("-toolchain", "kgents", &["base", "toolchain", "binary"]),
+    ("-sidecar", "kgents-sidecar", &["sidecar"]),
 ];
 /// The usual id of `nonroot`; the chart has it too.
 const USER: u64 = 65532;
@@ -72,11 +74,12 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<()> {
         Scope::Embedded
     };
     build::run(workspace, scope)?;
+    build::sidecar(workspace)?;
     println!("{}", pack(workspace)?.display());
     let Some(registry) = arguments.push.as_deref().map(|to| to.trim_end_matches('/')) else {
         return Ok(());
     };
-    for (suffix, _) in IMAGES {
+    for (suffix, ..) in IMAGES {
         let layout = workspace.target.join("images/layout");
         let mut skopeo = Command::new("skopeo");
         skopeo
@@ -118,16 +121,17 @@ pub fn pack(workspace: &Workspace) -> Result<PathBuf> {
     let mut layer = Layer::create(&layers.join("binary.tar"))?;
     layer.server("usr/local/bin/kgents", &binary)?;
     layer.finish()?;
+    sidecar(workspace, Layer::create(&layers.join("sidecar.tar"))?)?;
     let mut blobs = Vec::new();
-    for name in ["base", "toolchain", "binary"] {
+    for name in ["base", "toolchain", "binary", "sidecar"] {
         let file = layers.join(format!("{name}.tar"));
         blobs.push((name, blob(&layout, &file, "layer.v1.tar")?));
     }
     let (mut manifests, mut for_docker) = (Vec::new(), Vec::new());
-    for (suffix, names) in IMAGES {
+    for (suffix, program, names) in IMAGES {
         let used = blobs.iter().filter(|(name, _)| names.contains(name));
         let used: Vec<&Value> = used.map(|(_, descriptor)| descriptor).collect();
-        let (manifest, legacy) = image(&layout, &format!("{VERSION}{suffix}"), &used)?;
+        let (manifest, legacy) = image(&layout, (&format!("{VERSION}{suffix}"), program), &used)?;
         manifests.push(manifest);
         for_docker.push(legacy);
     }
@@ -163,6 +167,29 @@ fn base(workspace: &Workspace, mut layer: Layer) -> Result<()> {
     layer.libraries(&binary, None)?;
     layer.copy("etc/ssl/certs/ca-certificates.crt", roots, 0o644)?;
     layer.copy(Path::new("usr/share").join(MODEL), &model, 0o644)?;
+    common(workspace, layer)
+}
+
+fn sidecar(workspace: &Workspace, mut layer: Layer) -> Result<()> {
+    let binary = workspace.binary("kgents-sidecar");
+    layer.libraries(&binary, None)?;
+    layer.copy("usr/local/bin/kgents-sidecar", &binary, 0o755)?;
+    for name in ["policy", "router"] {
+        for file in ["wasm", "cwasm", "cwasm.sha256"].map(|extension| format!("{name}.{extension}"))
+        {
+            let from = workspace.target.join("components").join(&file);
+            layer.copy(
+                Path::new("usr/share/kgents/deciders").join(file),
+                &from,
+                0o644,
+            )?;
+        }
+    }
+    common(workspace, layer)
+}
+
+/// The licence, the user and its folders.
+fn common(workspace: &Workspace, mut layer: Layer) -> Result<()> {
     layer.copy(
         "usr/share/doc/kgents/LICENSE",
         &workspace.root.join("LICENSE"),
@@ -216,7 +243,7 @@ fn toolchain(workspace: &Workspace, mut layer: Layer) -> Result<()> {
 
 /// Stores an image's configuration and manifest. Returns its entries for `index.json` and for
 /// Docker's `manifest.json`.
-fn image(layout: &Path, tag: &str, layers: &[&Value]) -> Result<(Value, Value)> {
+fn image(layout: &Path, (tag, program): (&str, &str), layers: &[&Value]) -> Result<(Value, Value)> {
     let store = |content: Value, kind: &str| {
         let file = tempfile::NamedTempFile::new_in(layout)?;
         write(file.path(), content.to_string().as_bytes())?;
@@ -234,7 +261,7 @@ fn image(layout: &Path, tag: &str, layers: &[&Value]) -> Result<(Value, Value)> 
         "config": {
             "User": format!("{USER}:{USER}"),
             "Env": ENVIRONMENT,
-            "Entrypoint": ["/usr/local/bin/kgents"],
+            "Entrypoint": [format!("/usr/local/bin/{program}")],
             "Labels": {
                 "org.opencontainers.image.source": env!("CARGO_PKG_REPOSITORY"),
                 "org.opencontainers.image.version": VERSION,
