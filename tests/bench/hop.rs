@@ -93,10 +93,10 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
          Generator, agent and mesh share the machine.",
         sync.median().as_secs_f64() * 1e6
     ));
-    table.note(
-        "Limit: one plaintext agentgateway hop, which records nothing, costs 54 to 68 µs of CPU at 32 connections on 2 cores.",
-    );
-    Ok(vec![table])
+    Ok([table]
+        .into_iter()
+        .chain(crate::sidecars::run(settings)?)
+        .collect())
 }
 
 fn cases() -> Vec<Case> {

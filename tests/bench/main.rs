@@ -20,6 +20,7 @@ mod process;
 mod reflex;
 mod routing;
 mod search;
+mod sidecars;
 mod spin;
 mod start;
 mod table;

@@ -131,6 +131,14 @@ impl Mesh {
         run(command.args(["token", "--gateway", "measured", "--ttl", "1h"]))
     }
 
+    /// A token with which a sidecar joins as `agent`.
+    ///
+    /// # Errors
+    /// When the command fails.
+    pub fn join_token(&self, agent: &str) -> Result<String> {
+        run(self.place.kgents()?.args(["identity", "join", agent]))
+    }
+
     /// Registers an agent by its card and lets everyone use it.
     ///
     /// # Errors

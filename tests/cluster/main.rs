@@ -18,6 +18,7 @@ mod durability;
 mod manifests;
 mod process;
 mod resources;
+mod sidecars;
 mod smoke;
 mod spinkube;
 mod tenancy;
@@ -31,12 +32,13 @@ use kgents_tests::root;
 
 type Scenario = (&'static str, fn(&Cluster));
 
-const SCENARIOS: [Scenario; 11] = [
+const SCENARIOS: [Scenario; 12] = [
     ("smoke", smoke::run),
     ("resources", resources::run),
     ("reflexes", resources::reflexes),
     ("tenancy", tenancy::run),
     ("access", tenancy::access),
+    ("sidecars", sidecars::run),
     ("restart", durability::restart),
     ("kills", controller::kills),
     ("faults", controller::faults),

@@ -87,6 +87,7 @@ start_control_plane() {
   daemon kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address $NODE_IP \
     --service-cluster-ip-range $SERVICES --authorization-mode RBAC --client-ca-file ca.crt \
     --tls-cert-file tls.crt --tls-private-key-file tls.key --kubelet-preferred-address-types InternalIP \
+    --feature-gates MutatingAdmissionPolicy=true --runtime-config admissionregistration.k8s.io/v1beta1=true \
     --service-account-issuer https://kubernetes.default.svc \
     --service-account-key-file accounts.key --service-account-signing-key-file accounts.key
   await 120 kubectl get --raw /readyz

@@ -33,6 +33,7 @@ mod reload;
 mod replay;
 mod secrets;
 mod servers;
+mod sidecars;
 mod streams;
 mod tasks;
 mod tutorial;

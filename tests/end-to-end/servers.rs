@@ -22,9 +22,9 @@ use tokio::sync::watch;
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// A server of one tool, whose name can change. What the tool says comes as a stream.
-struct Server {
+pub struct Server {
     state: Arc<State>,
-    address: SocketAddr,
+    pub address: SocketAddr,
     _runtime: Runtime,
 }
 
@@ -37,7 +37,7 @@ struct State {
 }
 
 impl Server {
-    fn of(tool: &'static str) -> Self {
+    pub fn of(tool: &'static str) -> Self {
         let runtime = Runtime::new().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap();

@@ -18,6 +18,7 @@ pub mod output;
 pub mod poll;
 pub mod python;
 pub mod scripted;
+pub mod sidecar;
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ pub use http::{Answer, Client, Connection};
 pub use mesh::{Mesh, Setup};
 pub use output::Ran;
 pub use poll::until;
+pub use sidecar::Sidecar;
 
 /// The five deciders: names of their folders, worlds and components.
 pub const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];

@@ -31,6 +31,8 @@ pub struct Setup {
     pub model: bool,
     /// The local operator; [`OPERATOR`] when none.
     pub operator: Option<String>,
+    /// A fixed address to listen on, also after a restart.
+    pub listen: Option<String>,
 }
 
 /// A mesh and its folders. Dropping it kills it.
@@ -142,7 +144,11 @@ impl Mesh {
         command
             .arg("up")
             .arg(self.dir())
-            .args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0"])
+            .args([
+                "--listen",
+                self.setup.listen.as_deref().unwrap_or("127.0.0.1:0"),
+            ])
+            .args(["--admin", "127.0.0.1:0"])
             .args(&self.setup.args)
             .envs(self.setup.env.iter().map(|(name, value)| (name, value)));
         command

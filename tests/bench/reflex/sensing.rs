@@ -124,6 +124,7 @@ impl Mesh {
             }),
         );
         let arrival = InboundCall {
+            peer: None,
             call: Ok(call),
             token: Some(token),
             base_url: "".into(),

@@ -1,0 +1,219 @@
+//! Processor time of one hop, of two sidecars and of nginx as a plain proxy, in turns. Also a
+//! sidecar's start and memory.
+
+use std::io::{BufRead as _, BufReader};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+
+use crate::agent::{self, Agent};
+use crate::load::{Load, Target, Until};
+use crate::mesh::{Mesh, Place, binary};
+use crate::table::{Cell, Table};
+use crate::{Settings, process};
+
+const CONNECTIONS: usize = 32;
+/// Long enough for the sidecars to sync, and to ship what they recorded.
+const SETTLE: Duration = Duration::from_millis(500);
+
+struct Killed(Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Measures at 32 connections.
+///
+/// # Errors
+/// When a process does not start, or answers wrongly.
+pub fn run(settings: &Settings) -> Result<Vec<Table>> {
+    let (work, agent) = (settings.work.join("sidecars"), Agent::start()?);
+    let mesh = Place::new(&work)?.up()?;
+    for name in ["plain", agent::NAME] {
+        mesh.add(
+            name,
+            &agent::card_of(name, &agent.authority, agent::MESSAGES),
+        )?;
+    }
+    let (callee, ..) = sidecar(
+        &mesh,
+        &work,
+        &[
+            agent::NAME,
+            "--upstream",
+            &format!("http://{}", agent.authority),
+        ],
+    )?;
+    let (caller, authority, ready) = sidecar(&mesh, &work, &["caller"])?;
+    std::thread::sleep(SETTLE);
+    let mut idle = Table::new(
+        "A sidecar that has made no call",
+        &["ready ms", "resident MB", "anonymous MB"],
+    );
+    let memory = process::memory(caller.0.id());
+    let megabytes = |bytes: Option<u64>| {
+        bytes.map_or(Cell::Missing, |bytes| Cell::Number(bytes as f64 / 1e6, 1))
+    };
+    idle.row([
+        Cell::Number(ready.as_secs_f64() * 1e3, 0),
+        megabytes(memory.map(|it| it.resident)),
+        megabytes(memory.map(|it| it.anonymous)),
+    ]);
+
+    let nginx = nginx(&work, &agent.authority)?;
+    let through_sidecars = Target::message(&authority, &format!("/agents/{}", agent::NAME), None);
+    let mut cases = vec![
+        (
+            "one hop",
+            Target::message(&mesh.authority, "/agents/plain", Some(&mesh.token()?)),
+            vec![mesh.pid()],
+        ),
+        (
+            "two sidecars",
+            through_sidecars,
+            vec![caller.0.id(), callee.0.id()],
+        ),
+    ];
+    if let Some((nginx, authority)) = &nginx {
+        cases.push((
+            "nginx",
+            Target::message(authority, agent::MESSAGES, None),
+            vec![nginx.0.id()],
+        ));
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let mut table = runtime.block_on(compare(&cases, mesh.pid(), settings.quick))?;
+    if nginx.is_none() {
+        table.note("nginx is not installed, so its row is missing.");
+    }
+    drop((caller, callee));
+    mesh.stop()?;
+    Ok(vec![table, idle])
+}
+
+async fn compare(
+    cases: &[(&str, Target, Vec<u32>)],
+    nucleus: u32,
+    is_quick: bool,
+) -> Result<Table> {
+    let (rounds, time) = if is_quick {
+        (2, Duration::from_secs(1))
+    } else {
+        (5, Duration::from_secs(2))
+    };
+    let cpu = |pids: &[u32]| {
+        pids.iter()
+            .filter_map(|pid| process::cpu(*pid))
+            .sum::<Duration>()
+            .as_secs_f64()
+    };
+    // Requests, seconds, and the processor seconds of the proxies and of the nucleus.
+    let mut sums = vec![[0.0; 4]; cases.len()];
+    for _ in 0..rounds {
+        for ((_, target, pids), sum) in cases.iter().zip(&mut sums) {
+            let mut load = Load::open(target, CONNECTIONS).await?;
+            load.run(Until::Time(time / 10)).await?;
+            tokio::time::sleep(SETTLE).await;
+            let before = (cpu(pids), cpu(&[nucleus]));
+            let round = load.run(Until::Time(time)).await?;
+            tokio::time::sleep(SETTLE).await;
+            let measured = [
+                round.nanoseconds.len() as f64,
+                round.took.as_secs_f64(),
+                cpu(pids) - before.0,
+                cpu(&[nucleus]) - before.1,
+            ];
+            sum.iter_mut()
+                .zip(measured)
+                .for_each(|(sum, more)| *sum += more);
+        }
+    }
+    let mut table = Table::new(
+        "Proxies at 32 connections",
+        &["path", "req/s", "CPU µs/req", "nucleus CPU µs/req"],
+    );
+    for ((name, ..), [requests, seconds, own, nucleus]) in cases.iter().zip(sums) {
+        let each = |seconds: f64| Cell::Number(seconds * 1e6 / requests, 1);
+        table.row([
+            Cell::text(*name),
+            Cell::Number(requests / seconds, 0),
+            each(own),
+            each(nucleus),
+        ]);
+    }
+    Ok(table)
+}
+
+/// Starts the sidecar of the agent that `arguments` begin with. Returns where its agent calls it,
+/// and the time until it was ready.
+fn sidecar(mesh: &Mesh, work: &Path, arguments: &[&str]) -> Result<(Killed, String, Duration)> {
+    let name = arguments.first().context("no agent")?;
+    let mut command = Command::new(binary()?.with_file_name("kgents-sidecar"));
+    command.arg("--agent").args(arguments).args([
+        "--listen",
+        "127.0.0.1:0",
+        "--inbound",
+        "127.0.0.1:0",
+    ]);
+    command.args([
+        "--server",
+        &format!("http://{}", mesh.authority),
+        "--join",
+        &mesh.join_token(name)?,
+    ]);
+    command
+        .arg("--deciders")
+        .arg(kgents_tests::components())
+        .arg("--data")
+        .arg(work.join(name));
+    let began = Instant::now();
+    let mut child = Killed(
+        command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()?,
+    );
+    let mut line = String::new();
+    BufReader::new(child.0.stdout.as_mut().context("no output")?).read_line(&mut line)?;
+    let (_, authority) = line
+        .trim()
+        .split_once("http://")
+        .context("the sidecar did not start")?;
+    Ok((child, authority.to_owned(), began.elapsed()))
+}
+
+/// One worker, with connections to the agent kept alive and no access log.
+fn nginx(work: &Path, agent: &str) -> Result<Option<(Killed, String)>> {
+    let authority = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+    let config = format!(
+        "daemon off; master_process off; pid nginx.pid; events {{}}
+         http {{ access_log off; keepalive_requests 1000000;
+           upstream agent {{ server {agent}; keepalive 64; keepalive_requests 1000000; }}
+           server {{ listen {authority};
+             location / {{ proxy_pass http://agent; proxy_http_version 1.1; proxy_set_header Connection ''; }} }} }}"
+    );
+    std::fs::write(work.join("nginx.conf"), config)?;
+    let start = |program| {
+        Command::new(program)
+            .arg("-p")
+            .arg(work)
+            .args(["-c", "nginx.conf", "-e", "stderr"])
+            .spawn()
+    };
+    let Ok(child) = start("nginx")
+        .or_else(|_| start("/usr/sbin/nginx"))
+        .map(Killed)
+    else {
+        return Ok(None);
+    };
+    kgents_tests::until("nginx", || TcpStream::connect(&authority).ok());
+    Ok(Some((child, authority)))
+}

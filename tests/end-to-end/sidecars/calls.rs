@@ -1,0 +1,268 @@
+//! What passes through sidecars.
+
+use std::process::Command;
+
+use kgents_tests::http::message;
+use kgents_tests::{Agent, Mesh, Sidecar, root, until};
+use serde_json::json;
+
+use super::{Pair, event_of, is_answered, reflex, setup};
+use crate::servers::Server;
+
+#[test]
+fn a_call_goes_from_sidecar_to_sidecar_and_counts_once() {
+    let mut pair = Pair::start("");
+    let forged = pair
+        .planner
+        .client()
+        .with("kgents-caller", "spiffe://mesh.local/users/tester");
+    let forged = forged.with("authorization", &format!("Bearer {}", pair.mesh.token(&[])));
+    let event = event_of(&forged.say("/agents/parrot", "who am I"));
+    assert_eq!(
+        pair.agent.last_seen().header("kgents-caller"),
+        "spiffe://mesh.local/agents/planner"
+    );
+    let from_a_page = pair.planner.client().with("origin", "https://example.org");
+    assert_eq!(
+        from_a_page.say("/agents/parrot", "hello").refusal().reason,
+        "DENIED"
+    );
+    let card = pair
+        .planner
+        .client()
+        .get("/agents/parrot/.well-known/agent-card.json");
+    assert!(
+        !card.text().contains(&pair.agent.address()),
+        "{}",
+        card.text()
+    );
+
+    pair.parrot.stop();
+    pair.planner.stop();
+    let trail = pair.mesh.trail();
+    let is_it = |one: &&serde_json::Value| {
+        one["metadata"]["name"] == *event || one["metadata"]["callerEvent"] == *event
+    };
+    let found: Vec<_> = trail.iter().filter(is_it).collect();
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert_eq!(found[0]["metadata"]["recordedBy"], pair.planner.id());
+    assert_eq!(found[0]["spec"]["decision"]["policy"], "agents");
+    pair.mesh.verified();
+    for sidecar in [&pair.planner, &pair.parrot] {
+        let mut verify = Command::new(kgents_tests::binary());
+        assert!(
+            verify
+                .args(["audit", "verify", "--data"])
+                .arg(sidecar.data())
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
+    }
+    let listed = pair.mesh.json(&["sidecars", "list", "--all"]);
+    for sidecar in listed["sidecars"].as_array().unwrap() {
+        assert_eq!(
+            (&sidecar["state"], &sidecar["leasedTokens"]),
+            (&json!("stopped"), &json!(0))
+        );
+    }
+}
+
+#[test]
+fn the_nucleus_calls_through_sidecars_and_relays_for_them() {
+    let pair = Pair::start("");
+    event_of(&pair.mesh.client().say("/agents/parrot", "from a user"));
+    assert_eq!(
+        pair.agent.last_seen().header("kgents-caller"),
+        "spiffe://mesh.local/users/tester"
+    );
+
+    let plain = Agent::named("plain");
+    pair.mesh.add(&plain);
+    let client = pair.planner.client();
+    let answer = until("the new agent", || {
+        Some(client.say("/agents/plain", "use 7")).filter(is_answered)
+    });
+    let recorded = pair.event_with("/metadata/callerEvent", &event_of(&answer));
+    assert_eq!(recorded["spec"]["agent"]["name"], "planner");
+    event_of(&client.say("/agents/echo", "hello"));
+    assert!(client.get("/v1/agents").text().contains("parrot"));
+    assert_eq!(
+        client
+            .request("DELETE", "/v1/agents/plain")
+            .send()
+            .refusal()
+            .reason,
+        "UNSUPPORTED_OPERATION"
+    );
+}
+
+#[test]
+fn a_question_is_routed_as_the_nucleus_routes_it() {
+    let pair = Pair::in_mesh(Mesh::with(kgents_tests::Setup {
+        model: true,
+        ..setup("")
+    }));
+    for text in [
+        "parrot",
+        "@parrot hello",
+        "say back what I tell you",
+        "how many tokens are left?",
+        "the capital of Peru",
+    ] {
+        until(text, || {
+            let theirs = pair
+                .planner
+                .client()
+                .post("/v1/route", &json!({ "text": text }))
+                .json();
+            let ours = pair.planner.client().say("/", text);
+            (ours.header("kgents-agent") == theirs["agent"].as_str()).then_some(())
+        });
+    }
+    assert_eq!(
+        pair.planner
+            .client()
+            .say("/", "parrot")
+            .header("kgents-agent"),
+        Some("parrot")
+    );
+}
+
+#[test]
+fn streams_pass_and_a_task_is_its_callers_on_every_replica() {
+    let pair = Pair::start("");
+    let client = pair.planner.client();
+    let mut stream = client
+        .rpc_request("/agents/parrot", "SendStreamingMessage", &message("stream"))
+        .open();
+    let task = stream.event().unwrap()["result"]["task"]["id"].clone();
+    pair.agent.release();
+    pair.agent.release();
+    pair.agent.release();
+    assert!(std::iter::from_fn(|| stream.event()).count() > 0);
+    let get = json!({ "id": task });
+    event_of(&client.rpc("/", "GetTask", &get));
+
+    let replica = Sidecar::join(&pair.mesh, "planner", None);
+    until("the replica to find the task", || {
+        is_answered(&replica.client().rpc("/", "GetTask", &get)).then_some(())
+    });
+    assert!(
+        replica
+            .client()
+            .rpc("/", "ListTasks", &json!({}))
+            .text()
+            .contains(task.as_str().unwrap())
+    );
+    let other = Sidecar::join(&pair.mesh, "other", None);
+    assert_eq!(
+        other
+            .client()
+            .rpc("/agents/parrot", "GetTask", &get)
+            .refusal()
+            .reason,
+        "TASK_NOT_FOUND"
+    );
+}
+
+#[test]
+fn an_mcp_server_registers_and_is_called_through_its_sidecar() {
+    let (pair, server) = (Pair::start(""), Server::of("shout"));
+    let _sidecar = Sidecar::join(
+        &pair.mesh,
+        "tools",
+        Some(&format!("http://{}/mcp", server.address)),
+    );
+    for client in [pair.planner.client(), pair.mesh.client()] {
+        let name = until("the tool", || {
+            let listed = client.mcp("/mcp", "tools/list", &json!({})).send().text();
+            listed
+                .split('"')
+                .find(|word| word.starts_with("tools") && word.ends_with("shout"))
+                .map(str::to_owned)
+        });
+        let called = client
+            .mcp(
+                "/mcp",
+                "tools/call",
+                &json!({ "name": name, "arguments": {} }),
+            )
+            .send()
+            .text();
+        assert!(
+            called.contains("\"content\"") && !called.contains("\"isError\":true"),
+            "{called}"
+        );
+    }
+}
+
+#[test]
+fn changed_policies_and_request_reflexes_reach_sidecars() {
+    let pair = Pair::start("");
+    let rule = |name: &str, trigger: &str, more: &str| {
+        let spec = format!(
+            "  io_pattern: mesh-only\n  trigger: {{ request: {trigger} }}\n  when: request.text == \"{name}\"\n  then: [{more}{{ deny: {{ reason: not {name} }} }}]\n"
+        );
+        pair.mesh
+            .write(&format!("reflexes/{name}.yaml"), &reflex(name, &spec));
+        let refused = pair.until_refused(name, "DENIED");
+        assert!(
+            refused.text().contains(&format!("not {name}")) || !more.is_empty(),
+            "{}",
+            refused.text()
+        );
+    };
+    rule("guard", "{ to: parrot }", "");
+    rule("watch", "{ from: planner }", "");
+    rule("emits", "{ to: parrot }", "{ emit: { type: WARNING } }, ");
+    until("the pheromone", || {
+        pair.say("emits").text().contains("not emits").then_some(())
+    });
+    until("the pheromone", || {
+        pair.mesh
+            .cli(&["pheromones", "list"])
+            .stdout
+            .contains("emits")
+            .then_some(())
+    });
+    pair.until_answered();
+
+    pair.mesh.write(
+        "policies/no.cedar",
+        r#"forbid (principal == Agent::"planner", action == Action::"invoke", resource);"#,
+    );
+    pair.until_refused("hello", "DENIED");
+}
+
+#[test]
+fn the_sidecar_alone_links_no_compiler_or_control_plane() {
+    let mut tree = Command::new(env!("CARGO"));
+    tree.current_dir(root())
+        .args("tree --locked --offline -p kgents-sidecar -e normal --prefix none".split(' '));
+    let tree = String::from_utf8(tree.output().unwrap().stdout).unwrap();
+    assert!(tree.contains("kgents-exchange "));
+    for name in [
+        "cranelift-codegen",
+        "redis",
+        "kube",
+        "kgents-oci",
+        "kgents-nucleus",
+        "kgents-reflex-compiler",
+        "kgents-classifier-training",
+    ] {
+        assert!(
+            !tree
+                .lines()
+                .any(|line| line.starts_with(&format!("{name} "))),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn the_demo_with_sidecars_passes() {
+    let mesh = Mesh::folders(setup(""));
+    assert_eq!(mesh.json(&["demo", "--sidecars"])["ok"], true);
+}

@@ -1,0 +1,376 @@
+//! SVIDs, their rotation, and who is refused.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use kgents_svid::{Authorities, Credentials, KeyRequest, Subject, files};
+use kgents_tests::http::message;
+use kgents_tests::{Client, Mesh, Sidecar, root, until};
+use rustls::ClientConfig;
+use serde_json::json;
+
+use super::{Pair, event_of, is_answered, setup};
+
+const PARROT: &str = "spiffe://mesh.local/agents/parrot";
+const PLANNER: &str = "spiffe://mesh.local/agents/planner";
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn now_ms() -> u64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .as_millis() as u64
+}
+
+fn authorities(mesh: &Mesh) -> Authorities {
+    Authorities::load(&mesh.data().join("identity"))
+        .unwrap()
+        .unwrap()
+}
+
+fn bundle(authorities: &Authorities) -> Vec<Vec<u8>> {
+    authorities
+        .bundle(HOUR, now_ms())
+        .into_iter()
+        .map(|one| one.certificate)
+        .collect()
+}
+
+/// An SVID for `id` that `signer` issued at `at_ms`, with the bundle of `mesh`.
+fn svid(mesh: &Mesh, signer: &Authorities, id: &str, at_ms: u64) -> Credentials {
+    let KeyRequest { key, request } = KeyRequest::generate().unwrap();
+    let svid = signer
+        .issue(
+            &request,
+            Subject {
+                id,
+                hosts: &[],
+                ttl: HOUR,
+            },
+            at_ms,
+        )
+        .unwrap();
+    Credentials::new(vec![svid], key, bundle(&authorities(mesh))).unwrap()
+}
+
+/// The response to one request over TLS; empty if the connection was refused.
+fn post(config: ClientConfig, address: &str, path: &str, body: &serde_json::Value) -> String {
+    let session =
+        rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
+    let mut stream = rustls::StreamOwned::new(session, TcpStream::connect(address).unwrap());
+    let body = body.to_string();
+    let head = "host: localhost\r\nconnection: close\r\ncontent-type: application/json\r\na2a-version: 1.0";
+    let _ = write!(
+        stream,
+        "POST {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut response = String::new();
+    let _ = stream.read_to_string(&mut response);
+    response
+}
+
+fn hello() -> serde_json::Value {
+    json!({ "jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": message("hello") })
+}
+
+#[test]
+fn no_request_fails_while_svids_rotate_every_two_seconds_and_the_ca_is_replaced() {
+    let pair = Pair::start("sidecars: { svid_ttl: 4s }");
+    let (user, began) = (pair.mesh.client(), Instant::now());
+    let first = pair.mesh.cli(&["identity", "bundle"]).ended(0).stdout;
+    std::thread::scope(|threads| {
+        for client in [
+            pair.planner.client(),
+            pair.planner.client(),
+            pair.planner.client(),
+            user,
+        ] {
+            threads.spawn(move || {
+                while began.elapsed() < Duration::from_secs(16) {
+                    event_of(&client.say("/agents/parrot", "hello"));
+                    std::thread::sleep(Duration::from_millis(5));
+                }
+            });
+        }
+        pair.mesh.json(&["identity", "rotate", "--after", "5s"]);
+    });
+    let last = pair.mesh.cli(&["identity", "bundle"]).ended(0).stdout;
+    assert!(
+        !last.contains(first.trim()) && last.matches("BEGIN").count() == 1,
+        "{last}"
+    );
+}
+
+#[test]
+fn wrong_certificates_and_plaintext_are_refused_and_audited() {
+    let pair = Pair::start("");
+    let (mesh, ours, inbound) = (&pair.mesh, authorities(&pair.mesh), pair.parrot.inbound());
+    let call = |credentials: &Credentials, path| {
+        post(credentials.client(PARROT).unwrap(), inbound, path, &hello())
+    };
+    let planner = svid(mesh, &ours, PLANNER, now_ms());
+    assert!(call(&planner, "/").contains("\"result\""));
+    let calls = || {
+        pair.agent
+            .seen()
+            .iter()
+            .filter(|seen| seen.line.starts_with("POST"))
+            .count()
+    };
+    let before = calls();
+
+    let strange = Authorities::generate("mesh.local", now_ms()).unwrap();
+    for (credentials, reason) in [
+        (
+            svid(mesh, &ours, PLANNER, now_ms() - 2 * 3_600_000),
+            "CERTIFICATE_EXPIRED",
+        ),
+        (
+            svid(mesh, &strange, PLANNER, now_ms()),
+            "CERTIFICATE_UNTRUSTED",
+        ),
+        (
+            svid(
+                mesh,
+                &ours,
+                "spiffe://other.example/agents/planner",
+                now_ms(),
+            ),
+            "WRONG_IDENTITY",
+        ),
+    ] {
+        assert_eq!(call(&credentials, "/"), "", "{reason}");
+        assert_eq!(
+            pair.event_with("/spec/decision/reason", reason)["spec"]["decision"]["outcome"],
+            "DENIED"
+        );
+    }
+    assert_eq!(
+        post(
+            Credentials::anonymous_client(&bundle(&ours), PARROT).unwrap(),
+            inbound,
+            "/",
+            &hello()
+        ),
+        ""
+    );
+    pair.event_with("/spec/decision/reason", "NO_CERTIFICATE");
+    let plaintext = Client::new(&format!("http://{inbound}"), None).say("/", "hello");
+    assert!(plaintext.status == 400 && plaintext.text().contains("mutual TLS"));
+    pair.event_with("/spec/decision/reason", "PLAINTEXT");
+
+    // With a good certificate: as the nucleus, for another agent, and against a policy.
+    assert!(call(&planner, "/v1/sidecar/deliver").starts_with("HTTP/1.1 403"));
+    pair.event_with("/spec/action/operation", "a request of the nucleus");
+    assert!(call(&planner, "/agents/echo").contains("takes calls only for"));
+    assert_eq!(calls(), before);
+    mesh.write(
+        "policies/no.cedar",
+        r#"forbid (principal == Agent::"planner", action == Action::"invoke", resource);"#,
+    );
+    until("the callee to refuse", || {
+        call(&planner, "/").contains("may not invoke").then_some(())
+    });
+}
+
+#[test]
+fn a_server_with_another_agents_certificate_gets_no_request() {
+    let pair = Pair::start("");
+    let token = pair
+        .mesh
+        .cli(&["identity", "join", "victim"])
+        .ended(0)
+        .stdout;
+    let arguments = [
+        "--join",
+        token.trim(),
+        "--upstream",
+        &pair.agent.card_url(),
+        "--advertise",
+        pair.parrot.inbound(),
+    ];
+    let mut victim = Sidecar::new(&pair.mesh, &arguments);
+    victim.up();
+    let refused = until("a refusal", || {
+        Some(pair.planner.client().say("/agents/victim", "secret"))
+            .filter(|answer| answer.text().contains("WRONG_IDENTITY"))
+    });
+    let recorded = pair.mesh.event(refused.header("kgents-event").unwrap());
+    assert_eq!(recorded["spec"]["decision"]["outcome"], "DENIED");
+    assert!(
+        pair.agent
+            .seen()
+            .iter()
+            .all(|seen| !seen.text().contains("secret"))
+    );
+}
+
+#[test]
+fn a_join_token_works_once_for_its_agent_and_mesh_until_it_is_revoked() {
+    let (mesh, other) = (Mesh::with(setup("")), Mesh::with(setup("")));
+    let token = |mesh: &Mesh, more: &[&str]| {
+        mesh.cli(&[&["identity", "join", "planner"], more].concat())
+            .ended(0)
+            .stdout
+            .trim()
+            .to_owned()
+    };
+    let refused = |arguments: &[&str], why: &str| {
+        let mut sidecar = Sidecar::new(&mesh, arguments);
+        assert!(
+            !sidecar.try_up() && sidecar.log().contains(why),
+            "{why}: {}",
+            sidecar.log()
+        );
+    };
+    let once = token(&mesh, &[]);
+    let mut first = Sidecar::new(&mesh, &["--join", &once]);
+    first.up();
+    refused(&["--join", &once], "already used");
+    refused(&["--join", &token(&mesh, &["--ttl", "1ms"])], "expired");
+    refused(
+        &["--join", &token(&other, &[])],
+        "is not the mesh of this token",
+    );
+    refused(
+        &["--join", &token(&mesh, &[]), "--agent", "parrot"],
+        "not `parrot`",
+    );
+    refused(&["--join", &once[..once.len() - 4]], "not a join token");
+    refused(&[], "pass --join");
+    first.kill();
+    first.up();
+    first.stop();
+    mesh.json(&["identity", "revoke", "planner"]);
+    assert!(
+        !first.try_up() && first.log().contains("revoked"),
+        "{}",
+        first.log()
+    );
+}
+
+#[test]
+fn the_listener_reloads_its_certificate_and_trusts_further_cas() {
+    let mut mesh = Mesh::folders(setup(
+        "tls: { certificate: tls.crt, key: tls.key }\nsidecars: { trust: [ca.pem] }",
+    ));
+    let install = |mesh: &Mesh| {
+        let (signer, KeyRequest { key, request }) = (
+            Authorities::generate("mesh.local", now_ms()).unwrap(),
+            KeyRequest::generate().unwrap(),
+        );
+        let subject = Subject {
+            id: "spiffe://mesh.local/web",
+            hosts: &[],
+            ttl: HOUR,
+        };
+        mesh.write(
+            "tls.key",
+            &files::to_pem(&[key]).replace("CERTIFICATE", "PRIVATE KEY"),
+        );
+        mesh.write(
+            "tls.crt",
+            &files::to_pem(&[signer.issue(&request, subject, now_ms()).unwrap()])
+                .replace('\n', "\r\n"),
+        );
+        mesh.write("ca.pem", &files::to_pem(&bundle(&signer)));
+        signer
+    };
+    let first = install(&mesh);
+    mesh.up();
+    let pair = Pair::in_mesh(mesh);
+    let presents = |signer: &Authorities| {
+        let config =
+            Credentials::anonymous_client(&bundle(signer), "spiffe://mesh.local/web").unwrap();
+        post(config, &pair.mesh.url()["http://".len()..], "/", &hello()).starts_with("HTTP/1.1 401")
+    };
+    assert!(presents(&first));
+    let second = install(&pair.mesh);
+    until("the new certificate", || {
+        (presents(&second) && !presents(&first)).then_some(())
+    });
+    let foreign = svid(&pair.mesh, &second, PLANNER, now_ms());
+    until("the new CA", || {
+        post(
+            foreign.client(PARROT).unwrap(),
+            pair.parrot.inbound(),
+            "/",
+            &hello(),
+        )
+        .contains("\"result\"")
+        .then_some(())
+    });
+}
+
+#[test]
+fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
+    let pair = Pair::start("sidecars: { svid_ttl: 6s }");
+    let socket = pair.mesh.scratch().join("api.sock").display().to_string();
+    let token = pair
+        .mesh
+        .cli(&["identity", "join", "caller"])
+        .ended(0)
+        .stdout;
+    let mut server = Sidecar::new(
+        &pair.mesh,
+        &["--join", token.trim(), "--workload-api", &socket],
+    );
+    server.up();
+    let (url, shown) = (
+        format!("unix://{socket}"),
+        pair.mesh.json(&["identity", "show"]),
+    );
+    let mut client = Sidecar::new(
+        &pair.mesh,
+        &[
+            "--spiffe-socket",
+            &url,
+            "--mesh-key",
+            shown["mesh_key"].as_str().unwrap(),
+        ],
+    );
+    client.up();
+    // Longer than one SVID lasts.
+    std::thread::sleep(Duration::from_secs(8));
+    until("an answer", || {
+        is_answered(&client.client().say("/agents/parrot", "hello")).then_some(())
+    });
+    assert_eq!(
+        pair.agent
+            .seen()
+            .iter()
+            .rfind(|seen| seen.line.starts_with("POST"))
+            .unwrap()
+            .header("kgents-caller"),
+        "spiffe://mesh.local/agents/caller"
+    );
+
+    let go = |arguments: &[&str]| {
+        Command::new("go")
+            .args(arguments)
+            .current_dir(root().join("tests/go-spiffe"))
+            .output()
+    };
+    let Ok(vetted) = go(&["vet"]) else {
+        return println!("skipped: go-spiffe: Go is not installed");
+    };
+    assert!(vetted.status.success(), "{vetted:?}");
+    let ran = go(&[
+        "run",
+        ".",
+        &url,
+        pair.parrot.inbound(),
+        PARROT,
+        &hello().to_string(),
+    ])
+    .unwrap();
+    let said = String::from_utf8_lossy(&ran.stdout);
+    assert!(
+        said.contains("spiffe://mesh.local/agents/caller") && said.contains("\"result\""),
+        "{ran:?}"
+    );
+}

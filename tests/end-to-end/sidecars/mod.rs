@@ -1,0 +1,100 @@
+//! Sidecars as processes, around a real nucleus.
+
+mod budgets;
+mod calls;
+mod identity;
+mod outages;
+
+use std::net::TcpListener;
+
+use kgents_tests::{Agent, Answer, Mesh, Setup, Sidecar, until};
+use serde_json::Value;
+
+const POLICY: &str = r#"
+@id("agents") permit (principal is Agent, action in [Action::"use", Action::"ask"], resource);
+@id("reflexes") permit (principal is Reflex, action, resource);
+"#;
+
+/// A mesh in which `planner` can call `parrot`, each through its sidecar.
+struct Pair {
+    planner: Sidecar,
+    parrot: Sidecar,
+    agent: Agent,
+    mesh: Mesh,
+}
+
+fn setup(yaml: &str) -> Setup {
+    // No other test binds this address, so the port stays free while the nucleus is stopped.
+    let free = TcpListener::bind("127.0.0.24:0")
+        .unwrap()
+        .local_addr()
+        .unwrap();
+    Setup {
+        yaml: yaml.to_owned(),
+        files: vec![("policies/sidecars.cedar".to_owned(), POLICY.to_owned())],
+        listen: Some(free.to_string()),
+        ..Setup::default()
+    }
+}
+
+impl Pair {
+    fn start(yaml: &str) -> Self {
+        Self::in_mesh(Mesh::with(setup(yaml)))
+    }
+
+    fn in_mesh(mesh: Mesh) -> Self {
+        let agent = Agent::start();
+        let parrot = Sidecar::join(&mesh, "parrot", Some(&agent.card_url()));
+        let pair = Self {
+            planner: Sidecar::join(&mesh, "planner", None),
+            parrot,
+            agent,
+            mesh,
+        };
+        pair.until_answered();
+        pair
+    }
+
+    fn say(&self, text: &str) -> Answer {
+        self.planner.client().say("/agents/parrot", text)
+    }
+
+    fn until_answered(&self) {
+        until("an answer", || {
+            is_answered(&self.say("hello")).then_some(())
+        });
+    }
+
+    fn until_refused(&self, text: &str, reason: &str) -> Answer {
+        until(reason, || {
+            Some(self.say(text))
+                .filter(|answer| !is_answered(answer) && answer.refusal().reason == reason)
+        })
+    }
+
+    /// Waits for an event with this value at this pointer.
+    fn event_with(&self, pointer: &str, value: &str) -> Value {
+        let has = |event: &Value| {
+            event
+                .pointer(pointer)
+                .and_then(Value::as_str)
+                .is_some_and(|it| it.starts_with(value))
+        };
+        until(value, || self.mesh.trail().into_iter().find(has))
+    }
+}
+
+fn is_answered(answer: &Answer) -> bool {
+    answer.json().get("result").is_some()
+}
+
+fn event_of(answer: &Answer) -> String {
+    assert!(is_answered(answer), "{}", answer.text());
+    answer.header("kgents-event").unwrap().to_owned()
+}
+
+fn reflex(name: &str, spec: &str) -> String {
+    format!(
+        "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: {{ name: {name} }}\nspec:\n{spec}"
+    )
+}

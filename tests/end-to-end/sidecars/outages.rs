@@ -1,0 +1,106 @@
+//! A nucleus that is away, and a sidecar that is lost.
+
+use std::collections::BTreeSet;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use kgents_tests::until;
+
+use super::{Pair, event_of};
+
+fn until_in_trail(pair: &Pair, events: &[String]) {
+    let names = until("every call in the trail", || {
+        let names: Vec<String> = pair
+            .mesh
+            .trail()
+            .iter()
+            .filter_map(|one| Some(one["metadata"]["name"].as_str()?.to_owned()))
+            .collect();
+        let known: BTreeSet<&String> = names.iter().collect();
+        events
+            .iter()
+            .all(|event| known.contains(event))
+            .then(|| names.clone())
+    });
+    assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
+}
+
+#[test]
+fn traffic_goes_on_for_a_minute_without_the_nucleus_and_is_all_in_the_trail_afterwards() {
+    let mut pair = Pair::start("");
+    let mut events = vec![event_of(&pair.say("use 5"))];
+    pair.mesh.kill();
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_secs(60) {
+        events.push(event_of(&pair.say("use 5")));
+        sleep(Duration::from_millis(200));
+    }
+    event_of(&pair.planner.client().say("/", "parrot"));
+    assert_eq!(
+        pair.planner
+            .client()
+            .say("/agents/echo", "hello")
+            .refusal()
+            .reason,
+        "UNAVAILABLE"
+    );
+    let refused = pair.until_refused("use 100", "BUDGET_EXHAUSTED");
+    assert!(refused.header("retry-after").is_some());
+
+    pair.mesh.up();
+    pair.until_answered();
+    until_in_trail(&pair, &events);
+    pair.mesh.verified();
+}
+
+#[test]
+fn a_stale_replica_allows_nothing_until_the_nucleus_is_back() {
+    let mut pair = Pair::start("sidecars: { max_age: 3s }");
+    pair.mesh.kill();
+    let refused = pair.until_refused("hello", "UNAVAILABLE");
+    assert!(refused.text().contains("max_age"), "{}", refused.text());
+    pair.mesh.up();
+    pair.until_answered();
+}
+
+#[test]
+fn with_strict_audit_no_call_is_made_without_the_nucleus() {
+    let mut pair = Pair::start("audit: { strict: true }");
+    let event = event_of(&pair.say("hello"));
+    assert!(
+        pair.mesh
+            .trail()
+            .iter()
+            .any(|one| one["metadata"]["name"] == *event)
+    );
+    pair.mesh.kill();
+    let seen = pair.agent.seen().len();
+    assert_eq!(pair.say("hello").refusal().reason, "UNAVAILABLE");
+    assert_eq!(pair.agent.seen().len(), seen);
+}
+
+#[test]
+fn a_lost_sidecar_shows_as_a_gap_and_fills_it_if_it_returns() {
+    let mut pair = Pair::start("sidecars: { max_age: 8s }");
+    pair.mesh.kill();
+    let events = [event_of(&pair.say("hello"))];
+    pair.planner.kill();
+    pair.mesh.up();
+    let gap = pair.event_with("/spec/action/type", "GAP");
+    assert_eq!(
+        gap["spec"]["action"]["target"],
+        format!("sidecar:{}", pair.planner.id())
+    );
+    assert!(
+        gap["spec"]["action"]["operation"]
+            .as_str()
+            .unwrap()
+            .contains("3200 leased tokens count as spent"),
+        "{gap}"
+    );
+    pair.event_with("/metadata/callerEvent", &events[0]);
+
+    pair.planner.up();
+    until_in_trail(&pair, &events);
+    pair.until_answered();
+}

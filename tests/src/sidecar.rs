@@ -1,0 +1,144 @@
+//! A `kgents-sidecar` process.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::{Client, Mesh, binary, components, until};
+
+/// A sidecar with a folder of its own; killed when dropped.
+#[derive(Debug)]
+pub struct Sidecar {
+    folder: TempDir,
+    arguments: Vec<String>,
+    child: Option<Child>,
+    announced: Vec<String>,
+}
+
+impl Sidecar {
+    /// Joins `mesh` as `agent`. With an upstream, it waits until the agent is registered.
+    pub fn join(mesh: &Mesh, agent: &str, upstream: Option<&str>) -> Self {
+        let token = mesh.cli(&["identity", "join", agent]).ended(0).stdout;
+        let mut arguments = vec!["--join", token.trim()];
+        arguments.extend(upstream.iter().flat_map(|url| ["--upstream", url]));
+        let mut sidecar = Self::new(mesh, &arguments);
+        sidecar.up();
+        if upstream.is_some() {
+            until("the agent's registration", || {
+                (mesh.cli(&["agents", "show", agent]).code == 0).then_some(())
+            });
+        }
+        sidecar
+    }
+
+    /// One that is not started yet.
+    pub fn new(mesh: &Mesh, arguments: &[&str]) -> Self {
+        let common = [
+            "--server",
+            mesh.url(),
+            "--listen",
+            "127.0.0.1:0",
+            "--inbound",
+            "127.0.0.1:0",
+        ];
+        Self {
+            folder: tempfile::tempdir().unwrap(),
+            arguments: common
+                .iter()
+                .chain(arguments)
+                .map(|word| (*word).to_owned())
+                .collect(),
+            child: None,
+            announced: Vec::new(),
+        }
+    }
+
+    /// Starts it, and waits until it is ready.
+    pub fn up(&mut self) {
+        assert!(self.try_up(), "{}", self.log());
+    }
+
+    /// The same; false if it exits instead.
+    pub fn try_up(&mut self) -> bool {
+        let (out, log) = (
+            self.folder.path().join("out"),
+            self.folder.path().join("log"),
+        );
+        let mut command = Command::new(binary().with_file_name("kgents-sidecar"));
+        command
+            .args(&self.arguments)
+            .arg("--deciders")
+            .arg(components())
+            .arg("--data")
+            .arg(self.data());
+        command
+            .stdin(Stdio::null())
+            .stdout(File::create(&out).unwrap());
+        command.stderr(File::options().create(true).append(true).open(log).unwrap());
+        let child = self.child.insert(command.spawn().unwrap());
+        let announced = until("a sidecar to start or exit", || {
+            let text = fs::read_to_string(&out).unwrap();
+            let is_whole = text.ends_with('\n');
+            (is_whole || child.try_wait().unwrap().is_some()).then_some(text)
+        });
+        self.announced = announced.split_whitespace().map(str::to_owned).collect();
+        !self.announced.is_empty()
+    }
+
+    fn announced(&self, after: &str) -> &str {
+        let mut words = self.announced.iter().skip_while(|word| *word != after);
+        words.nth(1).unwrap()
+    }
+
+    /// Its id.
+    pub fn id(&self) -> &str {
+        self.announced("sidecar")
+    }
+
+    /// Calls the mesh as its agent.
+    pub fn client(&self) -> Client {
+        Client::new(self.announced("on"), None)
+    }
+
+    /// `HOST:PORT` of its mutual TLS listener.
+    pub fn inbound(&self) -> &str {
+        self.announced("inbound")
+    }
+
+    /// Its data folder.
+    pub fn data(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
+    /// What it wrote to standard error.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+    }
+
+    /// Stops it with SIGTERM, and waits for a clean exit.
+    pub fn stop(&mut self) {
+        let mut child = self.child.take().unwrap();
+        kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+        assert!(child.wait().unwrap().success(), "{}", self.log());
+    }
+
+    /// Kills it.
+    pub fn kill(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+impl Drop for Sidecar {
+    fn drop(&mut self) {
+        self.kill();
+        if std::thread::panicking() {
+            eprintln!("the log of a sidecar:\n{}", self.log());
+        }
+    }
+}
