@@ -17,6 +17,11 @@ const IDLE_MS: u64 = 100;
 /// an intent and its outcome mostly share one sync. Most agents answer within;
 /// what waits here is lost if the process dies, so it is short.
 const LINGER: Duration = Duration::from_millis(2);
+/// A group of so many records is of at least three concurrent calls.
+const BUSY_RECORDS: u64 = 5;
+/// The pause after such a group. A sync costs the same processor time for any number of records,
+/// so under load fewer and larger groups are cheaper.
+const COMMIT_DELAY: Duration = Duration::from_micros(500);
 
 /// The writer's thread.
 pub(crate) struct Writer {
@@ -63,7 +68,13 @@ fn run(shared: &Shared, mut store: Store, head_ms: u64) {
     let mut group = Group::default();
     let ended = loop {
         match next(shared, &mut group, head_ms) {
-            Work::Write(number) => write(shared, &mut store, number, &mut group),
+            Work::Write(number) => {
+                let is_busy = group.count() >= BUSY_RECORDS;
+                write(shared, &mut store, number, &mut group);
+                if is_busy {
+                    std::thread::sleep(COMMIT_DELAY);
+                }
+            }
             Work::Sign => report(shared, store.sign(), &store),
             Work::End => break store.sign(),
         }
