@@ -5,7 +5,10 @@
 //! update together with the nonce, so an old one cannot be replayed and its age is known.
 //!
 //! Items are opaque bytes. A replica ignores keys that it does not know, so kinds can be added.
+//!
+//! [`gossip`] replicates among clusters, where each is a publisher and a replica.
 
+pub mod gossip;
 mod publisher;
 pub mod signing;
 

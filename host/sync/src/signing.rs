@@ -38,7 +38,9 @@ pub struct Scope<'a> {
 pub struct Signer(Ed25519KeyPair);
 
 /// The public key. Its text is base64url.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct PublicKey([u8; 32]);
 
 impl Signer {
@@ -70,7 +72,18 @@ impl Signer {
     }
 }
 
+impl From<[u8; 32]> for PublicKey {
+    fn from(bytes: [u8; 32]) -> Self {
+        Self(bytes)
+    }
+}
+
 impl PublicKey {
+    /// Its bytes.
+    pub const fn as_bytes(&self) -> &[u8; 32] {
+        &self.0
+    }
+
     /// Verifies a signed message, and only then decodes it.
     ///
     /// # Errors

@@ -1,0 +1,363 @@
+//! One cluster's table of all clusters.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::contact::{Contact, Fault};
+use super::entry::{Content, Digest, Entry, Head, Id, Identity, Listing, Verified, digest};
+
+/// Clusters in the table, with those that have left.
+pub(super) const CLUSTERS_MAX: usize = 2048;
+/// The items of all clusters.
+const BYTES_MAX: usize = 256 << 20;
+/// Versions are compared in this many parts, so that one change does not list them all.
+pub(super) const BUCKETS: usize = 32;
+/// Peers whose turn it is in each round.
+const FANOUT: usize = 2;
+/// Silent peers that are tried again in each round, besides those.
+const RETRIES: usize = 16;
+/// No exchange lasts this long, so an honest peer knows by then what is current.
+const REPLAY_AFTER_MS: u64 = 30_000;
+
+/// A cluster in the table.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    /// The newest entry about it.
+    pub entry: Arc<Verified>,
+    /// The newest entry whose items are all here.
+    pub complete: Option<Arc<Verified>>,
+    /// The contact with it.
+    pub contact: Contact,
+    since_ms: u64,
+}
+
+/// The table, as it is stored.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Snapshot {
+    entries: Vec<Entry>,
+    items: Vec<Bytes>,
+}
+
+/// The state machine of one cluster.
+#[derive(Clone)]
+pub struct Node {
+    pub(super) identity: Identity,
+    pub(super) clusters: BTreeMap<Id, Cluster>,
+    pub(super) items: HashMap<Digest, Bytes>,
+    pub(super) incomplete: BTreeSet<Id>,
+    /// For each bucket, the XOR of its versions' hashes.
+    pub(super) summary: [u64; BUCKETS],
+    /// The peers that have not had their turn yet.
+    pub(super) turns: Vec<Id>,
+    changes: u64,
+}
+
+pub(super) fn bucket(id: &Id) -> usize {
+    usize::from(id.as_bytes()[0]) % BUCKETS
+}
+
+impl Node {
+    /// A cluster with what it has stored.
+    ///
+    /// # Errors
+    /// When a stored entry is invalid.
+    pub fn restore(identity: Identity, snapshot: Snapshot) -> Result<Self, Fault> {
+        let mut node = Self {
+            identity,
+            clusters: BTreeMap::new(),
+            items: snapshot
+                .items
+                .into_iter()
+                .map(|item| (digest(&item), item))
+                .collect(),
+            incomplete: BTreeSet::new(),
+            summary: [0; BUCKETS],
+            turns: Vec::new(),
+            changes: 0,
+        };
+        for entry in snapshot.entries {
+            node.insert(entry.verify()?, 0);
+        }
+        node.clusters
+            .values_mut()
+            .for_each(|one| one.contact.is_unconfirmed = true);
+        Ok(node)
+    }
+
+    /// What to store.
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot {
+            entries: self
+                .clusters
+                .values()
+                .map(|one| one.entry.entry.clone())
+                .collect(),
+            items: self.items.values().cloned().collect(),
+        }
+    }
+
+    /// Its keys.
+    pub const fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// The newest entry about itself: its head, or its eviction.
+    pub fn own(&self) -> Option<&Arc<Verified>> {
+        Some(&self.clusters.get(&self.identity.id())?.entry)
+    }
+
+    /// The other clusters, with those that have left or are evicted.
+    pub fn peers(&self) -> impl Iterator<Item = (&Id, &Cluster)> {
+        self.clusters
+            .iter()
+            .filter(|(id, _)| **id != self.identity.id())
+    }
+
+    /// One cluster.
+    pub fn cluster(&self, id: &Id) -> Option<&Cluster> {
+        self.clusters.get(id)
+    }
+
+    /// The contact with a peer, if both are members.
+    pub fn contact(&mut self, id: &Id) -> Option<&mut Contact> {
+        let is_member = *id != self.identity.id() && !self.is_evicted();
+        let cluster = self
+            .clusters
+            .get_mut(id)
+            .filter(|one| is_member && one.entry.member().is_some());
+        Some(&mut cluster?.contact)
+    }
+
+    /// Whether it is evicted.
+    pub fn is_evicted(&self) -> bool {
+        self.own()
+            .is_some_and(|own| matches!(own.content, Content::Eviction(..)))
+    }
+
+    /// An item.
+    pub fn item(&self, digest: &Digest) -> Option<&Bytes> {
+        self.items.get(digest)
+    }
+
+    /// A number that grows when an entry changes or becomes complete.
+    pub const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Signs a head that lists these items with their states, unless it is the current one.
+    ///
+    /// # Errors
+    /// The fault for which peers would refuse it.
+    pub fn publish(&mut self, head: Head, items: Vec<(Bytes, u8)>) -> Result<(), Fault> {
+        let mut listing = Vec::new();
+        for (item, state) in items {
+            let (digest, bytes) = (digest(&item), u32::try_from(item.len()).unwrap_or(u32::MAX));
+            listing.push(Listing {
+                digest,
+                bytes,
+                state,
+            });
+            self.items.insert(digest, item);
+        }
+        let head = Head { listing, ..head };
+        match self.own().map(|own| &own.content) {
+            Some(Content::Eviction(..)) => Ok(()),
+            Some(Content::Head(_, current)) if *current == head => Ok(()),
+            _ => self.sign_after(0, head),
+        }
+    }
+
+    /// Signs with another key of the same cluster from now on.
+    ///
+    /// # Errors
+    /// As [`Self::publish`].
+    pub fn rotate(&mut self, identity: Identity) -> Result<(), Fault> {
+        self.identity = identity;
+        let head = self.own().and_then(|own| own.member()).cloned();
+        head.map_or(Ok(()), |head| self.sign_after(0, head))
+    }
+
+    /// Evicts a cluster.
+    ///
+    /// # Errors
+    /// As [`Self::publish`].
+    pub fn evict(&mut self, id: Id, name: &str, now_ms: u64) -> Result<(), Fault> {
+        let eviction = self
+            .identity
+            .sign(&Content::Eviction(id, name.to_owned()))?;
+        self.insert(eviction, now_ms);
+        Ok(())
+    }
+
+    /// Takes in an entry that a member sent, or that came with an invitation. Returns whether it
+    /// is news.
+    ///
+    /// # Errors
+    /// Why it is refused.
+    pub fn accept(&mut self, new: Arc<Verified>, now_ms: u64) -> Result<bool, Fault> {
+        let id = new.subject();
+        match self.clusters.get(&id) {
+            Some(known)
+                if new.version < known.entry.version
+                    && now_ms.saturating_sub(known.since_ms) > REPLAY_AFTER_MS =>
+            {
+                return Err(Fault::Replayed);
+            }
+            Some(known) if new.version <= known.entry.version => return Ok(false),
+            // Whoever has an old key cannot start another line of keys.
+            Some(known)
+                if matches!(new.content, Content::Head(..))
+                    && !new
+                        .entry
+                        .rotations
+                        .starts_with(&known.entry.entry.rotations) =>
+            {
+                return Err(Fault::Forged);
+            }
+            None if self.clusters.len() >= CLUSTERS_MAX => return Err(Fault::Full),
+            _ => {}
+        }
+        match &new.content {
+            // It is sent again, by which time its author is known.
+            Content::Eviction(..) if !self.clusters.contains_key(&new.author()) => {
+                return Ok(false);
+            }
+            // This cluster was restored from a backup.
+            Content::Head(sequence, _) if id == self.identity.id() => {
+                let head = self.own().and_then(|own| own.member()).cloned();
+                return head
+                    .map_or(Ok(()), |head| self.sign_after(*sequence, head))
+                    .map(|()| false);
+            }
+            Content::Head(_, head) if !head.has_left => self.check_room(id, head)?,
+            _ => {}
+        }
+        self.insert(new, now_ms);
+        Ok(true)
+    }
+
+    /// The peers to exchange with in this round. Each has its turn before any has another.
+    pub fn choose(&mut self, now_ms: u64, mut random: impl FnMut() -> u64) -> Vec<Id> {
+        let (mut chosen, mut silent) = (Vec::new(), Vec::new());
+        let members = || self.peers().filter(|(_, one)| one.entry.member().is_some());
+        for (id, Cluster { contact, .. }) in members() {
+            silent.extend(
+                (contact.failing_since_ms.is_some() || contact.is_unconfirmed)
+                    .then_some((contact.tried_ms, *id)),
+            );
+        }
+        if self.turns.len() < FANOUT {
+            let rest: Vec<Id> = members()
+                .map(|(id, _)| *id)
+                .filter(|id| !self.turns.contains(id))
+                .collect();
+            chosen = std::mem::replace(&mut self.turns, rest);
+        }
+        while chosen.len() < FANOUT && !self.turns.is_empty() {
+            chosen.push(self.turns.swap_remove(random() as usize % self.turns.len()));
+        }
+        silent.retain(|(_, id)| !chosen.contains(id));
+        silent.sort_unstable();
+        chosen.extend(silent.into_iter().take(RETRIES).map(|(_, id)| id));
+        chosen.retain(|id| {
+            self.contact(id)
+                .map(|contact| contact.tried_ms = now_ms)
+                .is_some()
+        });
+        chosen
+    }
+
+    /// Drops the items that no head lists.
+    pub fn sweep(&mut self) {
+        let entries = self
+            .clusters
+            .values()
+            .flat_map(|one| one.complete.iter().chain([&one.entry]));
+        let listed: HashSet<&Digest> = entries
+            .filter_map(|entry| entry.member())
+            .flat_map(|head| &head.listing)
+            .map(|one| &one.digest)
+            .collect();
+        self.items.retain(|digest, _| listed.contains(digest));
+    }
+
+    /// The items of a cluster's newest head that are not here.
+    pub(super) fn missing(&self, id: &Id) -> impl Iterator<Item = &Listing> {
+        let head = self.clusters.get(id).and_then(|one| one.entry.member());
+        let is_here = |one: &Listing| {
+            self.items
+                .get(&one.digest)
+                .is_some_and(|item| item.len() == one.bytes as usize)
+        };
+        head.into_iter()
+            .flat_map(|head| &head.listing)
+            .filter(move |one| !is_here(one))
+    }
+
+    pub(super) fn check_complete(&mut self, id: Id) {
+        if self.missing(&id).next().is_some() {
+            self.incomplete.insert(id);
+        } else if let Some(cluster) = self.clusters.get_mut(&id) {
+            cluster.complete = Some(Arc::clone(&cluster.entry));
+            self.incomplete.remove(&id);
+            self.changes += 1;
+        }
+    }
+
+    fn check_room(&self, id: Id, head: &Head) -> Result<(), Fault> {
+        let others = self.clusters.iter().filter(|(other, _)| **other != id);
+        let mut bytes = head.bytes();
+        for other in others.filter_map(|(_, other)| other.entry.member()) {
+            if other.name == head.name || other.trust_domain == head.trust_domain {
+                return Err(Fault::NameTaken);
+            }
+            bytes += other.bytes();
+        }
+        if bytes > BYTES_MAX {
+            Err(Fault::Full)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn sign_after(&mut self, sequence: u64, head: Head) -> Result<(), Fault> {
+        let sequence = self
+            .own()
+            .map_or(0, |own| own.version.sequence)
+            .max(sequence);
+        let entry = self
+            .identity
+            .sign(&Content::Head(sequence.saturating_add(1), head))?;
+        self.insert(entry, u64::MAX);
+        Ok(())
+    }
+
+    pub(super) fn insert(&mut self, entry: Arc<Verified>, since_ms: u64) {
+        let id = entry.subject();
+        let hash = |entry: &Verified| {
+            entry.version.hash
+                ^ u64::from_le_bytes(id.as_bytes().last_chunk().copied().unwrap_or_default())
+        };
+        let old = self.clusters.remove(&id);
+        if let Some(sum) = self.summary.get_mut(bucket(&id)) {
+            *sum ^= hash(&entry) ^ old.as_ref().map_or(0, |old| hash(&old.entry));
+        }
+        let (complete, contact) = old
+            .map(|old| (old.complete, old.contact))
+            .unwrap_or_default();
+        self.clusters.insert(
+            id,
+            Cluster {
+                entry,
+                complete,
+                contact,
+                since_ms,
+            },
+        );
+        self.changes += 1;
+        self.check_complete(id);
+    }
+}
