@@ -5,6 +5,8 @@
 //! (`libfuzzer/`, nightly); a test feeds them `seeds/`, which is what is known to
 //! be good, bad, or once broke something.
 
+mod clusters;
+
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
@@ -41,7 +43,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 21] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -61,6 +63,8 @@ pub const TARGETS: [Target; 19] = [
     ("signature", signature),
     ("keys", keys),
     ("mcp", mcp),
+    ("federation", clusters::federation),
+    ("witness", clusters::witness),
 ];
 
 /// A file that a user saved: splitting it gives documents that do not split further, and each

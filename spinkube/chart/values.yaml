@@ -64,6 +64,17 @@ sidecar:
     requests: { cpu: 10m, memory: 48Mi }
     limits: { memory: 512Mi }
 
+# Connects the mesh to other clusters. Set `mesh.cluster` and `mesh.trust_domain` as well.
+federation:
+  enabled: false
+  # The HOST:PORT at which other clusters reach the Service `kgents-federation`.
+  advertise: ""
+  # A Secret whose key `token` has the output of `kgents federation invite`; may be created later.
+  joinSecret: ""
+  service:
+    type: LoadBalancer
+    annotations: {}
+
 crds:
   # They are upgraded with the chart, and kept by `helm uninstall`.
   install: true

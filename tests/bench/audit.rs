@@ -187,6 +187,7 @@ fn cpu(clock: ClockId) -> Duration {
 fn outcome(number: usize) -> (usize, Record) {
     let at = 1_765_463_452_123;
     let spec = Spec {
+        processing: kgents_audit::Processing::default(),
         timestamp: timestamp(at),
         agent: Agent {
             name: "b-gent".into(),

@@ -12,6 +12,7 @@ mod audit;
 mod codecs;
 mod deciders;
 mod encoder;
+mod federation;
 mod hop;
 mod load;
 mod memory;
@@ -42,7 +43,7 @@ struct Subject {
 }
 
 /// In the order they run: what matters most comes first.
-const SUBJECTS: [Subject; 11] = [
+const SUBJECTS: [Subject; 12] = [
     Subject {
         name: "hop",
         run: hop::run,
@@ -82,6 +83,10 @@ const SUBJECTS: [Subject; 11] = [
     Subject {
         name: "audit",
         run: audit::run,
+    },
+    Subject {
+        name: "federation",
+        run: federation::run,
     },
     Subject {
         name: "spin",

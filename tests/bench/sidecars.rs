@@ -99,7 +99,8 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     Ok(vec![table, idle])
 }
 
-async fn compare(
+/// Measures each case, of a name, a target and the processes that serve it, in turns.
+pub async fn compare(
     cases: &[(&str, Target, Vec<u32>)],
     nucleus: u32,
     is_quick: bool,

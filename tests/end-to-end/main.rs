@@ -21,6 +21,7 @@ mod crash;
 mod damage;
 mod deviating_agents;
 mod disk;
+mod federation;
 mod folder;
 mod frameworks;
 mod lifecycle;

@@ -33,6 +33,8 @@ pub struct Setup {
     pub operator: Option<String>,
     /// A fixed address to listen on, also after a restart.
     pub listen: Option<String>,
+    /// A command that the binary is run by, such as `nsenter …`.
+    pub launcher: Vec<String>,
 }
 
 /// A mesh and its folders. Dropping it kills it.
@@ -344,6 +346,10 @@ impl Mesh {
 
     fn command(&self) -> Command {
         let mut command = Command::new(binary());
+        if let Some((launcher, arguments)) = self.setup.launcher.split_first() {
+            command = Command::new(launcher);
+            command.args(arguments).arg(binary());
+        }
         command
             .current_dir(self.folder.path())
             .arg("--data")

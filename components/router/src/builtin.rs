@@ -101,6 +101,14 @@ pub fn discovery(text: &str) -> Option<f32> {
     asks_for_agents(words).then_some(DIRECTORY_CONFIDENCE)
 }
 
+/// Whether the text asks who can do a task.
+#[must_use]
+pub fn asks_who_can(text: &str) -> bool {
+    let words = words(text);
+    let mut rests = (0..words.len()).filter_map(|start| words.get(start..));
+    discovery(text).is_some() && rests.any(|rest| after(WHO_CAN, rest).next().is_some())
+}
+
 /// "what can you do?", "list your skills": no word names a task.
 fn asks_for_abilities(words: &[&str]) -> bool {
     let has = |list| words.iter().any(|word| is_in(list, word));

@@ -7,7 +7,7 @@
 
 mod classifier;
 
-use crate::question as pure;
+use crate::{locality, question as pure};
 use exports::kgents::router::routing as wit;
 
 wit_bindgen::generate!({ world: "router", path: "../../wit/router" });
@@ -37,6 +37,17 @@ impl wit::Guest for Router {
     fn decide(question: wit::Question, evidence: wit::Evidence) -> wit::Step {
         crate::decide(&question.into(), &evidence.into()).into()
     }
+
+    fn locate(sides: wit::Sides, locality: wit::Locality) -> Option<wit::Located> {
+        let sides = locality::Sides {
+            text: sides.text,
+            local: sides.local.into(),
+            failed: sides.failed,
+            remote: sides.remote.map(Into::into),
+            is_twin: sides.is_twin,
+        };
+        locality::locate(&sides, locality.into()).map(Into::into)
+    }
 }
 
 fn all<A, B: From<A>>(values: Vec<A>) -> Vec<B> {
@@ -44,6 +55,8 @@ fn all<A, B: From<A>>(values: Vec<A>) -> Vec<B> {
 }
 
 same!(wit::Question => pure::Question { text, target, accept });
+same!(wit::Locality => locality::Locality { prefer_local, penalty });
+same!(locality::Located => wit::Located { decision, is_remote, why });
 same!(wit::Named => pure::Named { agent, cluster, via });
 same!(wit::Ruled => pure::Ruled { agent, cluster, rule });
 same!(wit::Holder => pure::Holder { agent, cluster });
@@ -184,6 +197,34 @@ impl From<pure::Decision> for wit::Decision {
             fallback,
             reason,
             alternatives: all(alternatives),
+        }
+    }
+}
+
+impl From<wit::Decision> for pure::Decision {
+    fn from(decision: wit::Decision) -> Self {
+        use pure::Method as M;
+        let methods = [
+            M::Exact,
+            M::Rule,
+            M::Conversation,
+            M::Cache,
+            M::Similar,
+            M::Classifier,
+            M::Search,
+        ];
+        let method = methods
+            .into_iter()
+            .find(|one| wit::Method::from(*one) == decision.method);
+        Self {
+            agent: decision.agent,
+            cluster: decision.cluster,
+            method: method.unwrap_or(M::Fallback),
+            confidence: decision.confidence,
+            in_scope: decision.in_scope,
+            fallback: decision.fallback,
+            reason: decision.reason,
+            alternatives: all(decision.alternatives),
         }
     }
 }

@@ -8,7 +8,7 @@
 //! [`stages`], [`conversation`] with [`follow_up`], [`search`] with [`features`] and
 //! [`calibration`]; the classifier in [`model`], [`rank`], [`classify`], `confidence` and
 //! `neighbours`; [`fast_path`] (classifier and cascade in one call); [`reason`] (explanations);
-//! [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
+//! [`locality`] (other clusters); [`builtin`] (keyword rules); numeric support in `quantized`, `softmax`, `top_k` and
 //! [`sort`]; `allocator`.
 //!
 //! Design:
@@ -30,6 +30,7 @@ pub mod exact;
 pub mod fast_path;
 pub mod features;
 pub mod follow_up;
+pub mod locality;
 pub mod model;
 mod neighbours;
 mod quantized;

@@ -85,6 +85,45 @@ pub struct Spec {
     pub routing: Option<Routing>,
     /// The W3C trace it belongs to.
     pub trace: Trace,
+    /// What data went where. Absent if nothing is known, as in events of earlier versions.
+    #[serde(default, skip_serializing_if = "Processing::is_empty")]
+    pub processing: Processing,
+}
+
+/// What a request declared, where it went and what it used.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Processing {
+    /// The class of its data, as the request declared it, else the agent's card.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_class: Option<String>,
+    /// Its purpose, likewise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<String>,
+    /// The region of the caller's cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from_region: Option<String>,
+    /// The region of the agent that got it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to_region: Option<String>,
+    /// That agent's cluster, if it is not the caller's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to_cluster: Option<String>,
+    /// Whether an agent was called with it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sent: bool,
+    /// The tokens that the agent reported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<u64>,
+    /// The task that it began, or was about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+}
+
+impl Processing {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Who asked.
@@ -94,7 +133,7 @@ pub struct Agent {
     pub name: String,
     /// The caller's SPIFFE id.
     pub svid: String,
-    /// The cluster that answered.
+    /// The caller's cluster.
     pub cluster: String,
 }
 

@@ -44,6 +44,33 @@ pub(crate) fn read(disk: &dyn Disk, number: u64, key: &VerifierKey) -> Result<Hi
     Ok(parse(&bytes?, &name, key)?)
 }
 
+/// The signed note of the head at `size` records, as it is stored. Nothing is verified.
+///
+/// # Errors
+/// When the log cannot be read.
+pub fn note_at(disk: &dyn Disk, size: u64) -> Result<Option<String>, Error> {
+    let links = crate::chain::load(disk)?.links;
+    for link in links
+        .iter()
+        .rev()
+        .filter(|link| link.header.first <= size)
+        .take(2)
+    {
+        let name = file_name(link.number, Part::Heads);
+        let bytes = disk.open(&name).and_then(|file| read_all(&*file, 0));
+        let bytes = bytes.map_err(|error| Failure::new("read", &name, error))?;
+        let mut rest = bytes.as_slice();
+        while let Some((note, after)) = split_first(rest) {
+            let note = String::from_utf8_lossy(note);
+            if note.lines().nth(1).and_then(|line| line.parse().ok()) == Some(size) {
+                return Ok(Some(note.into_owned()));
+            }
+            rest = after;
+        }
+    }
+    Ok(None)
+}
+
 /// Takes heads in a row apart. The last may be cut short by a crash; anything
 /// else that does not verify is damage.
 fn parse(bytes: &[u8], file: &str, key: &VerifierKey) -> Result<History, Damage> {

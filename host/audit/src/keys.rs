@@ -57,6 +57,19 @@ impl Keys {
         format!("hmac-sha256:{}", to_hex(tag.as_ref()))
     }
 
+    /// The signer of the log `origin`, if `dir` has its key.
+    ///
+    /// # Errors
+    /// As [`Self::load_or_create`].
+    pub fn note_signer(dir: &Path, origin: &str) -> Result<Option<crate::note::NoteSigner>, Error> {
+        let seed = dir
+            .join(SIGNER_FILE)
+            .exists()
+            .then(|| secret(dir, SIGNER_FILE))
+            .transpose()?;
+        Ok(seed.and_then(|seed| crate::note::NoteSigner::new(origin, &seed)))
+    }
+
     pub(crate) fn signer(&self) -> &[u8; 32] {
         &self.signer
     }

@@ -13,6 +13,7 @@
 //! - [`disk`], `store`, `queue` and [`log`]: the write path;
 //! - `recovery`, [`replay`](mod@replay), [`verify`](mod@verify) and `unsigned`: reading and
 //!   verification;
+//! - [`consistency`] and [`witness`]: cosigning by other clusters;
 //! - [`simulation`]: a fault-injecting disk for tests.
 //!
 //! INVARIANT: once [`Log::durable`] resolves `Ok` for a position, that record survives any
@@ -30,6 +31,7 @@
 pub mod calls;
 mod chain;
 pub mod config;
+pub mod consistency;
 mod derived_file;
 mod discard;
 pub mod disk;
@@ -57,15 +59,17 @@ mod tail;
 mod tests;
 mod unsigned;
 pub mod verify;
+pub mod witness;
 mod writer;
 
 pub use config::{Clock, Config};
 pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::{Damage, Error, Failure};
 pub use event::{
-    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Routing, Trace, event_name,
-    timestamp,
+    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Processing, Routing, Trace,
+    event_name, timestamp,
 };
+pub use heads::note_at;
 pub use keys::Keys;
 pub use log::Log;
 pub use merkle::to_hex;

@@ -9,7 +9,7 @@ use crate::disk::Disk;
 use crate::error::Error;
 use crate::frame;
 use crate::keys::Keys;
-use crate::note::Head;
+use crate::note::{Head, NoteSigner, VerifierKey};
 use crate::position::Position;
 use crate::queue::Shared;
 use crate::record::{Record, RecordSummary};
@@ -164,6 +164,22 @@ impl Log {
     #[must_use]
     pub fn head(&self) -> Option<Head> {
         self.inner.shared.head()
+    }
+
+    /// The last head as a signed note, with the key that verifies it.
+    #[must_use]
+    pub fn checkpoint(&self) -> Option<(Head, String, VerifierKey)> {
+        let head = self.head()?;
+        // Ed25519 is deterministic, so this is the note on the disk.
+        let signer = NoteSigner::new(&head.origin, self.inner.keys.signer())?;
+        let note = String::from_utf8(signer.sign(&head.text())).ok()?;
+        Some((head, note, signer.verifier().clone()))
+    }
+
+    /// Where it is stored, for [`consistency`](crate::consistency).
+    #[must_use]
+    pub fn disk(&self) -> &dyn Disk {
+        &*self.inner.disk
     }
 
     /// The keyed hash of an input, for `spec.action.input_hash`.

@@ -16,7 +16,7 @@ pub fn leaf(payload: &[u8]) -> Hash {
 }
 
 /// Hash of an inner node: SHA-256(0x01 ‖ left ‖ right). Source: RFC 6962, 2.1.
-fn node(left: &Hash, right: &Hash) -> Hash {
+pub(crate) fn node(left: &Hash, right: &Hash) -> Hash {
     let mut context = Context::new(&SHA256);
     context.update(&[1]);
     context.update(left);

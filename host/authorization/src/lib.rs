@@ -41,6 +41,7 @@ pub struct PolicyStore {
     current: ArcSwap<Generation>,
     next: AtomicU64,
     cluster: String,
+    region: Option<String>,
     trust_domain: String,
     answers: quick_cache::sync::Cache<AnswerKey, PolicyDecision>,
     problems: Mutex<Vec<String>>,
@@ -128,11 +129,18 @@ impl PolicyStore {
             current: ArcSwap::from_pointee(Generation::new(1, Arc::new(folder), BTreeMap::new())),
             next: AtomicU64::new(2),
             cluster: cluster.to_owned(),
+            region: None,
             trust_domain: trust_domain.to_owned(),
             answers: quick_cache::sync::Cache::new(ANSWERS),
             problems: Mutex::new(problems),
             loading: Mutex::new(()),
         })
+    }
+
+    /// The same for a cluster in this region.
+    #[must_use]
+    pub fn in_region(self, region: Option<String>) -> Self {
+        Self { region, ..self }
     }
 
     /// Brings new files into force, or keeps the set that is, with the
@@ -229,7 +237,7 @@ impl kgents_exchange::ports::Policy for PolicyStore {
             let queries: Vec<Query> = open
                 .iter()
                 .filter_map(|(number, _)| asks.get(*number))
-                .map(|ask| self.query(ask))
+                .map(|ask| self.query(who, ask))
                 .collect();
             let mut judged = self.evaluate(&current.folder, who, &queries)?;
             if !current.namespaces.is_empty() {

@@ -102,7 +102,7 @@ impl PolicyStore {
                 continue;
             };
             let asked = indices.iter().filter_map(|index| asks.get(*index));
-            let queries: Vec<Query> = asked.map(|ask| self.query(ask)).collect();
+            let queries: Vec<Query> = asked.map(|ask| self.query(who, ask)).collect();
             let mut answers = self.evaluate(set, who, &queries)?.into_iter();
             for index in indices {
                 if let Some(decision) = decisions.get_mut(index) {

@@ -3,16 +3,20 @@
 use super::PolicyStore;
 use kgents_directory::Agent;
 use kgents_engine::deciders::policy::{Attribute, Kind, Query, Subject, Value};
-use kgents_exchange::ports::{PolicyRequest, Resource};
+use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use kgents_exchange::principal::{Principal, PrincipalKind};
 
 /// The group of every identified principal but reflexes.
 const EVERYONE: &str = "everyone";
 
 impl PolicyStore {
-    pub(super) fn query(&self, ask: &PolicyRequest<'_>) -> Query {
+    pub(super) fn query(&self, who: &Principal, ask: &PolicyRequest<'_>) -> Query {
         let (resource_kind, resource_id, resource_attributes) = match &ask.resource {
-            Resource::Agent(agent) => (Kind::Agent, agent.name.clone(), agent_attributes(agent)),
+            Resource::Agent(agent) => (
+                Kind::Agent,
+                agent.name.clone(),
+                agent_attributes(agent, self.region.as_deref()),
+            ),
             Resource::AgentName(name) => (Kind::Agent, (*name).to_owned(), Vec::new()),
             Resource::Account(name) => (Kind::Account, (*name).to_owned(), Vec::new()),
             Resource::Pheromone(kind) => (Kind::Pheromone, (*kind).to_owned(), Vec::new()),
@@ -32,6 +36,9 @@ impl PolicyStore {
         }
         if let Some(replicas) = ask.replicas {
             context.push(attribute("replicas", Value::Number(i64::from(replicas))));
+        }
+        if let (Some(class), Action::Route | Action::Invoke) = (who.data_class(), ask.action) {
+            context.push(attribute("data_class", Value::Text(class.to_owned())));
         }
         let action = ask.action.name().to_owned();
         Query {
@@ -62,11 +69,20 @@ impl PolicyStore {
         } else {
             Vec::new()
         };
-        let attributes = vec![
+        let home = who.home_cluster();
+        let (cluster, region) = home.map_or((&self.cluster, &self.region), |home| {
+            (&home.name, &home.region)
+        });
+        let mut attributes = vec![
             attribute("spiffe_id", Value::Text(who.svid().to_owned())),
             attribute("trust_domain", Value::Text(who.trust_domain().to_owned())),
-            attribute("cluster", Value::Text(self.cluster.clone())),
+            attribute("cluster", Value::Text(cluster.clone())),
         ];
+        attributes.extend(
+            region
+                .clone()
+                .map(|region| attribute("region", Value::Text(region))),
+        );
         Subject {
             kind,
             id: who.entity().to_owned(),
@@ -83,7 +99,7 @@ fn attribute(name: &str, value: Value) -> Attribute {
     }
 }
 
-fn agent_attributes(agent: &Agent) -> Vec<Attribute> {
+fn agent_attributes(agent: &Agent, own_region: Option<&str>) -> Vec<Attribute> {
     let labels = agent
         .card
         .labels
@@ -102,6 +118,12 @@ fn agent_attributes(agent: &Agent) -> Vec<Attribute> {
         attribute("skills", Value::Texts(skills)),
         attribute("labels", Value::Texts(labels)),
     ];
+    let region = if agent.is_remote() {
+        agent.region.as_deref()
+    } else {
+        own_region
+    };
+    attributes.extend(region.map(|region| attribute("region", Value::Text(region.to_owned()))));
     let signer = agent.standing.signer();
     attributes.extend(signer.map(|signer| attribute("signer", Value::Text(signer.to_owned()))));
     let namespace = agent.origin.namespace();

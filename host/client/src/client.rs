@@ -26,6 +26,7 @@ pub struct Client {
     url: String,
     token: Option<String>,
     gateway_token: Option<String>,
+    data_class: Option<String>,
     http: reqwest::Client,
 }
 
@@ -51,8 +52,18 @@ impl Client {
             url: url.trim_end_matches('/').to_owned(),
             token: None,
             gateway_token: None,
+            data_class: None,
             http,
         })
+    }
+
+    /// The same client for requests with data of this class.
+    #[must_use]
+    pub fn with_data_class(self, class: Option<&str>) -> Self {
+        Self {
+            data_class: class.map(str::to_owned),
+            ..self
+        }
     }
 
     /// The same client with this bearer token, or with none.
@@ -183,6 +194,9 @@ impl Client {
             request = request
                 .header(passthrough::GATEWAY, format!("Bearer {token}"))
                 .header(passthrough::CALLED, host);
+        }
+        if let Some(class) = &self.data_class {
+            request = request.header(kgents_types::DATA_CLASS_HEADER, class);
         }
         Ok(match &self.token {
             Some(token) => request.bearer_auth(token),

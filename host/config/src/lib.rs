@@ -12,6 +12,7 @@ pub mod cards;
 mod documented;
 pub mod encoder;
 pub mod examples;
+pub mod federation;
 pub mod files;
 pub mod folder;
 pub mod kubernetes;

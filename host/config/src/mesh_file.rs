@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::encoder::EncoderFile;
+use crate::federation::Federation;
 use crate::kubernetes::Kubernetes;
 use crate::oauth::OAuth;
 use crate::servers::Server;
@@ -32,6 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT: f64 = 0.8;
 /// Above this a local agent wins over a slightly better one elsewhere.
 const PREFER_LOCAL: f64 = 0.85;
+/// A call to another cluster is slower, so its agent must be clearly better.
+const LOCALITY_PENALTY: f64 = 0.9;
 /// Whatever was answered is on disk either way; this is about calls that a crash
 /// cut off, and doubles what each call waits for the disk.
 const STRICT: bool = false;
@@ -57,7 +60,7 @@ pub struct MeshFile {
     pub trust_domain: TrustDomain,
     /// This cluster's name, for routing and audit.
     pub cluster: Label,
-    /// The cluster's region, for example `eu-west-1`; it has no effect yet.
+    /// The cluster's region, for example `eu-west-1`, for policies and routing.
     pub region: Option<Label>,
     /// The IP address and port that callers connect to; port 0 picks a free port.
     pub listen: Address,
@@ -109,6 +112,8 @@ pub struct MeshFile {
     pub history: History,
     /// The identities of sidecars, and how long they work without the nucleus.
     pub sidecars: Sidecars,
+    /// The connection to other clusters; none by default.
+    pub federation: Option<Federation>,
     /// Connects the mesh to the Kubernetes cluster that it runs in; the Helm chart sets this.
     pub kubernetes: Option<Kubernetes>,
 }
@@ -155,6 +160,9 @@ pub struct Thresholds {
     /// The confidence at which a local agent is preferred to a better match in another cluster.
     #[schemars(range(min = 0.0, max = 1.0))]
     pub prefer_local: f64,
+    /// Below that, the factor for the confidence of an agent in another cluster.
+    #[schemars(range(min = 0.0, max = 1.0))]
+    pub locality_penalty: f64,
 }
 
 /// Trusted signers of agent cards, and how cards are served.
@@ -311,6 +319,7 @@ impl Default for MeshFile {
             history: History::default(),
             tls: Tls::default(),
             sidecars: Sidecars::default(),
+            federation: None,
             kubernetes: None,
         }
     }
@@ -333,6 +342,7 @@ impl Default for Thresholds {
         Self {
             accept: ACCEPT,
             prefer_local: PREFER_LOCAL,
+            locality_penalty: LOCALITY_PENALTY,
         }
     }
 }

@@ -24,6 +24,14 @@ const RESERVE_LABEL: &str = "kgents.io/reserve-tokens";
 pub const SIDECAR_SOURCE: &str = "sidecar";
 
 const KUBERNETES: &str = "kubernetes:";
+const CLUSTER: &str = "cluster:";
+/// Stands between an agent's name in its own cluster and that cluster's, which never has it.
+pub const CLUSTER_SEPARATOR: &str = "--";
+
+/// What an agent of another cluster is called in this one.
+pub fn remote_name(agent: &str, cluster: &str) -> String {
+    format!("{agent}{CLUSTER_SEPARATOR}{cluster}")
+}
 
 /// Where an agent comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +40,8 @@ pub enum Origin {
     Own,
     /// A registered card.
     Registered {
-        /// A URL, `api`, `sidecar`, `file:` and a file in the mesh folder, or `kubernetes:NAMESPACE`.
+        /// A URL, `api`, `sidecar`, `file:` and a file in the mesh folder, `kubernetes:NAMESPACE`,
+        /// or `cluster:NAME`.
         source: String,
     },
 }
@@ -49,6 +58,18 @@ impl Origin {
     /// The `source` of an AgentCard resource in this Kubernetes namespace.
     pub fn source_in(namespace: &str) -> String {
         format!("{KUBERNETES}{namespace}")
+    }
+
+    /// That of an agent in this other cluster.
+    pub fn in_cluster(cluster: &str) -> Self {
+        Self::Registered {
+            source: format!("{CLUSTER}{cluster}"),
+        }
+    }
+
+    /// Whether the agent is in another cluster.
+    pub fn is_remote(&self) -> bool {
+        matches!(self, Self::Registered { source } if source.starts_with(CLUSTER))
     }
 
     /// The Kubernetes namespace of its AgentCard resource.
@@ -119,6 +140,8 @@ pub struct Agent {
     pub revision: u64,
     /// The cluster it runs in.
     pub cluster: Arc<str>,
+    /// The region of that cluster, if that is another.
+    pub region: Option<String>,
     /// When its card is read again, where that came from a URL.
     pub renewal: Renewal,
     /// Set when it has turned out to speak A2A 0.3 although its card says 1.0.
@@ -148,6 +171,7 @@ impl Agent {
             standing,
             revision,
             cluster: Arc::clone(cluster),
+            region: None,
             renewal: Renewal::new(Instant::now()),
             speaks_old: false.into(),
             status: AtomicU8::new(status as u8),
@@ -164,6 +188,20 @@ impl Agent {
     /// Whether it is one of the mesh's own.
     pub fn is_builtin(&self) -> bool {
         self.origin == Origin::Own
+    }
+
+    /// Whether it is in another cluster.
+    pub fn is_remote(&self) -> bool {
+        self.origin.is_remote()
+    }
+
+    /// Its name in its own cluster. Agents with the same one are twins.
+    pub fn home_name(&self) -> &str {
+        let parts = self
+            .name
+            .rsplit_once(CLUSTER_SEPARATOR)
+            .filter(|_| self.is_remote());
+        parts.map_or(&self.name, |(name, _)| name)
     }
 
     /// The tokens to reserve for one call.

@@ -55,6 +55,8 @@ pub struct Directory {
     /// Examples on cards that are as short as names.
     examples: Sorted<Naming, ()>,
     index: Index,
+    /// The number of agents in other clusters.
+    remote: usize,
     /// Applied to the vectors in the index, and to each query.
     whitening: Option<Arc<Whitening>>,
 }
@@ -94,12 +96,15 @@ impl Directory {
         let mut exact: BTreeMap<Naming, Option<Named>> = BTreeMap::new();
         let mut examples: BTreeMap<Naming, Option<()>> = BTreeMap::new();
         let (mut documents, mut waiting) = (Vec::new(), Vec::new());
+        let mut remote = self.remote;
         for (key, agent) in &agents {
             if let Some(old) = self.agent(key) {
+                remote -= usize::from(old.is_remote());
                 exact.extend(namings(key, old).map(|(naming, _)| (naming, None)));
                 examples.extend(short_examples(key, old).map(|example| (example, None)));
             }
             let Some(agent) = agent else { continue };
+            remote += usize::from(agent.is_remote());
             // The first way in which a text names the agent stays.
             let mut ways: Vec<_> = namings(key, agent).collect();
             ways.reverse();
@@ -115,6 +120,7 @@ impl Directory {
             .map(|(key, agent)| (Text::new(key), agent));
         let directory = Self {
             revision,
+            remote,
             index: self.index.change(&remove, documents)?,
             whitening: embedder.whitening(),
             exact: self.exact.changed(exact),
@@ -134,6 +140,11 @@ impl Directory {
     /// All agents by name.
     pub fn agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
         self.agents.iter().map(|(_, agent)| agent)
+    }
+
+    /// Whether any agent is in another cluster.
+    pub const fn has_remote(&self) -> bool {
+        self.remote > 0
     }
 
     /// Number of agents.

@@ -12,7 +12,9 @@ mod signature;
 mod sorted;
 mod successor;
 
-pub use agent::{Agent, BUILTIN_AGENTS, Origin, SIDECAR_SOURCE, Status, unknown};
+pub use agent::{
+    Agent, BUILTIN_AGENTS, CLUSTER_SEPARATOR, Origin, SIDECAR_SOURCE, Status, remote_name, unknown,
+};
 pub use directory::{Changed, Directory, all_texts};
 pub use embeddings::{Embeddings, KeywordsOnly, QueryEmbedding};
 pub use exact_names::Via;

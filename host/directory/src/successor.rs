@@ -1,6 +1,6 @@
 //! Follows a deprecated agent to its successor.
 
-use crate::agent::{Agent, Status};
+use crate::agent::{Agent, Status, remote_name};
 use crate::directory::Directory;
 use std::sync::Arc;
 
@@ -40,7 +40,11 @@ pub fn succession<'a>(
 }
 
 fn next<'a>(directory: &'a Directory, agent: &Agent) -> Option<&'a Arc<Agent>> {
-    directory.agent(agent.card.deprecated()?.successor.as_deref()?)
+    let name = agent.card.deprecated()?.successor.as_deref()?;
+    match agent.is_remote() {
+        true => directory.agent(&remote_name(name, &agent.cluster)),
+        false => directory.agent(name),
+    }
 }
 
 /// The end of the chain, if it has one.

@@ -38,8 +38,9 @@ use crate::pool::{Pool, Warm};
 pub mod router {
     pub use super::bindings::router::exports::kgents::router::routing::{
         Alternative, Among, Calibration, Candidate, Classed, Classified, Decision, Evidence,
-        Examples, Features, Found, Head, Holder, Logistic, Method, Named, Question, Ranked,
-        Remembered, Route, Ruled, Rung, Sentences, Settled, Similar, Step, Tables, Tier, Vectors,
+        Examples, Features, Found, Head, Holder, Locality, Located, Logistic, Method, Named,
+        Question, Ranked, Remembered, Route, Ruled, Rung, Sentences, Settled, Sides, Similar, Step,
+        Tables, Tier, Vectors,
     };
 }
 

@@ -42,8 +42,19 @@ struct Facts {
     entity: String,
     trust_domain: String,
     groups: Vec<String>,
-    /// `None` without groups.
+    visiting: Option<HomeCluster>,
+    data_class: Option<String>,
+    /// `None` if the SPIFFE ID says it all.
     policy_key: Option<String>,
+}
+
+/// The other cluster that a call comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HomeCluster {
+    /// Its name.
+    pub name: String,
+    /// Its region.
+    pub region: Option<String>,
 }
 
 /// A SPIFFE ID that the mesh cannot use. Source: SPIFFE-ID, section 2.
@@ -119,6 +130,8 @@ impl Principal {
             entity: entity.to_owned(),
             trust_domain: trust_domain.to_owned(),
             groups: Vec::new(),
+            visiting: None,
+            data_class: None,
             policy_key: None,
         })))
     }
@@ -133,6 +146,8 @@ impl Principal {
             entity: ANONYMOUS.to_owned(),
             trust_domain: home.to_owned(),
             groups: Vec::new(),
+            visiting: None,
+            data_class: None,
             policy_key: None,
         }))
     }
@@ -153,6 +168,38 @@ impl Principal {
             policy_key,
             ..Arc::unwrap_or_clone(self.0)
         }))
+    }
+
+    /// The same caller, as another cluster vouches for it.
+    #[must_use]
+    pub fn visiting_from(self, cluster: HomeCluster) -> Self {
+        let policy_key = Some(format!("{} from {cluster:?}", self.policy_key()));
+        Self(Arc::new(Facts {
+            visiting: Some(cluster),
+            policy_key,
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// The same caller, in a request with data of this class.
+    #[must_use]
+    pub fn declaring(self, data_class: &str) -> Self {
+        let policy_key = Some(format!("{} with {data_class:?}", self.policy_key()));
+        Self(Arc::new(Facts {
+            data_class: Some(data_class.to_owned()),
+            policy_key,
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// Its cluster, if that is another.
+    pub fn home_cluster(&self) -> Option<&HomeCluster> {
+        self.0.visiting.as_ref()
+    }
+
+    /// The class that it declared for the data in its request.
+    pub fn data_class(&self) -> Option<&str> {
+        self.0.data_class.as_deref()
     }
 
     /// The groups that its token names, sorted.

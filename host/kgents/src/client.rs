@@ -150,6 +150,15 @@ impl Mesh {
         }
     }
 
+    /// The same mesh, for requests with data of this class.
+    #[must_use]
+    pub fn declaring(self, class: Option<&crate::config::values::Label>) -> Self {
+        Self {
+            client: self.client.with_data_class(class.map(|class| class.get())),
+            ..self
+        }
+    }
+
     /// What the mesh wrote about itself.
     pub const fn run(&self) -> &Run {
         &self.run

@@ -125,7 +125,22 @@ impl PeerCall {
         }
     }
 
-    fn decode(self) -> Result<Call, Failure> {
+    /// What travels with it.
+    pub const fn context(&mut self) -> &mut Context {
+        &mut self.context
+    }
+
+    /// The call, and the name of the sender's audit event. `takes_writes` admits changes of the
+    /// registry.
+    pub fn decode(mut self, takes_writes: bool) -> (Result<Call, Failure>, Option<String>) {
+        let is_name = |event: &String| {
+            event.len() <= EVENT_BYTES_MAX && kgents_exchange::principal::is_segment(event)
+        };
+        let event = self.event.take().filter(is_name);
+        (self.call(takes_writes), event)
+    }
+
+    fn call(self, takes_writes: bool) -> Result<Call, Failure> {
         use Operation as O;
         let operation = match self.request {
             PeerRequest::A2a(method, params) => {
@@ -150,6 +165,11 @@ impl PeerCall {
                         | O::ListReflexes
                         | O::DescribeReflex { .. }
                 ) =>
+            {
+                *operation
+            }
+            PeerRequest::Other(operation)
+                if takes_writes && matches!(*operation, O::RegisterAgent(_) | O::RemoveAgent) =>
             {
                 *operation
             }
@@ -182,18 +202,20 @@ pub async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let bytes_max = ExchangeRequest::bytes_max(handler.body_max);
-    let mut call: PeerCall = match read(handler, request, bytes_max).await {
+    let call: PeerCall = match read(handler, request, bytes_max).await {
         Ok(call) => call,
         Err(failure) => return respond(Err(failure)),
     };
-    let is_name = |event: &String| {
-        event.len() <= EVENT_BYTES_MAX && kgents_exchange::principal::is_segment(event)
-    };
-    let event = call.event.take().filter(is_name);
+    let (call, event) = call.decode(false);
+    run(handler, Peer { who, event }, call).await
+}
+
+/// Runs a peer's call through the exchange.
+pub async fn run(handler: &HttpHandler, peer: Peer, call: Result<Call, Failure>) -> Response<Body> {
     let arrival = InboundCall {
-        call: call.decode(),
+        call,
         token: None,
-        peer: Some(Peer { who, event }),
+        peer: Some(peer),
         base_url: handler
             .public_url
             .as_ref()
@@ -289,7 +311,7 @@ fn events(lines: Lines, activity: Option<Activity>) -> Answer {
 fn broken() -> Failure {
     Failure::new(
         FailureKind::Unreachable,
-        "the connection to the next sidecar or the nucleus broke",
+        "the connection to the next sidecar, nucleus or cluster broke",
     )
 }
 
@@ -307,7 +329,7 @@ mod tests {
         let call = json!({ "target": { "agent": "a" }, "request": request, "context": context, "headers": [] });
         serde_json::from_str::<PeerCall>(&call.to_string())
             .unwrap()
-            .decode()
+            .call(false)
     }
 
     #[test]

@@ -26,7 +26,10 @@ pub fn agent_name(who: &Principal) -> &str {
 /// ServiceAccount with its name, in its namespace.
 pub fn serves(who: &Principal, agent: &Agent) -> bool {
     let namespace = who.name().rsplit_once('.').map(|(_, namespace)| namespace);
-    !agent.is_builtin() && agent_name(who) == agent.name && namespace == agent.origin.namespace()
+    !agent.is_builtin()
+        && !agent.is_remote()
+        && agent_name(who) == agent.name
+        && namespace == agent.origin.namespace()
 }
 
 #[cfg(test)]

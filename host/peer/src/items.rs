@@ -52,6 +52,9 @@ pub struct Settings {
     pub cluster: String,
     /// `thresholds.accept`.
     pub accept: f32,
+    /// `region`, and the thresholds for other clusters.
+    #[serde(default)]
+    pub locality: kgents_routing::routing::Locality,
     /// `fallback`.
     pub fallback: Option<String>,
     /// `audit.strict`.
@@ -74,6 +77,9 @@ pub struct AgentItem {
     labels: BTreeMap<String, String>,
     /// `None` for a built-in agent.
     source: Option<String>,
+    /// Its cluster and region, if that is another.
+    #[serde(default)]
+    remote: Option<(String, Option<String>)>,
     signature: Option<(String, Form, Algorithm, String)>,
     /// The revision of its card at the nucleus.
     pub revision: u64,
@@ -97,7 +103,9 @@ impl AgentItem {
         };
         let source = match &agent.origin {
             Origin::Own => None,
-            Origin::Registered { source } if agent.origin.is_sidecar() => Some(source.clone()),
+            Origin::Registered { source } if agent.origin.is_sidecar() || agent.is_remote() => {
+                Some(source.clone())
+            }
             origin => Some(
                 origin
                     .namespace()
@@ -118,6 +126,9 @@ impl AgentItem {
             interfaces: agent.card.interfaces.iter().map(nowhere).collect(),
             labels: agent.card.labels.clone(),
             source,
+            remote: agent
+                .is_remote()
+                .then(|| (agent.cluster.to_string(), agent.region.clone())),
             signature,
             revision: agent.revision,
             vectors: vectors.map(|one| Some(STANDARD.encode(one?))).collect(),
@@ -154,7 +165,11 @@ impl AgentItem {
             Some(source) => (Origin::Registered { source }, standing),
             None => (Origin::Own, SignatureStatus::Own),
         };
-        Ok(Agent::new(name.to_owned(), card, origin, revision, cluster))
+        let mut agent = Agent::new(name.to_owned(), card, origin, revision, cluster);
+        if let Some((cluster, region)) = self.remote.clone() {
+            (agent.cluster, agent.region) = (cluster.into(), region);
+        }
+        Ok(agent)
     }
 }
 

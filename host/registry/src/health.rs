@@ -147,6 +147,18 @@ impl Health {
         }
     }
 
+    /// Sets the health of an agent of another cluster, which is not probed from here.
+    pub fn report(&self, agent: &Agent, status: Status, reason: String) {
+        let mut known = self.known.lock();
+        let one = known.entry(agent.name.clone()).or_default();
+        one.verdict = Some((status, reason));
+        let change = self.settle(agent, one, Lineage::default());
+        drop(known);
+        if self.notify(change) {
+            self.marked.notify_one();
+        }
+    }
+
     /// Ends the marks whose time is over.
     pub fn end_marks(&self, now: Duration) {
         self.unmark(|mark| mark.until <= now);
@@ -195,7 +207,7 @@ impl Health {
             .retain(|name, _| directory.agent(name).is_some());
         let agents: Vec<Arc<Agent>> = directory
             .agents()
-            .filter(|agent| !agent.is_builtin())
+            .filter(|agent| !agent.is_builtin() && !agent.is_remote())
             .cloned()
             .collect();
         futures_util::stream::iter(agents)

@@ -53,6 +53,13 @@ pub enum Connection {
         /// When its certificate expires, in milliseconds since the epoch.
         expires_ms: u64,
     },
+    /// Mutual TLS with the nucleus of another cluster.
+    Cluster {
+        /// That cluster's id.
+        id: [u8; 32],
+        /// When its certificate expires.
+        expires_ms: u64,
+    },
 }
 
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}

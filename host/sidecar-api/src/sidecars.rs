@@ -102,6 +102,11 @@ impl Sidecars {
         Arc::clone(&self.certificates) as _
     }
 
+    /// The nucleus's current SVID.
+    pub fn credentials(&self) -> Option<Arc<kgents_svid::Credentials>> {
+        self.certificates.peers.credentials()
+    }
+
     /// The key by which sidecars recognise this mesh.
     pub fn mesh_key(&self) -> PublicKey {
         self.signer.public_key()

@@ -89,7 +89,8 @@ impl Wiring {
             trust_domain: who.trust_domain().to_owned(),
             cluster: settings.cluster.clone(),
             accept: settings.accept,
-        });
+        })
+        .with_locality(settings.locality.clone());
         let mut outbound = self.handler(&self.outbound, Arc::new(routing), catalog)?;
         outbound.mcp.guard.is_local = true;
         let catalog = self.catalog(&settings, inbound_memory, true);
@@ -162,6 +163,7 @@ impl Wiring {
                 idle: timeout,
             },
             cluster: settings.cluster.clone(),
+            region: settings.locality.region.clone(),
             strict: settings.strict,
         });
         Ok(HttpHandler {

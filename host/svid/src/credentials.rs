@@ -3,18 +3,20 @@
 use std::sync::Arc;
 
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
 
 use crate::error::Error;
-use crate::verify::{Certificate, ExpectedServer};
+use crate::federated::{Bundles, ByTrustDomain, trust_domain_of};
+use crate::verify::{Certificate, ExpectedServer, client_verifier, provider, roots};
 
 pub(crate) const ALPN: [&str; 2] = ["h2", "http/1.1"];
 
 /// An immutable identity. A renewed SVID or a changed bundle makes a new one.
+#[derive(Clone)]
 pub struct Credentials {
     /// What the SVID says.
     pub certificate: Certificate,
@@ -27,6 +29,7 @@ pub struct Credentials {
     certified: Arc<SingleCertAndKey>,
     roots: Arc<RootCertStore>,
     server: Arc<ServerConfig>,
+    federated: Arc<Bundles>,
 }
 
 impl Credentials {
@@ -40,19 +43,7 @@ impl Credentials {
         let secret = PrivateKeyDer::Pkcs8(key.clone().into());
         let certified = Arc::new(CertifiedKey::from_der(der, secret, &provider())?.into());
         let roots = roots(&bundle)?;
-        // Whether a client needs a certificate is up to the listener.
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider())
-            .allow_unauthenticated()
-            .clear_root_hint_subjects()
-            .build()
-            .map_err(|error| Error::Svid(error.to_string()))?;
-        let mut server = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(clients)
-            .with_cert_resolver(Arc::<SingleCertAndKey>::clone(&certified));
-        server.alpn_protocols = ALPN.map(Vec::from).into();
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
+        let server = server(client_verifier(Arc::clone(&roots))?, &certified)?;
         Ok(Self {
             certificate,
             chain,
@@ -60,7 +51,29 @@ impl Credentials {
             bundle,
             certified,
             roots,
-            server: Arc::new(server),
+            server,
+            federated: Arc::default(),
+        })
+    }
+
+    /// The same SVID for a federation, which trusts each of these trust domains and its own.
+    ///
+    /// # Errors
+    /// When TLS cannot be set up.
+    pub fn federated(&self, mut bundles: Bundles) -> Result<Self, Error> {
+        bundles.insert(
+            trust_domain_of(&self.certificate.id).to_owned(),
+            self.bundle.clone(),
+        );
+        let (bundles, own) = (Arc::new(bundles), client_verifier(Arc::clone(&self.roots))?);
+        let clients = ByTrustDomain {
+            bundles: Arc::clone(&bundles),
+            own,
+        };
+        Ok(Self {
+            server: server(Arc::new(clients), &self.certified)?,
+            federated: bundles,
+            ..self.clone()
         })
     }
 
@@ -75,7 +88,11 @@ impl Credentials {
     /// # Errors
     /// When TLS cannot be set up.
     pub fn client(&self, server_id: &str) -> Result<ClientConfig, Error> {
-        let builder = client(Arc::clone(&self.roots), server_id)?;
+        let roots = match self.federated.get(trust_domain_of(server_id)) {
+            Some(bundle) => roots(bundle)?,
+            None => Arc::clone(&self.roots),
+        };
+        let builder = client(roots, server_id)?;
         let mut config =
             builder.with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&self.certified));
         config.resumption = Resumption::disabled();
@@ -91,6 +108,20 @@ impl Credentials {
     }
 }
 
+fn server(
+    clients: Arc<dyn ClientCertVerifier>,
+    certified: &Arc<SingleCertAndKey>,
+) -> Result<Arc<ServerConfig>, Error> {
+    let mut server = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(clients)
+        .with_cert_resolver(Arc::<SingleCertAndKey>::clone(certified));
+    server.alpn_protocols = ALPN.map(Vec::from).into();
+    server.session_storage = Arc::new(NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
+    Ok(Arc::new(server))
+}
+
 fn client(
     roots: Arc<RootCertStore>,
     server_id: &str,
@@ -104,16 +135,4 @@ fn client(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier)))
-}
-
-fn roots(bundle: &[Vec<u8>]) -> Result<Arc<RootCertStore>, Error> {
-    let mut roots = RootCertStore::empty();
-    for certificate in bundle {
-        roots.add(certificate.as_slice().into())?;
-    }
-    Ok(Arc::new(roots))
-}
-
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -10,8 +10,9 @@ use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::credentials::{ALPN, provider};
+use crate::credentials::ALPN;
 use crate::error::Error;
+use crate::verify::provider;
 
 /// Source: RFC 7468, section 2.
 const PEM_COLUMNS: usize = 64;

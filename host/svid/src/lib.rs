@@ -14,12 +14,14 @@
 mod authorities;
 mod credentials;
 mod error;
+mod federated;
 pub mod files;
 mod verify;
 
 pub use authorities::{Authorities, AuthorityInfo, KeyRequest, Subject};
 pub use credentials::Credentials;
 pub use error::Error;
+pub use federated::{Bundles, trust_domain_of};
 pub use verify::{Certificate, Refusal};
 
 /// The SPIFFE ID of a mesh's nucleus. It is not a principal's, so no token can name it.

@@ -37,6 +37,9 @@ pub struct Call {
     pub headers: Vec<(String, String)>,
 }
 
+/// The request header in which a caller declares the class of its data, for policies.
+pub const DATA_CLASS_HEADER: &str = "x-kgents-data-class";
+
 /// Whom a call is addressed to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

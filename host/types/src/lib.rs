@@ -20,8 +20,8 @@ mod task;
 pub mod validate;
 
 pub use call::{
-    Call, Message, Operation, PheromoneDraft, Registration, ReplyHead, RouteCall, SenseFilter,
-    Target,
+    Call, DATA_CLASS_HEADER, Message, Operation, PheromoneDraft, Registration, ReplyHead,
+    RouteCall, SenseFilter, Target,
 };
 pub use failure::{AgentError, Failure, FailureKind};
 pub use feedback::{FeedbackDraft, Verdict};

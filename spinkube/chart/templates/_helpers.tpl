@@ -70,6 +70,14 @@ capabilities: { drop: [ALL] }
 {{- define "kgents.meshFile" -}}
 {{- $fixed := dict "listen" "0.0.0.0:8420" "admin" "0.0.0.0:8421" "kubernetes" (dict "namespace" .Release.Namespace "domain" .Values.clusterDomain) -}}
 {{- $defaults := dict "public_url" (printf "http://kgents.%s:8420" (include "kgents.domain" .)) -}}
+{{- if .Values.federation.enabled -}}
+{{- $advertise := required "set federation.advertise to the HOST:PORT at which other clusters reach this one" .Values.federation.advertise -}}
+{{- $federation := dict "listen" "0.0.0.0:8425" "advertise" $advertise -}}
+{{- if .Values.federation.joinSecret -}}
+{{- $_ := set $federation "join_file" "/var/run/kgents/join/token" -}}
+{{- end -}}
+{{- $_ := set $fixed "federation" $federation -}}
+{{- end -}}
 {{- /* JSON keeps large integers, which YAML would write with an exponent. */ -}}
 {{ merge $fixed (deepCopy .Values.mesh) $defaults | toPrettyJson }}
 {{- end }}

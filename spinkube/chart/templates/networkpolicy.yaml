@@ -16,6 +16,9 @@ spec:
         - podSelector: {}
         {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- if .Values.federation.enabled }}
+    - ports: [{ port: 8425 }]
+    {{- end }}
     - ports: [{ port: 8421 }]
       from:
         - podSelector:

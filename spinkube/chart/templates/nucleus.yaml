@@ -103,6 +103,9 @@ spec:
             - { name: data, mountPath: /var/lib/kgents }
             - { name: mesh, mountPath: /etc/kgents, readOnly: true }
             - { name: tmp, mountPath: /tmp }
+            {{- if and .Values.federation.enabled .Values.federation.joinSecret }}
+            - { name: join, mountPath: /var/run/kgents/join, readOnly: true }
+            {{- end }}
             {{- with .Values.nucleus.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -116,6 +119,10 @@ spec:
               - { key: reflexes.cedar, path: policies/reflexes.cedar }
               - { key: budget.yaml, path: budgets/mesh.yaml }
         - { name: tmp, emptyDir: {} }
+        {{- if and .Values.federation.enabled .Values.federation.joinSecret }}
+        - name: join
+          secret: { secretName: {{ quote .Values.federation.joinSecret }}, optional: true }
+        {{- end }}
         {{- with .Values.nucleus.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -79,6 +79,7 @@ impl Mesh {
                 probe: second,
             },
             accept: 0.8,
+            locality: kgents_routing::routing::Locality::default(),
             fallback: None,
             strict: false,
             probe_every: second * 60,

@@ -18,14 +18,14 @@ const PARROT: &str = "spiffe://mesh.local/agents/parrot";
 const PLANNER: &str = "spiffe://mesh.local/agents/planner";
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn now_ms() -> u64 {
+pub fn now_ms() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap()
         .as_millis() as u64
 }
 
-fn authorities(mesh: &Mesh) -> Authorities {
+pub fn authorities(mesh: &Mesh) -> Authorities {
     Authorities::load(&mesh.data().join("identity"))
         .unwrap()
         .unwrap()
@@ -40,7 +40,7 @@ fn bundle(authorities: &Authorities) -> Vec<Vec<u8>> {
 }
 
 /// An SVID for `id` that `signer` issued at `at_ms`, with the bundle of `mesh`.
-fn svid(mesh: &Mesh, signer: &Authorities, id: &str, at_ms: u64) -> Credentials {
+pub fn svid(mesh: &Mesh, signer: &Authorities, id: &str, at_ms: u64) -> Credentials {
     let KeyRequest { key, request } = KeyRequest::generate().unwrap();
     let svid = signer
         .issue(
@@ -58,19 +58,23 @@ fn svid(mesh: &Mesh, signer: &Authorities, id: &str, at_ms: u64) -> Credentials 
 
 /// The response to one request over TLS; empty if the connection was refused.
 fn post(config: ClientConfig, address: &str, path: &str, body: &serde_json::Value) -> String {
+    post_bytes(config, address, path, body.to_string().as_bytes())
+}
+
+pub fn post_bytes(config: ClientConfig, address: &str, path: &str, body: &[u8]) -> String {
     let session =
         rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let mut stream = rustls::StreamOwned::new(session, TcpStream::connect(address).unwrap());
-    let body = body.to_string();
     let head = "host: localhost\r\nconnection: close\r\ncontent-type: application/json\r\na2a-version: 1.0";
     let _ = write!(
         stream,
-        "POST {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}",
+        "POST {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
-    let mut response = String::new();
-    let _ = stream.read_to_string(&mut response);
-    response
+    let _ = stream.write_all(body);
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response);
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 fn hello() -> serde_json::Value {

@@ -2,7 +2,7 @@
 
 mod budgets;
 mod calls;
-mod identity;
+pub mod identity;
 mod outages;
 
 use std::net::TcpListener;

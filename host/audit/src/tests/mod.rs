@@ -52,6 +52,7 @@ fn intent(number: usize) -> Record {
 
 fn outcome(number: usize) -> Record {
     let spec = Spec {
+        processing: crate::Processing::default(),
         timestamp: "2025-12-11T14:30:52.123Z".into(),
         agent: Agent {
             name: "b-gent".into(),

@@ -35,6 +35,7 @@ notifications:
 thresholds:
   accept: 0.8
   prefer_local: 0.85
+  locality_penalty: 0.9
 
 # An OpenAI-compatible embeddings endpoint, instead of the installed model.
 # encoder:

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bindings::router::Router as World;
 use super::remote::{Remote, RemoteClient};
-use super::router::{Evidence, Question, Step, Tables};
+use super::router::{Evidence, Locality, Located, Question, Sides, Step, Tables};
 use super::router_model::{Factory, LoadModelError, RouterModel};
 use super::{Backing, Handle};
 use crate::artifact::{Artifact, Origin};
@@ -17,6 +17,8 @@ use crate::error::Error;
 #[derive(Clone)]
 pub struct Router {
     decides: Backing<World>,
+    /// Runs `locate`, which a deployed decider of an earlier release lacks.
+    here: Handle<World>,
     models: Arc<Factory>,
 }
 
@@ -48,7 +50,8 @@ impl Router {
         };
         let handle = Handle::warm(engine, models.decider(), models.origin(), instantiate)?;
         Ok(Self {
-            decides: Backing::Warm(handle),
+            decides: Backing::Warm(handle.clone()),
+            here: handle,
             models,
         })
     }
@@ -69,7 +72,7 @@ impl Router {
     ) -> Result<Self, Error> {
         Ok(Self {
             decides: Backing::Remote(RemoteClient::new("router", remote)),
-            models: Arc::new(Factory::load(engine, artifact)?),
+            ..Self::load(engine, artifact)?
         })
     }
 
@@ -103,6 +106,18 @@ impl Router {
                 Ok(step)
             }
         }
+    }
+
+    /// Chooses between this cluster and others; `None` if it needs `sides.remote`.
+    ///
+    /// # Errors
+    /// As [`Self::decide`].
+    pub fn locate(&self, sides: &Sides, locality: Locality) -> Result<Option<Located>, Error> {
+        self.here.pool.call(|store, guest| {
+            guest
+                .kgents_router_routing()
+                .call_locate(store, sides, locality)
+        })
     }
 
     /// Take what was learnt into instances of its own. Returns when all of them are

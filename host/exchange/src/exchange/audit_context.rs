@@ -6,8 +6,8 @@ use crate::ports::{PolicyDecision, Random};
 use crate::principal::Principal;
 use crate::trace::TraceContext;
 use kgents_audit::{
-    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Intent, Routing, Trace, event_name,
-    timestamp,
+    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Intent, Processing, Routing, Trace,
+    event_name, timestamp,
 };
 use kgents_types::{Call, Operation, Payload, ReplyHead, Target};
 use std::sync::Arc;
@@ -53,6 +53,8 @@ pub struct AuditContext {
     pub reserved: Option<u64>,
     /// The agent that answers, once known.
     pub agent: Option<String>,
+    /// What it declared, and where it went.
+    pub processing: Processing,
     /// The encoder that the routing rests on, and why it rests on less than it should.
     pub encoder: Option<Arc<str>>,
     /// Why routing used less evidence than usual.
@@ -104,6 +106,14 @@ impl AuditContext {
         Self {
             event: event_name(now_ms, name_random),
             caller_event: None,
+            processing: Processing {
+                data_class: who
+                    .as_ref()
+                    .and_then(|who| who.data_class())
+                    .map(str::to_owned),
+                purpose: super::declared::purpose(call).filter(|_| who.is_some()),
+                ..Processing::default()
+            },
             who,
             began_ms: now_ms,
             started: Instant::now(),
@@ -154,14 +164,16 @@ impl AuditContext {
     ) -> AgentAuditEvent {
         let name = self.who.as_ref().map_or(UNKNOWN, Principal::name);
         let judgement = self.judgement.as_ref();
+        let home = self.who.as_ref().and_then(Principal::home_cluster);
         let mut event = AgentAuditEvent::new(
             self.event.clone(),
             kgents_audit::event::Spec {
+                processing: self.processing.clone(),
                 timestamp: timestamp(self.began_ms),
                 agent: Agent {
                     name: name.to_owned(),
                     svid: self.svid().to_owned(),
-                    cluster: cluster.to_owned(),
+                    cluster: home.map_or(cluster, |home| &home.name).to_owned(),
                 },
                 action: Action {
                     kind: self.kind.to_owned(),
@@ -197,7 +209,13 @@ impl AuditContext {
         ReplyHead {
             event: self.event.clone(),
             agent: self.agent.clone(),
-            cluster: self.agent.as_ref().map(|_| cluster.to_owned()),
+            cluster: self.agent.as_ref().map(|_| {
+                self.processing
+                    .to_cluster
+                    .as_deref()
+                    .unwrap_or(cluster)
+                    .to_owned()
+            }),
             method: routing.map(|routing| routing.method.clone()),
             confidence: routing.map(|routing| routing.confidence as f32),
             fallback: routing.is_some_and(|routing| routing.fallback),

@@ -92,6 +92,8 @@ pub struct Parts {
     pub limits: Limits,
     /// This cluster's name.
     pub cluster: String,
+    /// Its region.
+    pub region: Option<String>,
     /// Whether an intent must be durable before anything is done.
     pub strict: bool,
 }

@@ -87,6 +87,7 @@ impl Interaction {
         }
         if let (Some(who), Some(agent)) = (&self.case.who, &self.case.agent) {
             self.has_task = true;
+            self.case.processing.task = Some(task.to_owned());
             let owner = TaskOwner {
                 agent: agent.clone(),
                 task: task.to_owned(),
@@ -181,6 +182,7 @@ impl Interaction {
         }
         self.invoke = Span::none();
         self.count(outcome);
+        self.case.processing.tokens = self.tokens;
         let event = self.case.outcome(&self.exchange.cluster, outcome, reason);
         let effects = Effects {
             used: self.tokens.unwrap_or(self.untold),

@@ -41,6 +41,7 @@ impl Exchange {
         }
         self.check_rate_limit(it, who, &agent).await?;
         if agent.is_builtin() {
+            self.note_sent(&mut it.processing, who, &agent);
             let done = self
                 .control
                 .builtin(self, it, who, (&agent.name, message), call)
@@ -149,6 +150,10 @@ impl Exchange {
         who: &Principal,
         agent: &Agent,
     ) -> Result<(), Failure> {
+        if who.home_cluster().is_some() {
+            // The caller's own cluster pays.
+            return self.intend(it).await;
+        }
         let mut reserved = self.try_reserve(it, who, agent);
         for _ in 0..LEASE_ATTEMPTS {
             let is_short = matches!(&reserved, Err(it) if it.kind == FailureKind::BudgetExhausted);
@@ -242,6 +247,7 @@ impl Exchange {
             result.success = tracing::field::Empty,
             result.tokens = tracing::field::Empty,
         );
+        self.note_sent(&mut it.processing, who, agent);
         it.dial(span.clone());
         if matches!(call.operation, Operation::SendMessage(_)) && !agent.card.is_server() {
             return self.send(it, (who, agent), call, span).await;

@@ -16,6 +16,7 @@
 mod audit_context;
 mod authorize;
 mod control;
+mod declared;
 mod dependencies;
 mod detached_calls;
 mod interaction;
@@ -143,6 +144,10 @@ impl Exchange {
                     .ok_or_else(unknown_webhook),
                 _ => self.identify(peer.as_ref(), token.as_deref()),
             }
+        };
+        let identified = match &call {
+            Ok(call) => identified.and_then(|who| declared::with_data_class(who, call)),
+            Err(_) => identified,
         };
         match (call, identified) {
             (Ok(call), Ok(who)) => {

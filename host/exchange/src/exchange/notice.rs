@@ -42,6 +42,7 @@ impl Exchange {
             .map_or("unknown", |(_, name)| name);
         let now_ms = self.clock.now_ms();
         let spec = kgents_audit::event::Spec {
+            processing: kgents_audit::Processing::default(),
             timestamp: timestamp(now_ms),
             agent: Agent {
                 name: name.to_owned(),

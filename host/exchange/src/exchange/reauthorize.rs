@@ -41,7 +41,10 @@ impl StreamAuthorization {
     /// Fails when the caller may not listen any more. Policies are asked after a change alone.
     pub fn check(&mut self, case: &mut AuditContext) -> Result<(), Failure> {
         let exchange = &self.exchange;
-        let who = exchange.identify(self.peer.as_ref(), self.token.as_deref())?;
+        let mut who = exchange.identify(self.peer.as_ref(), self.token.as_deref())?;
+        if let Some(class) = case.who.as_ref().and_then(|who| who.data_class()) {
+            who = who.declaring(class);
+        }
         let now = in_force(exchange);
         if now == self.judged {
             return Ok(());

@@ -52,6 +52,7 @@ impl Exchange {
         self.screen_at(it, who, call, (&agent.name, None))?;
         it.agent = Some(agent.name.clone());
         self.check_owner(who, &agent, task)?;
+        it.processing.task = Some(task.to_owned());
         Ok(agent)
     }
 

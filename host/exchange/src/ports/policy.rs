@@ -24,6 +24,10 @@ pub enum Action {
     Register,
     /// Take an agent out.
     Remove,
+    /// Offer an agent to other clusters.
+    Export,
+    /// Take in an agent of another cluster.
+    Import,
     /// Read an account.
     Balance,
     /// Move tokens to an account.
@@ -72,6 +76,8 @@ impl Action {
             Self::CancelTask => "cancel-task",
             Self::Register => "register",
             Self::Remove => "remove",
+            Self::Export => "export",
+            Self::Import => "import",
             Self::Balance => "balance",
             Self::Allocate => "allocate",
             Self::Settle => "settle",

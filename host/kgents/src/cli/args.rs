@@ -70,6 +70,9 @@ pub struct DemoArgs {
     /// Show two agents that call each other through sidecars, also while the nucleus is stopped
     #[arg(long, conflicts_with = "agent")]
     pub sidecars: bool,
+    /// Show a federation of this many clusters, with a partition
+    #[arg(long, value_name = "N", conflicts_with_all = ["agent", "sidecars", "listen"], value_parser = clap::value_parser!(u8).range(3..=8))]
+    pub clusters: Option<u8>,
 }
 
 /// `kgents agents …`
@@ -117,6 +120,9 @@ pub struct RouteArgs {
     /// have changed the decision (`otherwise`)
     #[arg(long)]
     pub explain: bool,
+    /// The class of the data in the request, for policies
+    #[arg(long, value_name = "CLASS")]
+    pub data_class: Option<Label>,
 }
 
 /// `kgents ask`
@@ -131,6 +137,9 @@ pub struct AskArgs {
     /// If the task is still running, print its ID instead of waiting
     #[arg(long)]
     pub no_wait: bool,
+    /// The class of the data in the request, for policies
+    #[arg(long, value_name = "CLASS")]
+    pub data_class: Option<Label>,
 }
 
 /// `kgents call`
@@ -150,6 +159,9 @@ pub struct CallArgs {
     /// If the task is still running, print its ID instead of waiting
     #[arg(long)]
     pub no_wait: bool,
+    /// The class of the data in the request, for policies
+    #[arg(long, value_name = "CLASS")]
+    pub data_class: Option<Label>,
 }
 
 /// `kgents audit …`
@@ -187,6 +199,9 @@ pub struct VerifyArgs {
     /// stored with the trail]
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
+    /// Also compare with the checkpoints that other clusters have cosigned; the mesh must run
+    #[arg(long)]
+    pub witnesses: bool,
 }
 
 /// `kgents token`

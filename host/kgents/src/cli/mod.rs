@@ -5,6 +5,7 @@ mod add;
 mod args;
 mod card;
 mod cluster;
+mod federation;
 mod reflex;
 mod router;
 mod sidecar;
@@ -19,6 +20,7 @@ pub use add::*;
 pub use args::*;
 pub use card::*;
 pub use cluster::*;
+pub use federation::FederationCommand;
 pub use reflex::*;
 pub use router::*;
 pub use sidecar::*;
@@ -146,6 +148,9 @@ pub enum Command {
     /// Manage the certificate authority and the identities of sidecars
     #[command(subcommand, after_help = "Examples:\n  kgents identity join planner")]
     Identity(IdentityCommand),
+    /// Connect this cluster to others, so that they find and call each other's agents
+    #[command(subcommand, after_help = "Examples:\n  kgents federation status")]
+    Federation(FederationCommand),
     /// Add the sidecar to the pods of Kubernetes manifests, and print them
     #[command(after_help = "Examples:\n  kgents inject -f deployment.yaml | kubectl apply -f -")]
     Inject(InjectArgs),

@@ -29,7 +29,14 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
         id: new_id(),
         stream: args.stream,
     };
-    deliver(None, &message, !args.no_wait, context).await
+    deliver(
+        context.mesh()?.declaring(args.data_class.as_ref()),
+        None,
+        &message,
+        !args.no_wait,
+        context,
+    )
+    .await
 }
 
 pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
@@ -41,7 +48,14 @@ pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
         id: new_id(),
         stream: args.stream,
     };
-    deliver(Some(args.agent.get()), &message, !args.no_wait, context).await
+    deliver(
+        context.mesh()?.declaring(args.data_class.as_ref()),
+        Some(args.agent.get()),
+        &message,
+        !args.no_wait,
+        context,
+    )
+    .await
 }
 
 fn new_id() -> MessageId {
@@ -50,12 +64,12 @@ fn new_id() -> MessageId {
 }
 
 async fn deliver(
+    mesh: crate::client::Mesh,
     agent: Option<&str>,
     message: &Message<'_>,
     waits: bool,
     context: &Context,
 ) -> Result<Exit, Failure> {
-    let mesh = context.mesh()?;
     let failed = |error| with_candidates(error, message.text);
     if message.stream {
         let stream = mesh.stream(agent, message).await.map_err(failed)?;

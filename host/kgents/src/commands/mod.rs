@@ -11,6 +11,7 @@ mod card;
 mod check;
 pub mod controller;
 mod demo;
+mod federation;
 mod identity;
 mod init;
 mod inject;
@@ -76,7 +77,9 @@ pub enum Reach {
 pub const fn reach(command: &Command) -> Reach {
     use crate::cli::{ReflexCommand as Reflex, RouterCommand as Router};
     match command {
+        Command::Federation(crate::cli::FederationCommand::Status) => Reach::Remote,
         Command::Audit(_)
+        | Command::Federation(_)
         | Command::Identity(_)
         | Command::Router(Router::Replay(_) | Router::Forget(_))
         | Command::Reflex(Reflex::Replay(_)) => Reach::DataFolder,
@@ -134,6 +137,7 @@ pub async fn run(
         Command::Audit(command) => audit::run(command, context).await,
         Command::Sidecars(command) => sidecars::list(&command, context).await,
         Command::Identity(command) => identity::run(command, context),
+        Command::Federation(command) => federation::run(command, context).await,
         Command::Inject(args) => inject::run(&args, context, target).await,
         Command::Token(args) => token::run(&args, context),
         Command::Pheromones(command) => pheromones::run(command, context).await,

@@ -95,7 +95,11 @@ pub async fn run(args: &RouteArgs, context: &Context) -> Result<Exit, Failure> {
         explain: args.explain,
     };
     let question = json!(question).to_string().into_bytes();
-    let route: Route = context.mesh()?.post("/v1/route", question).await?;
+    let route: Route = context
+        .mesh()?
+        .declaring(args.data_class.as_ref())
+        .post("/v1/route", question)
+        .await?;
     context.output.show(&route, |style| {
         let id = format!("{}, for kgents router feedback", safe(&route.id));
         format!("{}\n{}", explanation(&route, style), style.dim(&id))

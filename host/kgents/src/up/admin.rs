@@ -25,6 +25,7 @@ pub(super) struct Admin {
     /// Of the applications that `reflexes.elsewhere` names.
     pub elsewhere: Problems,
     pub sidecars: Arc<kgents_sidecar_api::Sidecars>,
+    pub federation: Option<Arc<kgents_federation::Federation>>,
     pub inspector: Inspector,
     /// Serves `/v1/` in Kubernetes.
     pub cluster: Option<Arc<kgents_cluster::Cluster>>,
@@ -52,11 +53,12 @@ impl Admin {
             "/servers" => front::json(&json!(self.inspector.servers())),
             "/reflexes" => front::json(&self.reflexes()),
             "/sidecars" => front::json(&json!({ "sidecars": self.sidecars.list() })),
+            "/federation" => front::json(&json!(self.federation.as_ref().map(|it| it.status()))),
             "/routing" => front::json(&self.routing()),
             "/healthz" => front::text(StatusCode::OK, "ok\n"),
             _ => front::text(
                 StatusCode::NOT_FOUND,
-                "not found; the endpoints are /metrics, /model, /policies, /problems, \
+                "not found; the endpoints are /federation, /metrics, /model, /policies, /problems, \
                  /reflexes, /routing, /servers, /sidecars and /healthz\n",
             ),
         }

@@ -5,8 +5,10 @@ mod admin;
 mod cards;
 mod deciders;
 mod encoder;
+pub mod federation;
 mod gateway_only;
 mod kubernetes;
+mod listener;
 pub mod logs;
 mod oauth;
 mod poll;
@@ -24,6 +26,7 @@ pub use deciders::{
 };
 pub use encoder::open_endpoint;
 pub use kgents_server::serve::serve;
+pub use listener::bind;
 pub use oauth::settings as issuer;
 pub use problems::{Problem, Subject};
 pub use reflexes::in_force;
@@ -37,6 +40,7 @@ use admin::Admin;
 use anyhow::Context as _;
 use gateway_only::GatewayEnv;
 use kgents_exchange::exchange::Exchange;
+use kgents_federation::Federation;
 use kgents_nucleus::nucleus;
 use kgents_nucleus::nucleus::Nucleus;
 use kgents_server::http_handler::HttpHandler;
@@ -111,6 +115,17 @@ async fn serve_until_stopped(
     let invocation = config.invocation.clone();
     let listener = bind(config.mesh.listen.get(), "listen").await?;
     let admin = bind(config.mesh.admin.get(), "admin").await?;
+    let for_clusters = match &config.mesh.federation {
+        Some(federation) => Some(bind(federation.listen.get(), "federation.listen").await?),
+        None => None,
+    };
+    let federated = federation::settings(
+        &config,
+        for_clusters
+            .as_ref()
+            .map(TcpListener::local_addr)
+            .transpose()?,
+    )?;
     let mut metrics = Metrics::default();
     let own = [listener.local_addr()?, admin.local_addr()?];
     let mut settings = settings::of(&config, own)?;
@@ -148,6 +163,19 @@ async fn serve_until_stopped(
         watch::declare_pheromones(dir, &nucleus);
     }
     let cluster = kubernetes::start(stored, &nucleus, &config, gateway_only).await?;
+    let open = |settings| {
+        Federation::open(
+            Arc::clone(&nucleus),
+            Arc::clone(&sidecars),
+            &data_dir,
+            settings,
+        )
+    };
+    let federation =
+        tokio::task::block_in_place(|| federated.map(open).transpose()).map_err(|failure| {
+            let told = Failure::new(Exit::Failed, "FEDERATION", failure.message);
+            failure.hint.into_iter().fold(told, Failure::hint)
+        })?;
     nucleus.trainer.begin();
     let listen = listener.local_addr()?;
     let run = describe(&config, listen, admin.local_addr()?, gateway_only);
@@ -182,6 +210,7 @@ async fn serve_until_stopped(
         elsewhere,
         cluster: cluster.clone(),
         sidecars: Arc::clone(&sidecars),
+        federation: federation.clone(),
         inspector: problems::Inspector::new(&nucleus, config.mesh_dir.as_deref()),
     });
     tokio::spawn(serve::serve(admin, stopping.clone(), move |request, _| {
@@ -206,6 +235,9 @@ async fn serve_until_stopped(
         Some(gateway) => gateway.announce(&run, output, &invocation),
         None => announce(&run, output, &invocation, routing),
     }
+    let clusters = federation.zip(for_clusters).map(|(federation, listener)| {
+        tokio::spawn(federation.serve(Arc::clone(&handler), listener, stopping.clone()))
+    });
     let only = Arc::clone(&handler);
     let serving = tokio::spawn(HttpHandler::serve(
         Arc::new(move |_| Arc::clone(&only)),
@@ -220,6 +252,9 @@ async fn serve_until_stopped(
     handler.mcp.close();
     let finishing = async {
         let _ = serving.await;
+        if let Some(clusters) = clusters {
+            let _ = clusters.await;
+        }
         nucleus.exchange.detached_calls_finished().await;
     };
     tokio::select! {
@@ -294,35 +329,6 @@ fn handler(config: &Config, run: &Run, nucleus: &Nucleus, sidecars: &Arc<Sidecar
         gateway_only: run.gateway_only,
         sidecars: Some(Arc::clone(sidecars) as _),
         agent: None,
-    }
-}
-
-/// Binds the listener that the flag `--{which}` configures.
-///
-/// # Errors
-/// When the address cannot be used.
-pub async fn bind(address: SocketAddr, which: &str) -> anyhow::Result<TcpListener> {
-    if (1..1024).contains(&address.port()) {
-        raise_bind_capability();
-    }
-    TcpListener::bind(address).await.map_err(|error| {
-        let message = format!("`{which}`: cannot listen on {address}: {error}");
-        Failure::new(Exit::Failed, "ADDRESS", message)
-            .hint(format!(
-                "free the port, or use another: --{which} 127.0.0.1:0"
-            ))
-            .into()
-    })
-}
-
-/// spin-operator has executors listen on port 80. The image's binary is permitted
-/// `CAP_NET_BIND_SERVICE` but does not get it by itself, so that it also starts in pods that
-/// drop all capabilities. Where this fails, binding reports it.
-fn raise_bind_capability() {
-    #[cfg(target_os = "linux")]
-    if let Ok(mut sets) = rustix::thread::capabilities(None) {
-        sets.effective |= sets.permitted & rustix::thread::CapabilitySet::NET_BIND_SERVICE;
-        let _ = rustix::thread::set_capabilities(None, sets);
     }
 }
 

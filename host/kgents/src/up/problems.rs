@@ -181,31 +181,32 @@ impl Inspector {
                 ..problem
             });
         }
-        let (message, fix) = if agent.card.is_server() && status.tools.is_none() {
-            (
-                with_lines(
-                    format!("`{name}` has not listed its tools yet"),
-                    status.output,
-                ),
-                "wait for it to start",
-            )
-        } else if matches!(agent.status(), Status::Failed | Status::Degraded) {
-            let (status, reason) = (agent.status().name(), self.nucleus.health.reason(agent));
-            (
-                format!("`{name}` is {status}: {reason}"),
-                "start it, or remove it from the mesh",
-            )
-        } else if !status.left_out.is_empty() {
-            (
-                with_lines(
-                    format!("`{name}` lists items that were skipped:"),
-                    status.left_out,
-                ),
-                "correct them in the server",
-            )
-        } else {
-            return None;
-        };
+        let (message, fix) =
+            if agent.card.is_server() && !agent.is_remote() && status.tools.is_none() {
+                (
+                    with_lines(
+                        format!("`{name}` has not listed its tools yet"),
+                        status.output,
+                    ),
+                    "wait for it to start",
+                )
+            } else if matches!(agent.status(), Status::Failed | Status::Degraded) {
+                let (status, reason) = (agent.status().name(), self.nucleus.health.reason(agent));
+                (
+                    format!("`{name}` is {status}: {reason}"),
+                    "start it, or remove it from the mesh",
+                )
+            } else if !status.left_out.is_empty() {
+                (
+                    with_lines(
+                        format!("`{name}` lists items that were skipped:"),
+                        status.left_out,
+                    ),
+                    "correct them in the server",
+                )
+            } else {
+                return None;
+            };
         Some(warning(Subject::Agents, message, fix))
     }
 }

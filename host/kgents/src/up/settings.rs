@@ -52,6 +52,7 @@ pub fn of(config: &Config, own: [SocketAddr; 2]) -> anyhow::Result<Settings> {
             probe: config.mesh.health.timeout.get(),
         },
         accept: thresholds.accept as f32,
+        locality: locality(config),
         fallback: config
             .mesh
             .fallback
@@ -75,4 +76,16 @@ fn reached_at(config: &Config, own: &[SocketAddr]) -> Option<String> {
     }
     let listen = own.first().filter(|listen| !listen.ip().is_unspecified());
     listen.map(|listen| format!("http://{listen}"))
+}
+
+pub(super) fn locality(config: &Config) -> kgents_routing::routing::Locality {
+    kgents_routing::routing::Locality {
+        region: config
+            .mesh
+            .region
+            .as_ref()
+            .map(|region| region.get().to_owned()),
+        prefer_local: config.mesh.thresholds.prefer_local as f32,
+        penalty: config.mesh.thresholds.locality_penalty as f32,
+    }
 }

@@ -65,6 +65,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
         age_max,
         published: kgents_peer::items::Settings {
             cluster: mesh.cluster.get().to_owned(),
+            locality: super::settings::locality(config),
             accept: mesh.thresholds.accept as f32,
             fallback: mesh.fallback.as_ref().map(|name| name.get().to_owned()),
             strict: mesh.audit.strict,

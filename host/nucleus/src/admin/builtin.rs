@@ -10,7 +10,6 @@ use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::denied;
 use kgents_exchange::ports::RouteRequest;
 use kgents_exchange::principal::Principal;
-use kgents_routing::routing::method_name;
 use kgents_types::{Failure, Message};
 use std::sync::Arc;
 
@@ -48,7 +47,7 @@ impl Admin {
             let routed = Arc::clone(&self.services.routing)
                 .resolve(who, &asking)
                 .await?;
-            self.metrics.count_decision(method_name(&routed.decision));
+            self.metrics.count_decision(routed.method());
             let found = self.services.own.found(&routed);
             return Ok(Done::Once(self.services.own.phrase(&found, to)?));
         }

@@ -8,6 +8,7 @@ mod feedback;
 mod kubernetes;
 pub mod openapi;
 mod operation;
+mod primary;
 mod push;
 mod reflex;
 mod registration;
@@ -16,6 +17,7 @@ mod views;
 mod watch;
 
 pub use kubernetes::{ClusterAction, ClusterActions};
+pub use primary::Primary;
 pub(crate) use views::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 
 use crate::builtin_agents::BuiltinAgents;
@@ -62,6 +64,8 @@ pub struct Services {
     pub push: Arc<Push>,
     /// Set where the mesh runs in Kubernetes.
     pub cluster: Arc<OnceLock<Box<dyn ClusterActions>>>,
+    /// Set where the mesh is a replica of another cluster.
+    pub primary: Arc<OnceLock<Arc<dyn Primary>>>,
 }
 
 /// The services together with the exchange that authorizes and audits their operations.

@@ -10,7 +10,7 @@ use kgents_exchange::exchange::blocking;
 use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_registry::registry::Entry;
-use kgents_types::{Binding, Failure, FailureKind, Payload, Registration, Target};
+use kgents_types::{Binding, Failure, FailureKind, Operation, Payload, Registration, Target};
 use kgents_upstream::endpoint;
 use std::sync::Arc;
 
@@ -26,6 +26,10 @@ impl Admin {
         let ask = PolicyRequest::new(Action::Register, Resource::AgentName(&wanted));
         self.authorize(it, who, ask, &wanted)?;
         self.intend(it).await?;
+        if let Some(primary) = self.services.primary.get() {
+            let write = (Target::Mesh, Operation::RegisterAgent(registration.clone()));
+            return self.forward_write(&**primary, (it, who), write).await;
+        }
         let entry = self.entry(registration).await?;
         self.services.cards.admit(&entry.card).await?;
         if entry.name != wanted {
@@ -164,6 +168,16 @@ impl Admin {
         )?;
         it.target.clone_from(&name);
         self.intend(it).await?;
+        if let Some(primary) = self.services.primary.get()
+            && agent.is_remote()
+            && *agent.cluster == *primary.name()
+        {
+            let write = (
+                Target::Agent(agent.home_name().to_owned()),
+                Operation::RemoveAgent,
+            );
+            return self.forward_write(&**primary, (it, who), write).await;
+        }
         let registry = Arc::clone(&self.services.registry);
         let gone = name.clone();
         let revision = blocking(move || registry.remove(&gone)).await?;

@@ -75,6 +75,8 @@ pub struct Settings {
     pub timeouts: Timeouts,
     /// Smallest probability at which a searched agent is accepted.
     pub accept: f32,
+    /// The region, and the preference for this cluster's agents.
+    pub locality: routing::Locality,
     /// The agent for what nobody else takes.
     pub fallback: Option<String>,
     /// Whether intents must be durable before anything is done.
@@ -189,7 +191,8 @@ pub struct Nucleus {
     pub history: Option<History>,
     decisions: Arc<RouteCache>,
     issuer: Option<Arc<Issuer>>,
-    log: Log,
+    /// The audit log, for its checkpoints.
+    pub log: Log,
 }
 
 impl Nucleus {
@@ -217,7 +220,8 @@ impl Nucleus {
             trust_domain: settings.trust_domain.clone(),
             cluster: settings.cluster.clone(),
             accept: settings.accept,
-        });
+        })
+        .with_locality(settings.locality.clone());
         let keeping = history.clone().zip(settings.history);
         let keeping = keeping.map(|(history, kept)| HistoryConfig {
             history,
@@ -303,6 +307,7 @@ impl Nucleus {
             reflexes: Arc::clone(&reflexes),
             push: Arc::new(push),
             cluster: Arc::default(),
+            primary: Arc::default(),
         };
         let exchange = Exchange::new(Parts {
             identity: Arc::clone(&services.identity),
@@ -322,6 +327,7 @@ impl Nucleus {
                 idle: settings.timeouts.answer,
             },
             cluster: settings.cluster,
+            region: settings.locality.region,
             strict: settings.strict,
         });
         Ok(Self {

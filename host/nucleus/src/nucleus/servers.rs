@@ -38,7 +38,7 @@ impl Nucleus {
             let directory = self.registry.directory();
             if revision != Some(directory.revision) {
                 revision = Some(directory.revision);
-                let is_server = |agent: &&Arc<Agent>| agent.card.is_server();
+                let is_server = |agent: &&Arc<Agent>| agent.card.is_server() && !agent.is_remote();
                 servers = directory.agents().filter(is_server).cloned().collect();
                 tasks.give_up(&servers);
                 self.exchange.dial.keep_servers(&servers);

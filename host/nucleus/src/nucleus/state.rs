@@ -50,7 +50,8 @@ impl State {
             &settings.policies,
             &settings.cluster,
             &settings.trust_domain,
-        )?;
+        )?
+        .in_region(settings.locality.region.clone());
         let embedder = Embedder::new(settings.encoder.take(), Arc::clone(&store));
         let trust = Arc::new(Trust::new(&settings.cards.signers, &settings.cards.issuers));
         let registry = Arc::new(Registry::trusting(

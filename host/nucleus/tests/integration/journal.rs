@@ -101,6 +101,7 @@ fn event(name: &str) -> AgentAuditEvent {
     AgentAuditEvent::new(
         name,
         kgents_audit::event::Spec {
+            processing: kgents_audit::Processing::default(),
             timestamp: timestamp(START_MS),
             agent: Agent {
                 name: "ada".into(),

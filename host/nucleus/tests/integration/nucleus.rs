@@ -53,6 +53,7 @@ fn start(dir: &Path) -> Nucleus {
             probe: Duration::from_secs(5),
         },
         accept: 0.8,
+        locality: kgents_routing::routing::Locality::default(),
         fallback: None,
         strict: false,
         probe_every: Duration::from_millis(100),

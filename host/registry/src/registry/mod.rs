@@ -6,6 +6,7 @@ mod backfill;
 mod embed;
 mod encode;
 pub mod endpoint;
+mod remote;
 mod verify_signatures;
 
 pub use backfill::Step;
@@ -280,9 +281,15 @@ impl Registry {
     /// Whether callers may replace or remove the agent of this name, if there is one.
     ///
     /// # Errors
-    /// `Refused` for one that a file of the mesh folder or a Kubernetes resource defines.
+    /// `Refused` for one that a file of the mesh folder or a Kubernetes resource defines, and
+    /// for one of another cluster.
     pub fn check_unfiled(&self, name: &str) -> Result<(), Failure> {
         let directory = self.directory();
+        if let Some(agent) = directory.agent(name).filter(|agent| agent.is_remote()) {
+            let message = format!("`{name}` is an agent of the cluster `{}`", agent.cluster);
+            return Err(Failure::new(FailureKind::Refused, message)
+                .hint("change it there, or forbid its `import` in a policy here"));
+        }
         if let Some(namespace) = directory.agent(name).and_then(|a| a.origin.namespace()) {
             let message =
                 format!("`{name}` is defined in Kubernetes and cannot be changed through the API");

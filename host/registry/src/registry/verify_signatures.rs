@@ -34,7 +34,7 @@ impl Registry {
         let directory = self.directory();
         let changed: Vec<&str> = directory
             .agents()
-            .filter(|agent| with_signature_status(agent).1 != agent.standing)
+            .filter(|agent| !agent.is_remote() && with_signature_status(agent).1 != agent.standing)
             .map(|agent| agent.name.as_str())
             .collect();
         let again = |old: &Arc<Agent>, revision| {

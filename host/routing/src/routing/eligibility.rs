@@ -165,12 +165,15 @@ impl Routing {
         agents: &[&Arc<Agent>],
     ) -> Result<Vec<bool>, Failure> {
         let refuted = state.rejections.of(&state.asked.normal);
-        let Some(holder) = state.refuted_by_others() else {
-            return self.eligible_but(&state.asked, refuted, agents);
+        let mut eligible = match state.refuted_by_others() {
+            None => self.eligible_but(&state.asked, refuted, agents)?,
+            Some(holder) => {
+                let others = refuted.iter().filter(|name| ***name != *holder);
+                self.eligible_but(&state.asked, &others.cloned().collect::<Vec<_>>(), agents)?
+            }
         };
-        let others = refuted.iter().filter(|name| ***name != *holder);
-        let others: Vec<Box<str>> = others.cloned().collect();
-        self.eligible_but(&state.asked, &others, agents)
+        self.keep_side(state, agents, &mut eligible);
+        Ok(eligible)
     }
 
     /// The same where these are the agents that are refuted.

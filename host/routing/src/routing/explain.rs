@@ -41,6 +41,31 @@ struct StageReport {
     evidence: Value,
 }
 
+/// The stage that weighs the agents of other clusters.
+pub(super) const FEDERATED: &str = "federated";
+
+impl Explanation {
+    /// With that stage, before the fallback.
+    pub(super) fn with_federated(mut self, decided: bool, says: &str, remote: &Decision) -> Self {
+        if decided {
+            self.rungs
+                .iter_mut()
+                .for_each(|stage| stage.decided = false);
+            self.otherwise = vec!["a local match above `thresholds.prefer_local`, or above the remote score times `thresholds.locality_penalty`: it would stay in this cluster".to_owned()];
+        }
+        let mut evidence = json!(remote);
+        round(&mut evidence);
+        let stage = StageReport {
+            rung: FEDERATED,
+            decided,
+            says: says.to_owned(),
+            evidence,
+        };
+        self.rungs.insert(self.rungs.len().saturating_sub(1), stage);
+        self
+    }
+}
+
 impl Routing {
     /// Explains a decision for which every rung's evidence was gathered; `passed` is whom
     /// the words name in vain.

@@ -14,6 +14,7 @@ mod explain;
 mod fast_path;
 pub mod history_record;
 mod history_writer;
+mod locality;
 mod outage;
 mod pipeline;
 mod port;
@@ -23,6 +24,7 @@ pub use candidates::CANDIDATES;
 pub use eligibility::NEEDED;
 pub use explain::Explanation;
 pub use history_writer::HistoryConfig;
+pub use locality::Locality;
 pub use pipeline::RoutingState;
 pub use routed::{Routed, ShownDecision, method_name};
 
@@ -69,6 +71,8 @@ pub struct RoutingInput {
     event: String,
     /// An agent that it is not to be led to, to see what would come of it then.
     without: Option<String>,
+    /// Whether it is decided among the agents of other clusters, and not this one's.
+    is_remote: bool,
 }
 
 /// What routing is made of.
@@ -100,6 +104,7 @@ pub struct Routing {
     embeddings: EmbeddingCache,
     authz_caches: AuthzCaches,
     keeping: Option<HistoryConfig>,
+    locality: Locality,
 }
 
 impl Routing {
@@ -111,6 +116,7 @@ impl Routing {
             embeddings: EmbeddingCache::default(),
             authz_caches: AuthzCaches::default(),
             keeping: None,
+            locality: Locality::default(),
         }
     }
 
@@ -142,6 +148,7 @@ impl Routing {
             accept: parts.accept,
             event: asking.event.to_owned(),
             without: asking.without.map(str::to_owned),
+            is_remote: false,
         };
         RoutingState::new(asked, learnt, parts.model.rejections())
     }
@@ -286,15 +293,17 @@ impl Routing {
         self.parts
             .router
             .decide(question, evidence)
-            .map_err(|error| {
-                tracing::error!(code = error.code(), %error, "the router decider failed");
-                Failure::new(
-                    FailureKind::Unavailable,
-                    "the router is temporarily unavailable",
-                )
-                .hint("try again")
-            })
+            .map_err(router_failed)
     }
+}
+
+fn router_failed(error: kgents_engine::Error) -> Failure {
+    tracing::error!(code = error.code(), %error, "the router decider failed");
+    Failure::new(
+        FailureKind::Unavailable,
+        "the router is temporarily unavailable",
+    )
+    .hint("try again")
 }
 
 fn undecided() -> Failure {

@@ -33,7 +33,7 @@ impl Routing {
             return Ok(None);
         }
         let is_refuted = |agent: &Agent| state.rejections.rejects(&state.asked.normal, &agent.name);
-        let known = known.filter(|(agent, _)| !is_refuted(agent));
+        let known = known.filter(|(agent, _)| !is_refuted(agent) && self.is_on_side(state, agent));
         let (agents, ranked): (Vec<&Arc<Agent>>, Vec<Ranked>) = known.unzip();
         let permitted = self.permitted(&state.asked, &agents)?;
         let ranked = super::candidates::left(ranked, &permitted);

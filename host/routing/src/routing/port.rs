@@ -22,14 +22,24 @@ impl Routing {
     ) -> Result<Routed, Failure> {
         let span = tracing::debug_span!("router.resolve");
         let mut state = self.ask(who, asking);
-        if let Some(routed) = span.in_scope(|| self.try_decide(&mut state))? {
-            self.keep(state, &routed);
-            return Ok(routed);
-        }
+        let quick = span.in_scope(|| self.try_decide(&mut state))?;
+        let local = match quick {
+            Some(routed) if self.stays_local(&state, &routed)? => {
+                self.keep(state, &routed);
+                return Ok(routed);
+            }
+            local => local,
+        };
         blocking(move || {
-            let routed = span.in_scope(|| self.decide(&mut state))?;
-            self.keep(state, &routed);
-            Ok(routed)
+            let _entered = span.enter();
+            let local = local.map_or_else(|| self.decide(&mut state), Ok)?;
+            let federated = match self.stays_local(&state, &local)? {
+                true => None,
+                false => Some(self.federate(&state, local.clone())?),
+            };
+            // A replay has only this cluster's agents.
+            self.keep(state, &local);
+            Ok(federated.unwrap_or(local))
         })
         .await
     }
@@ -52,7 +62,7 @@ impl Router for Routing {
 
 impl From<Routed> for Route {
     fn from(routed: Routed) -> Self {
-        let method = method_name(&routed.decision);
+        let method = routed.method();
         let decision = routed.decision;
         let alternatives = decision.alternatives.into_iter();
         Self {

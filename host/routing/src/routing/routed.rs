@@ -1,6 +1,7 @@
 //! The result of routing: the decision, the agent that answers, and the REST representation.
 
 use super::eligibility::SkippedAgent;
+use super::explain::FEDERATED;
 use super::history_record::is_named;
 use super::{Explanation, Routing, RoutingState};
 use crate::route_cache::{Basis, Decided, Flight};
@@ -35,6 +36,8 @@ pub struct Routed {
     pub denied: Option<String>,
     /// Whether it leaves a conversation for nobody, or for who takes what nobody takes.
     pub ends_conversation: bool,
+    /// Whether an agent of another cluster was chosen over this cluster's.
+    pub is_federated: bool,
     /// What every rung said, where that was asked for.
     pub explanation: Option<Explanation>,
 }
@@ -120,6 +123,7 @@ impl Routing {
             encoder,
             degraded: state.degraded,
             denied,
+            is_federated: false,
             explanation,
         })
     }
@@ -234,7 +238,7 @@ pub struct ShownDecision<'a> {
     /// The cluster that the agent runs in.
     cluster: Option<&'a str>,
     /// The stage that decided: `exact`, `rule`, `conversation`, `cache`, `similar`,
-    /// `classifier`, `search` or `fallback`.
+    /// `classifier`, `search`, `federated` or `fallback`.
     method: &'static str,
     /// Calibrated probability that the agent is the right one, 0.0 to 1.0.
     confidence: f64,
@@ -289,6 +293,15 @@ struct ShownPolicy<'a> {
 }
 
 impl Routed {
+    /// The stage that decided.
+    pub fn method(&self) -> &'static str {
+        if self.is_federated {
+            FEDERATED
+        } else {
+            method_name(&self.decision)
+        }
+    }
+
     /// As `POST /v1/route` answers it; `id` is the audit event.
     pub fn shown<'a>(&'a self, id: &'a str) -> ShownDecision<'a> {
         let alternative = |other: &'a Alternative| ShownAlternative {
@@ -301,7 +314,7 @@ impl Routed {
             id,
             agent: decision.agent.as_deref(),
             cluster: decision.cluster.as_deref(),
-            method: method_name(decision),
+            method: self.method(),
             confidence: rounded(decision.confidence),
             in_scope: rounded(decision.in_scope),
             fallback: decision.fallback,

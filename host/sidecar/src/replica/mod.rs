@@ -129,15 +129,15 @@ impl Replica {
                 .map(|(key, value)| ((*key).to_owned(), *value))
                 .collect(),
         );
-        let Settings { cluster, .. } = changes
+        let Settings {
+            cluster, locality, ..
+        } = changes
             .json(items::SETTINGS)?
             .context("the nucleus sent no settings")?;
-        let store = Arc::new(PolicyStore::open(
-            deciders.policy.clone(),
-            &[],
-            &cluster,
-            who.trust_domain(),
-        )?);
+        let store = Arc::new(
+            PolicyStore::open(deciders.policy.clone(), &[], &cluster, who.trust_domain())?
+                .in_region(locality.region),
+        );
         let policies = Arc::new(Policies {
             store,
             began,

@@ -89,7 +89,8 @@ pub struct UpstreamClient {
     default_headers: HeaderMap,
     credentials: Arc<CredentialProvider>,
     clock: Arc<dyn kgents_exchange::clock::Clock>,
-    detour: OnceLock<Arc<dyn Detour>>,
+    /// For sidecars, and for other clusters.
+    detours: [OnceLock<Arc<dyn Detour>>; 2],
     names_caller: bool,
 }
 
@@ -122,7 +123,7 @@ impl UpstreamClient {
             default_headers: default_headers(),
             credentials,
             clock,
-            detour: OnceLock::new(),
+            detours: Default::default(),
             names_caller: false,
         })
     }
@@ -136,13 +137,19 @@ impl UpstreamClient {
         }
     }
 
-    /// Installs the detour; only the first counts.
+    /// Installs one of at most two detours. An earlier one is asked first.
     pub fn divert(&self, detour: Arc<dyn Detour>) {
-        let _ = self.detour.set(detour);
+        let _ = self
+            .detours
+            .iter()
+            .any(|slot| slot.set(Arc::clone(&detour)).is_ok());
     }
 
     fn detour(&self, agent: &Agent) -> Option<&Arc<dyn Detour>> {
-        self.detour.get().filter(|detour| detour.takes(agent))
+        self.detours
+            .iter()
+            .filter_map(OnceLock::get)
+            .find(|detour| detour.takes(agent))
     }
 
     /// The SPIFFE ID to tell the agent.
@@ -296,7 +303,8 @@ impl Upstream for UpstreamClient {
     }
 
     fn offers(&self) -> u64 {
-        self.servers.offers() + self.detour.get().map_or(0, |detour| detour.offers())
+        let detours = self.detours.iter().filter_map(OnceLock::get);
+        self.servers.offers() + detours.map(|detour| detour.offers()).sum::<u64>()
     }
 
     fn offer_changed<'a>(&'a self, agent: &'a Agent) -> BoxFuture<'a, ()> {

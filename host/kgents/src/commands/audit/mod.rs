@@ -2,11 +2,13 @@
 //! mesh.
 
 mod trail;
+mod witnesses;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use kgents_audit::{FsDisk, Report, VerifierKey, verify_disk};
+use kgents_federation::operator::Command;
 use serde::Serialize;
 
 use super::Context;
@@ -42,20 +44,58 @@ pub fn report(dir: &Path, key_file: Option<&Path>) -> Result<Report, Failure> {
 pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
         AuditCommand::Tail(args) => tail(&args, context).await,
-        AuditCommand::Verify(args) => verify(&args, context),
+        AuditCommand::Verify(args) => verify(&args, context).await,
     }
 }
 
-fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
+/// What `verify` tells a program.
+#[derive(Serialize)]
+struct Verified {
+    #[serde(flatten)]
+    report: Report,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    witnesses: Option<Vec<witnesses::Verdict>>,
+}
+
+async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
     let key_file = args
         .key
         .as_ref()
         .map(|file| context.environment.current_dir.join(file));
-    let report = report(&dir(&context.data_dir), key_file.as_deref())?;
-    context
-        .output
-        .show(&report, |style| verdict(&report, style));
-    Ok(if report.ok { Exit::Done } else { Exit::Failed })
+    let dir = dir(&context.data_dir);
+    // First, so that the trail is verified at least as far as any checkpoint reaches.
+    let witnessed: Option<Vec<_>> = match args.witnesses {
+        true => Some(super::federation::send(&Command::Witnessed, context).await?),
+        false => None,
+    };
+    let mut report = report(&dir, key_file.as_deref())?;
+    let compare = |all: Vec<_>| {
+        all.into_iter()
+            .map(|one| witnesses::compare(&dir, one))
+            .collect::<Result<Vec<_>, _>>()
+    };
+    let witnesses = witnessed
+        .filter(|_| report.ok)
+        .map(compare)
+        .transpose()
+        .map_err(failure)?;
+    report.ok &= witnesses.as_deref().is_none_or(witnesses::holds);
+    let shown = Verified { report, witnesses };
+    context.output.show(&shown, |style| match &shown.witnesses {
+        Some(all) if shown.report.ok => format!(
+            "{}
+{}",
+            verdict(&shown.report, style),
+            witnesses::text(all, style)
+        ),
+        Some(all) => witnesses::text(all, style),
+        None => verdict(&shown.report, style),
+    });
+    Ok(if shown.report.ok {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
 }
 
 /// A report for a person.

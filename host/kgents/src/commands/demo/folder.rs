@@ -26,6 +26,14 @@ impl Folder {
         Ok(Self { path, keep })
     }
 
+    /// A folder in it, for one of several meshes. It goes with this one.
+    pub fn inner(&self, name: &str) -> Self {
+        Self {
+            path: self.path.join(name),
+            keep: true,
+        }
+    }
+
     /// The folder itself.
     pub fn path(&self) -> &Path {
         &self.path

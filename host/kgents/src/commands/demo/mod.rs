@@ -4,6 +4,8 @@
 
 mod agents;
 mod authorization;
+mod clusters;
+mod commands;
 mod folder;
 mod process;
 mod reporter;
@@ -78,37 +80,16 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
         let message = format!("cannot create the demo folder: {error}");
         Failure::new(Exit::Failed, "DEMO_FOLDER", message)
     })?;
-    write_mesh(&folder, &context.environment.operator())?;
-    let listen = match args.listen {
-        Some(listen) => listen,
-        None => LISTEN
-            .parse::<Address>()
-            .map_err(|error| Failure::new(Exit::Failed, "DEMO_START", error))?,
+    let (mut reporter, mut facts) = (Reporter::new(context.output), RunInfo::default());
+    let operator = context.environment.operator();
+    let result = match args.clusters {
+        None => one_mesh(args, context, &folder, (&mut reporter, &mut facts)).await,
+        Some(count) => tokio::select! {
+            biased;
+            () = shutdown_signal() => Err(interrupted()),
+            result = clusters::run(&mut reporter, count.into(), &folder, &operator) => result,
+        },
     };
-    let own = Context {
-        output: context.output,
-        data_dir: folder.data(),
-        remote: None,
-        environment: context.environment.clone(),
-    };
-    let mut reporter = Reporter::new(context.output);
-    let mut facts = RunInfo::default();
-    // Dropping it kills the mesh, so it outlives the scenario, however that ends.
-    let mut mesh = MeshProcess::start(&folder, &listen)?;
-    let result = tokio::select! {
-        biased;
-        () = shutdown_signal() => Err(interrupted()),
-        result = async {
-            match args.sidecars {
-                true => sidecars::run(&mut reporter, &mut facts, &mut mesh, &own, &folder).await,
-                false => scenario::run(&mut reporter, &mut facts, &mut mesh, &own, &folder).await,
-            }
-        } => result,
-    };
-    if result.is_err() {
-        let _ = mesh.stop().await;
-    }
-    drop(mesh);
     print_folder(&folder, context);
     result?;
     let report = Report {
@@ -124,6 +105,43 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
         .output
         .show(&report, |style| summary(&report, style));
     Ok(if report.ok { Exit::Done } else { Exit::Failed })
+}
+
+async fn one_mesh(
+    args: &DemoArgs,
+    context: &Context,
+    folder: &Folder,
+    (reporter, facts): (&mut Reporter, &mut RunInfo),
+) -> Result<(), Failure> {
+    write_mesh(folder, &context.environment.operator())?;
+    let listen = match args.listen {
+        Some(listen) => listen,
+        None => LISTEN
+            .parse::<Address>()
+            .map_err(|error| Failure::new(Exit::Failed, "DEMO_START", error))?,
+    };
+    let own = Context {
+        output: context.output,
+        data_dir: folder.data(),
+        remote: None,
+        environment: context.environment.clone(),
+    };
+    // Dropping it kills the mesh, so it outlives the scenario, however that ends.
+    let mut mesh = MeshProcess::start(folder, &listen)?;
+    let result = tokio::select! {
+        biased;
+        () = shutdown_signal() => Err(interrupted()),
+        result = async {
+            match args.sidecars {
+                true => sidecars::run(reporter, facts, &mut mesh, &own, folder).await,
+                false => scenario::run(reporter, facts, &mut mesh, &own, folder).await,
+            }
+        } => result,
+    };
+    if result.is_err() {
+        let _ = mesh.stop().await;
+    }
+    result
 }
 
 /// What `init` writes, and what visitors may.

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use kgents_client::{Client, Message, MessageId};
 use serde_json::Value;
@@ -12,20 +11,19 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 use super::agents::{Agent, AgentServer, Calc, TextStats, open};
+use super::commands::{PATIENCE, eventually, failed, kgents};
 use super::folder::Folder;
 use super::process::MeshProcess;
 use super::reporter::{Outcome, Reporter, Step, ensure};
 use super::scenario::RunInfo;
 use crate::client::chain;
 use crate::commands::{Context, audit};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::output::said;
 use crate::{clock, templates};
 
 const POLICY: &str =
     "@id(\"agents\")\npermit (principal is Agent, action in Action::\"use\", resource);\n";
-/// For the sidecars to learn of a change.
-const PATIENCE: Duration = Duration::from_secs(30);
 const CALLS_WITHOUT_NUCLEUS: usize = 100;
 
 /// An agent and its sidecar, which is killed when this is dropped.
@@ -244,41 +242,4 @@ fn in_trail(context: &Context, events: &[String]) -> Outcome {
     ensure(found == events.len(), || {
         format!("the trail has {found} events for {} calls", events.len())
     })
-}
-
-async fn eventually(attempt: impl AsyncFn() -> Outcome) -> Outcome {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Err(_) if began.elapsed() < PATIENCE => {
-                tokio::time::sleep(Duration::from_millis(100)).await
-            }
-            outcome => return outcome,
-        }
-    }
-}
-
-/// What a command prints about the demo's mesh.
-async fn kgents(folder: &Folder, arguments: &[&str]) -> Result<String, Failure> {
-    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
-    command
-        .env_remove("KGENTS_CONTEXT")
-        .env_remove("KGENTS_SERVER");
-    let output = command
-        .args(arguments)
-        .arg("--data")
-        .arg(folder.data())
-        .output()
-        .await
-        .map_err(failed)?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout)
-            .trim_end()
-            .to_owned()),
-        false => Err(failed(String::from_utf8_lossy(&output.stderr))),
-    }
-}
-
-fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::new(Exit::Failed, "DEMO_START", error.to_string())
 }

@@ -209,6 +209,7 @@ impl World {
         let push = push(&store, &mailbox, &pushed, setup.ask, signer);
         let services = Services {
             cluster: Arc::default(),
+            primary: Arc::default(),
             identity: identity.clone(),
             cards: cards(&dir, &agent),
             routing: routing(&evidence, &policy, &trainer),
@@ -240,6 +241,7 @@ impl World {
             metrics: metrics.clone(),
             limits: setup.limits,
             cluster: "local".into(),
+            region: None,
             strict: setup.strict,
         };
         let exchange = Exchange::new(parts);

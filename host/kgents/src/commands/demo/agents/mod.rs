@@ -1,6 +1,7 @@
-//! The demo's two agents, which serve A2A 1.0 over JSON-RPC on loopback.
+//! The demo's agents, which serve A2A 1.0 over JSON-RPC on loopback.
 
 mod calc;
+mod compliance;
 mod protocol;
 mod server;
 mod text_stats;
@@ -8,6 +9,7 @@ mod text_stats;
 use serde_json::{Value, json};
 
 pub use calc::Calc;
+pub use compliance::Compliance;
 pub use server::{AgentServer, open, open_on};
 pub use text_stats::TextStats;
 
@@ -61,8 +63,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_agents_have_cards_that_the_mesh_takes() {
-        let agents: [&dyn Agent; 2] = [&Calc, &TextStats];
+    fn all_agents_have_cards_that_the_mesh_takes() {
+        let agents: [&dyn Agent; 3] = [&Calc, &Compliance, &TextStats];
         for agent in agents {
             let raw = card(agent, "http://127.0.0.1:9/").to_string();
             let payload = kgents_types::Payload::parse(raw.into()).unwrap();
@@ -74,7 +76,7 @@ mod tests {
 
     #[test]
     fn every_example_on_a_card_is_one_that_the_agent_can_do() {
-        let agents: [&dyn Agent; 2] = [&Calc, &TextStats];
+        let agents: [&dyn Agent; 3] = [&Calc, &Compliance, &TextStats];
         for agent in agents {
             let skills = agent.skills();
             let examples = skills

@@ -1,0 +1,250 @@
+//! Chooses between this cluster's best agent and the best one in other clusters.
+//!
+//! Each side is decided as if the other did not exist. Decided together, an agent and its twin
+//! in another cluster would each get half the probability, and neither would be accepted.
+
+use crate::builtin::{self, LIBRARY, is_builtin};
+use crate::question::{Alternative, Decision, Method, alternatives, probability};
+
+/// How much this cluster is preferred.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Locality {
+    /// A local agent above this confidence wins at once.
+    pub prefer_local: f32,
+    /// The factor for the confidence of a remote agent.
+    pub penalty: f32,
+}
+
+/// The decisions of both sides.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Sides {
+    /// The caller's words.
+    pub text: String,
+    /// The decision among this cluster's agents.
+    pub local: Decision,
+    /// The local agent that fits best, if it fails its probes.
+    pub failed: Option<String>,
+    /// The decision among remote agents, once it is made.
+    pub remote: Option<Decision>,
+    /// Whether that chose the twin of `failed`.
+    pub is_twin: bool,
+}
+
+/// The final decision.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Located {
+    /// That of one side, with the other side among its alternatives.
+    pub decision: Decision,
+    /// Whether it is the remote side's.
+    pub is_remote: bool,
+    /// Why that side won, in a phrase.
+    pub why: String,
+}
+
+/// The final decision; `None` if it needs `sides.remote`.
+#[must_use]
+pub fn locate(sides: &Sides, locality: Locality) -> Option<Located> {
+    let Sides { local, failed, .. } = sides;
+    let here = |why: String| {
+        Some(Located {
+            decision: local.clone(),
+            is_remote: false,
+            why,
+        })
+    };
+    let ours = local_score(sides);
+    if matches!(
+        local.method,
+        Method::Exact | Method::Rule | Method::Conversation
+    ) {
+        return here("a name, rule or conversation decided".to_owned());
+    }
+    if ours > locality.prefer_local && failed.is_none() {
+        return here(format!(
+            "the local match at {} is above `prefer_local`, {}",
+            percent(ours),
+            percent(locality.prefer_local)
+        ));
+    }
+    let remote = sides.remote.as_ref()?;
+    let (Some(agent), false) = (&remote.agent, remote.fallback) else {
+        let decision = merged(local, remote);
+        return Some(Located {
+            decision,
+            is_remote: false,
+            why: remote.reason.clone(),
+        });
+    };
+    let theirs = probability(remote.confidence) * probability(locality.penalty);
+    let is_remote = sides.is_twin || theirs > ours;
+    let scores = format!(
+        "`{agent}` scores {} after the locality penalty, this cluster {}",
+        percent(theirs),
+        percent(ours)
+    );
+    let why = match failed.as_ref().filter(|_| sides.is_twin) {
+        Some(failed) => {
+            format!("`{failed}` fails its probes here, so its twin `{agent}` takes over")
+        }
+        None => scores,
+    };
+    let decision = match is_remote {
+        true => Decision {
+            reason: format!("{}; {why}", remote.reason),
+            ..merged(remote, local)
+        },
+        false => merged(local, remote),
+    };
+    Some(Located {
+        decision,
+        is_remote,
+        why,
+    })
+}
+
+/// The probability that this cluster has the agent. For "who handles X?" the router chooses
+/// `l-gent`, which says nothing of that: it is the share that the best other agent has of the rest.
+fn local_score(Sides { text, local, .. }: &Sides) -> f32 {
+    let is_lookup = local.agent.as_deref() == Some(LIBRARY) && builtin::asks_who_can(text);
+    let best_other = local
+        .alternatives
+        .iter()
+        .find(|one| !is_builtin(&one.agent));
+    probability(match best_other {
+        _ if local.fallback => 0.0,
+        _ if !is_lookup => local.confidence,
+        Some(other) => other.confidence / (1.0 - local.confidence),
+        None => 0.0,
+    })
+}
+
+/// `chosen`, with the agents of `other` among its alternatives.
+fn merged(chosen: &Decision, other: &Decision) -> Decision {
+    let theirs = other
+        .agent
+        .clone()
+        .zip(other.cluster.clone())
+        .filter(|_| !other.fallback);
+    let theirs = theirs.map(|(agent, cluster)| Alternative {
+        agent,
+        cluster,
+        confidence: other.confidence,
+    });
+    let all = chosen
+        .alternatives
+        .iter()
+        .chain(&other.alternatives)
+        .cloned()
+        .chain(theirs);
+    let own = chosen.agent.as_deref().zip(chosen.cluster.as_deref());
+    Decision {
+        alternatives: alternatives(all.collect(), own),
+        in_scope: chosen.in_scope.max(other.in_scope),
+        ..chosen.clone()
+    }
+}
+
+/// Formatting a float would add 20 KB to the component.
+fn percent(probability: f32) -> String {
+    format!("{} %", (probability * 100.0 + 1e-3) as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A decision for `agent`; a fallback at 0.
+    fn decision(agent: &str, cluster: &str, confidence: f32) -> Decision {
+        let fallback = confidence == 0.0;
+        Decision {
+            agent: (!fallback).then(|| agent.to_owned()),
+            cluster: (!fallback).then(|| cluster.to_owned()),
+            method: if fallback {
+                Method::Fallback
+            } else {
+                Method::Classifier
+            },
+            confidence,
+            in_scope: confidence,
+            fallback,
+            reason: String::new(),
+            alternatives: Vec::new(),
+        }
+    }
+
+    fn sides(local: f32, remote: Option<f32>) -> Sides {
+        let remote = remote.map(|confidence| decision("a--eu", "eu", confidence));
+        Sides {
+            text: "check this".to_owned(),
+            local: decision("b", "us", local),
+            failed: None,
+            remote,
+            is_twin: false,
+        }
+    }
+
+    fn winner(sides: &Sides) -> Option<String> {
+        let located = locate(
+            sides,
+            Locality {
+                prefer_local: 0.85,
+                penalty: 0.9,
+            },
+        )?;
+        Some(located.decision.agent.unwrap_or_default())
+    }
+
+    #[test]
+    fn a_good_local_match_wins_and_remote_scores_take_the_penalty() {
+        for (local, remote, expected) in [
+            (0.86, None, Some("b")),
+            (0.86, Some(0.99), Some("b")),
+            (0.85, None, None),
+            (0.84, Some(0.93), Some("b")),
+            (0.84, Some(0.94), Some("a--eu")),
+            (0.0, Some(0.8), Some("a--eu")),
+            (0.82, Some(0.0), Some("b")),
+            (0.0, Some(0.0), Some("")),
+        ] {
+            assert_eq!(
+                winner(&sides(local, remote)).as_deref(),
+                expected,
+                "{local} {remote:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_twin_of_a_failed_agent_beats_a_related_local_one() {
+        let failed = |remote, is_twin| Sides {
+            failed: Some("a".to_owned()),
+            is_twin,
+            ..sides(0.95, remote)
+        };
+        assert_eq!(winner(&failed(None, false)), None);
+        assert_eq!(winner(&failed(Some(0.9), true)).unwrap(), "a--eu");
+        assert_eq!(winner(&failed(Some(0.9), false)).unwrap(), "b");
+    }
+
+    #[test]
+    fn who_handles_a_task_is_remote_only_if_no_local_agent_does() {
+        let lookup = |local_share: f32| {
+            let other = Alternative {
+                agent: "b".to_owned(),
+                cluster: "us".to_owned(),
+                confidence: local_share * 0.05,
+            };
+            let local = Decision {
+                alternatives: vec![other],
+                ..decision(LIBRARY, "us", 0.95)
+            };
+            Sides {
+                text: "Who handles GDPR compliance?".to_owned(),
+                local,
+                ..sides(0.0, Some(0.95))
+            }
+        };
+        assert_eq!(winner(&lookup(0.1)).unwrap(), "a--eu");
+        assert_eq!(winner(&lookup(0.9)).unwrap(), LIBRARY);
+    }
+}

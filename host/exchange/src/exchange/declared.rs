@@ -1,0 +1,70 @@
+//! What requests and cards declare about their data, and where it is sent.
+
+use super::Exchange;
+use crate::principal::Principal;
+use kgents_audit::Processing;
+use kgents_directory::Agent;
+use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, is_label};
+
+const PURPOSE_HEADER: &str = "x-kgents-purpose";
+/// The labels of a card that stand in for the headers in audit events.
+const DATA_CLASS_LABEL: &str = "kgents.io/data-class";
+const PURPOSE_LABEL: &str = "kgents.io/purpose";
+
+fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
+    call.headers
+        .iter()
+        .find(|(known, _)| known == name)
+        .map(|(_, value)| value.as_str())
+}
+
+/// The caller with the data class that its request declares.
+pub(super) fn with_data_class(who: Principal, call: &Call) -> Result<Principal, Failure> {
+    let is_invalid = |name: &&str| header(call, name).is_some_and(|value| !is_label(value));
+    if let Some(name) = [DATA_CLASS_HEADER, PURPOSE_HEADER]
+        .into_iter()
+        .find(is_invalid)
+    {
+        return Err(Failure::new(
+            FailureKind::InvalidParams,
+            format!("`{name}` must be one RFC 1123 label"),
+        )
+        .hint("use lower-case letters, digits and `-`, for example `eu-personal`"));
+    }
+    Ok(header(call, DATA_CLASS_HEADER)
+        .into_iter()
+        .fold(who, Principal::declaring))
+}
+
+pub(super) fn purpose(call: &Call) -> Option<String> {
+    header(call, PURPOSE_HEADER)
+        .filter(|value| is_label(value))
+        .map(str::to_owned)
+}
+
+impl Exchange {
+    /// Notes that a request of `who` goes to this agent.
+    pub(super) fn note_sent(&self, processing: &mut Processing, who: &Principal, agent: &Agent) {
+        let (home, label) = (who.home_cluster(), |name| {
+            agent.card.labels.get(name).cloned()
+        });
+        *processing = Processing {
+            data_class: processing
+                .data_class
+                .take()
+                .or_else(|| label(DATA_CLASS_LABEL)),
+            purpose: processing.purpose.take().or_else(|| label(PURPOSE_LABEL)),
+            from_region: home.map_or(&self.region, |home| &home.region).clone(),
+            to_region: if agent.is_remote() {
+                &agent.region
+            } else {
+                &self.region
+            }
+            .clone(),
+            to_cluster: (agent.is_remote() || home.is_some()).then(|| agent.cluster.to_string()),
+            sent: true,
+            tokens: None,
+            task: processing.task.take(),
+        };
+    }
+}

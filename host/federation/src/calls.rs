@@ -1,0 +1,234 @@
+//! Carries calls to the agents of other clusters, and serves theirs.
+
+use crate::exports::is_exportable;
+use crate::federation::Federation;
+use crate::messages::{self, ClusterCall};
+use crate::rounds::of_peer;
+use crate::view::Member;
+use futures_util::future::BoxFuture;
+use kgents_directory::{Agent, unknown};
+use kgents_exchange::exchange::Peer;
+use kgents_exchange::ports::{Action, Answer, CallContext};
+use kgents_exchange::principal::{HomeCluster, Principal};
+use kgents_nucleus::admin::Primary;
+use kgents_peer::call::{self, PeerCall};
+use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
+use kgents_upstream::dial::Detour;
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+
+/// How often one trace may cross between clusters in a row.
+const HOPS_MAX: u32 = 8;
+/// Counts that in `tracestate`, which the mesh and traced agents pass on.
+const HOPS_KEY: &str = "kgents-hops=";
+
+/// The nucleus's way to the federation. Weak, since the federation holds the nucleus.
+pub(crate) struct ToClusters {
+    pub federation: Weak<Federation>,
+    pub primary: String,
+}
+
+impl ToClusters {
+    async fn send(
+        &self,
+        (cluster, target): (&str, Target),
+        operation: &Operation,
+        about: &CallContext<'_>,
+    ) -> Result<Answer, Failure> {
+        let absent = || {
+            Failure::new(
+                FailureKind::Unreachable,
+                format!("`{cluster}` is not a member of the federation"),
+            )
+            .hint("see: kgents federation status")
+        };
+        let federation = self.federation.upgrade().ok_or_else(absent)?;
+        let view = federation.view.load_full();
+        let member = view.named(cluster).ok_or_else(absent)?;
+        let who = about.who.filter(|who| {
+            who.is_identified() && who.trust_domain() == federation.settings.trust_domain
+        });
+        let who = who.ok_or_else(|| {
+            Failure::new(
+                FailureKind::Denied,
+                "only callers with an identity of this cluster can call another cluster",
+            )
+        })?;
+        let mut call = PeerCall::new(target, operation, about);
+        count_hop(&mut call.context().propagated)?;
+        let message = ClusterCall {
+            caller: who.svid().to_owned(),
+            call,
+        };
+        let answer = call::send(
+            &federation.peers,
+            &member.endpoint,
+            (messages::CALL, &message),
+            about,
+        )
+        .await;
+        answer.map_err(|failure| match failure.kind {
+            // Whoever may see it here knows that it exists.
+            FailureKind::UnknownAgent => Failure::new(
+                FailureKind::Denied,
+                format!("`{cluster}` does not let `{}` use that agent", who.svid()),
+            )
+            .hint(format!("permit it in a policy of `{cluster}`")),
+            _ => of_peer(member, failure),
+        })
+    }
+}
+
+impl Detour for ToClusters {
+    fn takes(&self, agent: &Agent) -> bool {
+        agent.is_remote()
+    }
+
+    fn dial<'a>(
+        &'a self,
+        agent: &'a Agent,
+        operation: &'a Operation,
+        about: &'a CallContext<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>> {
+        Box::pin(self.send(
+            (&agent.cluster, Target::Agent(agent.home_name().to_owned())),
+            operation,
+            about,
+        ))
+    }
+
+    fn offer(&self, agent: &Agent) -> Option<Payload> {
+        self.federation
+            .upgrade()?
+            .offers
+            .0
+            .read()
+            .get(&agent.name)
+            .cloned()
+    }
+
+    fn offers(&self) -> u64 {
+        self.federation
+            .upgrade()
+            .map_or(0, |federation| federation.offers.1.load(Ordering::Relaxed))
+    }
+}
+
+impl Primary for ToClusters {
+    fn name(&self) -> &str {
+        &self.primary
+    }
+
+    fn forward<'a>(
+        &'a self,
+        target: Target,
+        operation: &'a Operation,
+        about: &'a CallContext<'a>,
+    ) -> BoxFuture<'a, Result<Answer, Failure>> {
+        Box::pin(self.send((&self.primary, target), operation, about))
+    }
+}
+
+impl Federation {
+    /// The caller and the call, if this member may make it.
+    pub(crate) fn check_call(
+        &self,
+        member: &Member,
+        message: ClusterCall,
+    ) -> Result<(Peer, Call), Failure> {
+        let refuse = |svid: &str, target: &str, reason| {
+            self.nucleus.exchange.refuse_peer(
+                svid,
+                target,
+                &format!("a call from `{}`", member.name),
+                reason,
+            )
+        };
+        let who = Principal::parse(&message.caller, &self.settings.trust_domain).ok();
+        let Some(who) = who.filter(|who| who.trust_domain() == member.trust_domain) else {
+            refuse(&member.endpoint.id, "mesh", "WRONG_IDENTITY");
+            return Err(Failure::new(
+                FailureKind::Denied,
+                "a cluster speaks only for callers of its own trust domain",
+            ));
+        };
+        let who = who.visiting_from(HomeCluster {
+            name: member.name.clone(),
+            region: member.details.region.clone(),
+        });
+        let (call, event) = message.call.decode(self.is_primary());
+        let call = call.map_err(|failure| match failure.kind {
+            FailureKind::Unsupported => unsupported(&self.settings.cluster),
+            _ => failure,
+        })?;
+        use Operation as O;
+        let name = match (&call.target, &call.operation) {
+            (Target::Mesh, O::RegisterAgent(_)) => return Ok((Peer { who, event }, call)),
+            (Target::Agent(name), O::SendMessage(message) | O::StreamMessage(message))
+                if message.push.is_none() =>
+            {
+                name
+            }
+            (
+                Target::Agent(name),
+                O::GetTask(_)
+                | O::CancelTask(_)
+                | O::SubscribeToTask(_)
+                | O::ListTasks(_)
+                | O::Mcp(_)
+                | O::RemoveAgent,
+            ) => name,
+            _ => return Err(unsupported(&self.settings.cluster)),
+        };
+        let directory = self.nucleus.registry.directory();
+        let agent = directory.agent(name).filter(|agent| is_exportable(agent));
+        if self.permits(Action::Export, agent.map(|agent| &**agent).as_slice())? != [true] {
+            refuse(
+                who.svid(),
+                agent.map_or("mesh", |agent| &agent.name),
+                "NOT_EXPORTED",
+            );
+            return Err(unknown(name));
+        }
+        Ok((Peer { who, event }, call))
+    }
+}
+
+fn unsupported(cluster: &str) -> Failure {
+    Failure::new(
+        FailureKind::Unsupported,
+        format!("`{cluster}` does not take this request from other clusters"),
+    )
+    .hint("for registrations, set the same `federation.primary` there")
+}
+
+/// Adds one to the count in `tracestate`, and puts it first. Source: W3C Trace Context, 3.5.
+fn count_hop(propagated: &mut Vec<(String, String)>) -> Result<(), Failure> {
+    let states: Vec<_> = propagated
+        .extract_if(.., |(name, _)| name == "tracestate")
+        .collect();
+    let members = states
+        .iter()
+        .flat_map(|(_, value)| value.split(','))
+        .map(str::trim)
+        .filter(|one| !one.is_empty());
+    let (ours, others): (Vec<&str>, Vec<&str>) = members.partition(|one| one.starts_with(HOPS_KEY));
+    let hops = ours
+        .iter()
+        .filter_map(|one| one.strip_prefix(HOPS_KEY)?.parse::<u32>().ok())
+        .max()
+        .unwrap_or(0);
+    if hops >= HOPS_MAX {
+        let message = format!(
+            "the request has crossed between clusters {HOPS_MAX} times, so it is probably in a loop"
+        );
+        return Err(Failure::new(FailureKind::Refused, message)
+            .hint("find the agents that call each other, by the trace id in the audit trails"));
+    }
+    let ours = format!("{HOPS_KEY}{}", hops + 1);
+    propagated.push((
+        "tracestate".to_owned(),
+        [&[ours.as_str()], others.as_slice()].concat().join(","),
+    ));
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! The commands of `kgents federation`. They reach the running nucleus with an SVID for its own
+//! ID, which only a reader of its data folder can sign.
+
+use crate::federation::Federation;
+use crate::messages;
+use crate::rounds::body;
+use crate::stored::unavailable;
+use bytes::Bytes;
+use kgents_peer::server::json;
+use kgents_peer::{Endpoint, Peers};
+use kgents_sidecar_api::keys::Keys;
+use kgents_svid::{Credentials, KeyRequest, Subject, nucleus_id};
+use kgents_types::Failure;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longer than any command takes, and the lifetime of its SVID.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The checkpoints of the largest federation.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// A command, with what it answers.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    /// Makes an invitation for so many milliseconds: its token, and when it expires.
+    Invite(u64),
+    /// Joins with a token: the name of the inviting cluster.
+    Join(String),
+    /// Leaves: the number of members that were told.
+    Leave,
+    /// Evicts a member.
+    Evict(String),
+    /// Replaces the key that signs this cluster's heads.
+    RotateKey,
+    /// Asks the members for this cluster's checkpoints: a list of [`Witnessed`](crate::Witnessed).
+    Witnessed,
+}
+
+/// Sends a command to the nucleus of `data_dir`, whose federation listens at `listen`.
+///
+/// # Errors
+/// Its failure, or why it cannot be reached.
+pub async fn send<T: DeserializeOwned>(
+    data_dir: &Path,
+    mut listen: SocketAddr,
+    command: &Command,
+    now_ms: u64,
+) -> Result<T, Failure> {
+    let authorities = Keys::in_data_folder(data_dir)
+        .stored_authorities()
+        .map_err(unavailable)?;
+    let authorities = authorities.ok_or_else(|| unavailable("the data folder has no CA"))?;
+    let id = nucleus_id(authorities.trust_domain());
+    let KeyRequest { key, request } = KeyRequest::generate().map_err(unavailable)?;
+    let svid = authorities
+        .issue(
+            &request,
+            Subject {
+                id: &id,
+                hosts: &[],
+                ttl: TIMEOUT,
+            },
+            now_ms,
+        )
+        .map_err(unavailable)?;
+    let bundle = authorities
+        .bundle(Duration::MAX, now_ms)
+        .into_iter()
+        .map(|one| one.certificate)
+        .collect();
+    let peers = Peers::default();
+    peers.install(Arc::new(
+        Credentials::new(vec![svid], key, bundle).map_err(unavailable)?,
+    ));
+    if listen.ip().is_unspecified() {
+        listen.set_ip(if listen.is_ipv4() {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            Ipv6Addr::LOCALHOST.into()
+        });
+    }
+    let nucleus = Endpoint {
+        id,
+        addresses: vec![listen.to_string()],
+    };
+    let asking = async {
+        body(
+            peers
+                .post(&nucleus, messages::COMMAND, json(command))
+                .await?,
+            ANSWER_BYTES_MAX,
+        )
+        .await
+    };
+    let answer = tokio::time::timeout(TIMEOUT, asking)
+        .await
+        .map_err(|_| unavailable("timed out waiting for the mesh"))??;
+    serde_json::from_slice(&answer).map_err(unavailable)
+}
+
+impl Federation {
+    pub(crate) async fn perform(self: Arc<Self>, command: Command) -> Result<Bytes, Failure> {
+        let own = &self.settings.cluster;
+        let (answer, cluster, done) = match &command {
+            Command::Invite(ttl_ms) => (
+                json(&tokio::task::block_in_place(|| self.invite(*ttl_ms))?),
+                own,
+                "made an invitation",
+            ),
+            Command::Join(token) => (json(&self.join(token).await?), own, "joined"),
+            Command::Leave => (json(&self.leave().await?), own, "left"),
+            Command::Evict(name) => (
+                json(&self.evict(name).await?),
+                name,
+                "was evicted by this cluster",
+            ),
+            Command::RotateKey => (json(&self.rotate_key().await?), own, "rotated its key"),
+            Command::Witnessed => return Ok(json(&self.witnessed().await)),
+        };
+        self.record(cluster, done);
+        Ok(answer)
+    }
+}

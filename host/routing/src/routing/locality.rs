@@ -1,0 +1,191 @@
+//! The `federated` stage: decides a second time, among the agents of other clusters, and has the
+//! router choose between both decisions.
+
+use super::{Routed, Routing, RoutingState};
+use kgents_directory::{Agent, Status};
+use kgents_engine::deciders::router::{self, Located, Sides};
+use kgents_exchange::ports::RouteRequest;
+use kgents_types::Failure;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+const TWIN: &str = "the local agent fails its probes, so its twin in another cluster took over";
+
+/// Where this cluster is, and how much it is preferred.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Locality {
+    /// `region`.
+    pub region: Option<String>,
+    /// `thresholds.prefer_local`.
+    pub prefer_local: f32,
+    /// `thresholds.locality_penalty`.
+    pub penalty: f32,
+}
+
+impl Default for Locality {
+    /// Any accepted local agent wins.
+    fn default() -> Self {
+        Self {
+            region: None,
+            prefer_local: 0.0,
+            penalty: 1.0,
+        }
+    }
+}
+
+impl Routing {
+    /// The same in a federation.
+    #[must_use]
+    pub fn with_locality(self, locality: Locality) -> Self {
+        Self { locality, ..self }
+    }
+
+    /// Whether a local decision is final. If not, [`Self::federate`] is next.
+    pub(super) fn stays_local(
+        &self,
+        state: &RoutingState,
+        local: &Routed,
+    ) -> Result<bool, Failure> {
+        let asked = &state.asked;
+        Ok(!asked.directory.has_remote()
+            || (!asked.explain && self.locate(&sides(state, local))?.is_some()))
+    }
+
+    /// The final decision. Blocks like [`Self::decide`].
+    pub(super) fn federate(&self, state: &RoutingState, local: Routed) -> Result<Routed, Failure> {
+        let asked = &state.asked;
+        let asking = RouteRequest {
+            text: &asked.text,
+            without: asked.without.as_deref(),
+            ..RouteRequest::default()
+        };
+        let mut abroad = self.ask(&asked.who, &asking);
+        (abroad.asked.is_remote, abroad.asked.key) = (true, None);
+        abroad.evidence.fallback = Some(None);
+        let remote = self.decide(&mut abroad)?;
+
+        let twin = remote
+            .agent
+            .as_ref()
+            .and_then(|agent| asked.directory.agent(agent.home_name()));
+        let mut twin = twin.filter(|twin| twin.status() == Status::Failed);
+        if self.permitted(asked, twin.as_slice())? != [true] {
+            twin = None;
+        }
+        let mut sides = Sides {
+            remote: Some(remote.decision.clone()),
+            is_twin: twin.is_some(),
+            ..sides(state, &local)
+        };
+        sides.failed = twin.map(|twin| twin.name.clone()).or(sides.failed);
+        let Located {
+            mut decision,
+            is_remote,
+            why,
+        } = self.locate(&sides)?.ok_or_else(super::undecided)?;
+
+        let explanation = local
+            .explanation
+            .clone()
+            .map(|it| it.with_federated(is_remote, &why, &remote.decision));
+        if is_remote {
+            let degraded = sides
+                .is_twin
+                .then_some(TWIN)
+                .or(remote.degraded)
+                .or(local.degraded);
+            return Ok(Routed {
+                decision,
+                degraded,
+                explanation,
+                is_federated: true,
+                ..remote
+            });
+        }
+        // The remote agent that fits cannot be reached: "no agent does this" would be false.
+        let outage = remote
+            .degraded
+            .filter(|_| decision.fallback && abroad.failing.is_some());
+        if outage.is_some() {
+            decision.reason = if decision.agent.is_some() {
+                format!("{why}; {}", decision.reason)
+            } else {
+                why
+            };
+        }
+        Ok(Routed {
+            decision,
+            explanation,
+            degraded: local.degraded.or(outage),
+            ..local
+        })
+    }
+
+    /// Whether an agent is on the side that is being decided. A conversation stays with its
+    /// agent, wherever that is.
+    pub(super) fn is_on_side(&self, state: &RoutingState, agent: &Agent) -> bool {
+        agent.is_remote() == state.asked.is_remote
+            || (agent.is_remote() && self.holder(&state.asked).as_ref() == Some(&agent.name))
+    }
+
+    /// Strikes the agents of the other side, and of remote twins all but the best: a healthy one,
+    /// then one in this region.
+    pub(super) fn keep_side(
+        &self,
+        state: &RoutingState,
+        agents: &[&Arc<Agent>],
+        eligible: &mut [bool],
+    ) {
+        if !state.asked.directory.has_remote() {
+            return;
+        }
+        let mut best = HashMap::new();
+        for (agent, is_eligible) in agents.iter().zip(eligible.iter_mut()) {
+            *is_eligible &= self.is_on_side(state, agent);
+            let is_far = agent.region.as_deref() != self.locality.region.as_deref();
+            let rank = (agent.status() != Status::Healthy, is_far, &agent.name);
+            if *is_eligible && agent.is_remote() {
+                let known = best.entry(agent.home_name()).or_insert(rank);
+                *known = rank.min(*known);
+            }
+        }
+        for (agent, is_eligible) in agents
+            .iter()
+            .zip(eligible)
+            .filter(|(agent, _)| agent.is_remote())
+        {
+            *is_eligible &= best
+                .get(agent.home_name())
+                .is_some_and(|(_, _, name)| **name == agent.name);
+        }
+    }
+
+    fn locate(&self, sides: &Sides) -> Result<Option<Located>, Failure> {
+        let Locality {
+            prefer_local,
+            penalty,
+            ..
+        } = self.locality;
+        self.parts
+            .router
+            .locate(
+                sides,
+                router::Locality {
+                    prefer_local,
+                    penalty,
+                },
+            )
+            .map_err(super::router_failed)
+    }
+}
+
+fn sides(state: &RoutingState, local: &Routed) -> Sides {
+    Sides {
+        text: state.asked.text.clone(),
+        local: local.decision.clone(),
+        failed: state.failing.clone(),
+        remote: None,
+        is_twin: false,
+    }
+}

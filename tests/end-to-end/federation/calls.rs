@@ -1,0 +1,317 @@
+//! Calls between clusters, and what a member may not do.
+
+use kgents_sync::gossip::Message;
+use kgents_tests::http::message;
+use kgents_tests::{Agent, Mesh, Sidecar, until};
+use serde_json::{Value, json};
+
+use super::{agent_of, answered, cluster, federation, join, until_gone, until_health, until_peer};
+use crate::servers::Server;
+use crate::sidecars::identity::{authorities, now_ms, post_bytes, svid};
+
+fn with_parrot() -> (Mesh, Mesh, Agent) {
+    let ([us, eu], agent) = (federation(["us", "eu"]), Agent::start());
+    eu.cli(&["agents", "add", &agent.card_url()]).ended(0);
+    until_health(&us, "parrot--eu", "healthy");
+    (us, eu, agent)
+}
+
+fn spent(mesh: &Mesh) -> Value {
+    let balance = mesh.json(&["call", "b-gent", "balance"]).to_string();
+    let (_, rest) = balance
+        .split_once("\"spent\":")
+        .unwrap_or_else(|| panic!("{balance}"));
+    rest.split([',', '}']).next().unwrap().parse().unwrap()
+}
+
+#[test]
+fn the_caller_arrives_one_budget_pays_and_both_trails_have_the_trace() {
+    let (us, eu, agent) = with_parrot();
+    let answer = answered(us.client().say("/agents/parrot--eu", "use 70"));
+    assert_eq!(
+        (
+            answer.header("kgents-agent"),
+            answer.header("kgents-cluster")
+        ),
+        (Some("parrot--eu"), Some("eu"))
+    );
+    let here = us.event(answer.header("kgents-event").unwrap());
+    let trace = &here["spec"]["trace"]["trace_id"];
+    let there = eu
+        .trail()
+        .into_iter()
+        .find(|event| event["spec"]["trace"]["trace_id"] == *trace)
+        .unwrap();
+    assert_eq!(
+        there["spec"]["agent"],
+        json!({ "name": "tester", "svid": "spiffe://us.example/users/tester", "cluster": "us" })
+    );
+    assert_eq!(there["spec"]["decision"]["policy"], "visitors");
+    assert!(
+        agent
+            .last_seen()
+            .header("traceparent")
+            .contains(trace.as_str().unwrap())
+    );
+    assert_eq!((spent(&us), spent(&eu)), (json!(70), json!(0)));
+    assert!(
+        !agent_of(&us, "parrot--eu")
+            .unwrap()
+            .to_string()
+            .contains(&agent.address())
+    );
+}
+
+#[test]
+fn both_clusters_apply_their_policies() {
+    let (us, eu, agent) = with_parrot();
+    let reason = |user: &str| {
+        us.client_of(user)
+            .say("/agents/parrot--eu", "hello")
+            .refusal()
+            .reason
+    };
+    let seen = agent
+        .seen()
+        .iter()
+        .filter(|seen| seen.text() == "hello")
+        .count();
+    assert_eq!(reason("ada"), "UNKNOWN_AGENT");
+    us.write(
+        "policies/ada.cedar",
+        r#"permit (principal == User::"ada", action, resource);"#,
+    );
+    // The same name there is another person.
+    eu.write(
+        "policies/ada.cedar",
+        r#"permit (principal == User::"ada", action, resource);"#,
+    );
+    until("the other cluster's denial", || {
+        (reason("ada") == "DENIED").then_some(())
+    });
+    assert_eq!(
+        agent
+            .seen()
+            .iter()
+            .filter(|seen| seen.text() == "hello")
+            .count(),
+        seen
+    );
+    eu.write("policies/region.cedar", r#"permit (principal, action in Action::"use", resource) when { principal has region && principal.region == "us-1" };"#);
+    until("an answer", || {
+        us.client_of("ada")
+            .say("/agents/parrot--eu", "hello")
+            .json()
+            .get("result")
+            .cloned()
+    });
+
+    eu.write(
+        "policies/none.cedar",
+        r#"forbid (principal, action == Action::"export", resource);"#,
+    );
+    until_gone(&us, "parrot--eu");
+}
+
+#[test]
+fn streams_tasks_mcp_and_sidecars_reach_another_cluster() {
+    let (us, eu, agent) = with_parrot();
+    let client = us.client();
+    let mut stream = client
+        .rpc_request(
+            "/agents/parrot--eu",
+            "SendStreamingMessage",
+            &message("stream"),
+        )
+        .open();
+    let get = json!({ "id": stream.event().unwrap()["result"]["task"]["id"] });
+    (0..3).for_each(|_| agent.release());
+    assert!(std::iter::from_fn(|| stream.event()).count() > 0);
+    answered(client.rpc("/", "GetTask", &get));
+    assert_eq!(
+        eu.client()
+            .rpc("/agents/parrot", "GetTask", &get)
+            .refusal()
+            .reason,
+        "TASK_NOT_FOUND"
+    );
+
+    let server = Server::of("shout");
+    eu.cli(&[
+        "agents",
+        "add",
+        "--mcp",
+        &format!("http://{}/mcp", server.address),
+        "--name",
+        "tools",
+    ])
+    .ended(0);
+    let name = until("the tool", || {
+        let listed = client.mcp("/mcp", "tools/list", &json!({})).send().text();
+        listed
+            .split('"')
+            .find(|word| word.starts_with("tools--eu") && word.ends_with("shout"))
+            .map(str::to_owned)
+    });
+    let called = client
+        .mcp(
+            "/mcp",
+            "tools/call",
+            &json!({ "name": name, "arguments": {} }),
+        )
+        .send()
+        .text();
+    assert!(
+        called.contains("\"content\"") && !called.contains("\"isError\":true"),
+        "{called}"
+    );
+
+    for mesh in [&us, &eu] {
+        mesh.write(
+            "policies/agents.cedar",
+            r#"permit (principal is Agent, action in Action::"use", resource);"#,
+        );
+    }
+    let planner = Sidecar::join(&us, "planner", None);
+    until("an answer", || {
+        planner
+            .client()
+            .say("/agents/parrot--eu", "hello")
+            .json()
+            .get("result")
+            .cloned()
+    });
+}
+
+#[test]
+fn a_loop_is_cut() {
+    let (us, _eu, agent) = with_parrot();
+    let mut state = "vendor=1".to_owned();
+    // The agent's part is played here: it calls again with the trace context that it got.
+    let traced = us.client().with(
+        "traceparent",
+        "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
+    );
+    for hops in 1..=8 {
+        answered(
+            traced
+                .clone()
+                .with("tracestate", &state)
+                .say("/agents/parrot--eu", "again"),
+        );
+        let seen = agent
+            .seen()
+            .into_iter()
+            .rfind(|seen| seen.text() == "again")
+            .unwrap();
+        state = seen.header("tracestate").to_owned();
+        assert_eq!(state, format!("kgents-hops={hops},vendor=1"));
+    }
+    assert!(
+        traced
+            .with("tracestate", &state)
+            .say("/agents/parrot--eu", "again")
+            .text()
+            .contains("in a loop")
+    );
+}
+
+#[test]
+fn a_replica_forwards_registrations_to_its_primary() {
+    let [us, eu] = ["us", "eu"].map(|name| cluster(name, "primary: us"));
+    let agent = Agent::start();
+    join(&eu, &us);
+    assert!(
+        eu.cli(&["agents", "add", &agent.card_url()])
+            .stderr
+            .contains("may not register")
+    );
+    us.write("policies/replicas.cedar", r#"permit (principal == User::"spiffe://eu.example/users/tester", action in Action::"manage", resource);"#);
+    until("the registration", || {
+        (eu.cli(&["agents", "add", &agent.card_url()]).code == 0).then_some(())
+    });
+    assert!(agent_of(&us, "parrot").is_some() && agent_of(&eu, "parrot").is_none());
+    until_health(&eu, "parrot--us", "healthy");
+    eu.cli(&["agents", "remove", "parrot--us"]).ended(0);
+    assert!(agent_of(&us, "parrot").is_none());
+}
+
+#[test]
+fn a_member_that_misbehaves_is_refused_and_named() {
+    let [us, mut eu, apac] = federation(["us", "eu", "apac"]);
+    let (private, agent) = (Agent::named("private"), Agent::start());
+    [&private, &agent]
+        .into_iter()
+        .for_each(|agent| us.add(agent));
+    apac.add(&agent);
+    until_health(&us, "parrot--apac", "healthy");
+    eu.kill();
+    let address = us.json(&["federation", "status"])["address"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    let post = |id: &str, path: &str, body: &[u8]| {
+        let config = svid(&us, &authorities(&eu), id, now_ms())
+            .client("spiffe://us.example/nucleus")
+            .unwrap();
+        post_bytes(config, &address, &format!("/v1/federation/{path}"), body)
+    };
+    let as_eu = |path: &str, body: &[u8]| post("spiffe://eu.example/nucleus", path, body);
+    let call = |caller: &str, agent: &str| {
+        let call = json!({ "target": kgents_types::Target::Agent(agent.to_owned()), "request": { "a2a": ["SendMessage", message("hello")] },
+            "context": { "traceparent": "", "propagated": [] }, "headers": [] });
+        as_eu(
+            "call",
+            json!({ "caller": caller, "call": call })
+                .to_string()
+                .as_bytes(),
+        )
+    };
+    assert!(call("spiffe://eu.example/users/ada", "parrot").contains("hello"));
+    for caller in [
+        "spiffe://us.example/users/tester",
+        "spiffe://apac.example/users/tester",
+    ] {
+        assert!(call(caller, "parrot").starts_with("HTTP/1.1 403"));
+    }
+    for agent in ["private", "b-gent", "parrot--apac"] {
+        assert!(
+            call("spiffe://eu.example/users/tester", agent).starts_with("HTTP/1.1 404"),
+            "{agent}"
+        );
+    }
+    assert!(!as_eu("command", b"\"leave\"").starts_with("HTTP/1.1 200"));
+    for id in [
+        "spiffe://us.example/nucleus",
+        "spiffe://apac.example/nucleus",
+        "spiffe://eu.example/agents/planner",
+    ] {
+        assert_eq!(post(id, "command", b"\"leave\""), "", "{id}");
+    }
+    let reasons: String = us
+        .trail()
+        .iter()
+        .map(|event| event["spec"]["decision"]["reason"].to_string())
+        .collect();
+    assert!(
+        ["WRONG_IDENTITY", "NOT_EXPORTED", "CERTIFICATE_UNTRUSTED"]
+            .iter()
+            .all(|reason| reasons.contains(reason)),
+        "{reasons}"
+    );
+
+    as_eu("gossip", b"nonsense");
+    until_peer(&us, "eu", "problems", "malformed");
+    as_eu("gossip", &vec![0; 9 << 20]);
+    until_peer(&us, "eu", "problems", "size limit");
+    let from_tomorrow = Message::default().encode(now_ms() + 86_400_000);
+    until("a refusal of the flood", || {
+        (0..200)
+            .any(|_| as_eu("gossip", &from_tomorrow).starts_with("HTTP/1.1 429"))
+            .then_some(())
+    });
+    let problems =
+        until_peer(&us, "eu", "problems", "messages in a second")["problems"].to_string();
+    assert!(problems.contains("s ahead"), "{problems}");
+    answered(us.client().say("/agents/parrot--apac", "hello"));
+}

@@ -1,0 +1,169 @@
+//! Joining, leaving, keys, stored state and witnesses.
+
+use std::fs;
+use std::process::Command;
+
+use kgents_tests::{Agent, Mesh, until};
+
+use super::{
+    agent_of, answered, cluster, federation, invite, join, until_gone, until_health, until_peer,
+};
+
+#[test]
+fn an_invitation_works_once_and_nothing_is_shared_by_default() {
+    let ([mut us, eu, apac, twin], agent) = (
+        ["us", "eu", "apac", "eu"].map(|name| cluster(name, "")),
+        Agent::start(),
+    );
+    let refused = |mesh: &Mesh, token: &str, why: &str| {
+        let said = mesh.cli(&["federation", "join", token]).ended(1).stderr;
+        assert!(said.contains(why), "{said}");
+    };
+    us.write("policies/share.cedar", "");
+    us.restart();
+    let token = invite(&us);
+    refused(&us, &token, "made the invitation");
+    refused(&eu, &token[..40], "not an invitation");
+    refused(
+        &eu,
+        &us.cli(&["federation", "invite", "--ttl", "0s"]).stdout,
+        "expired",
+    );
+    eu.cli(&["federation", "join", &token]).ended(0);
+    refused(&apac, &token, "used");
+    refused(&twin, &invite(&us), "is taken");
+
+    [&us, &eu].into_iter().for_each(|mesh| mesh.add(&agent));
+    assert_eq!(until_peer(&us, "eu", "exported", "1")["imported"], 0);
+    assert_eq!(until_peer(&eu, "us", "state", "live")["exported"], 0);
+    assert!(!us.log().contains(&token) && !eu.log().contains(&token));
+    assert!(
+        Mesh::start()
+            .cli(&["federation", "invite"])
+            .ended(1)
+            .stderr
+            .contains("mesh.yaml")
+    );
+}
+
+#[test]
+fn a_cluster_joins_by_a_file_and_keeps_its_peers_over_restarts_and_rotations() {
+    let (mut us, mut eu, agent) = (
+        cluster("us", "expire_after: 6s"),
+        cluster("eu", "join_file: token"),
+        Agent::start(),
+    );
+    eu.add(&agent);
+    eu.write("token", &format!("\u{feff}{}\r\n", invite(&us)));
+    let key = until_peer(&us, "eu", "imported", "1")["key"].clone();
+
+    us.restart();
+    assert!(agent_of(&us, "parrot--eu").is_some());
+    // Each misses the other's new CA.
+    us.kill();
+    for mesh in [&us, &eu] {
+        mesh.cli(&["identity", "rotate", "--after", "0s"]).ended(0);
+    }
+    eu.restart();
+    let rotated = eu.json(&["federation", "rotate-key"])["key"].clone();
+    assert_ne!(key, rotated);
+    eu.kill();
+    us.up();
+    until_peer(&us, "eu", "state", "expired");
+    until_gone(&us, "parrot--eu");
+    eu.up();
+    until_peer(&us, "eu", "key", rotated.as_str().unwrap());
+    until_health(&us, "parrot--eu", "healthy");
+    answered(us.client().say("/agents/parrot--eu", "hello"));
+    assert_eq!(
+        eu.json(&["federation", "status"])["problems"],
+        serde_json::json!([])
+    );
+}
+
+#[test]
+fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again() {
+    let ([us, eu, apac], agent) = (federation(["us", "eu", "apac"]), Agent::start());
+    [&us, &apac].into_iter().for_each(|mesh| mesh.add(&agent));
+    until_health(&eu, "parrot--apac", "healthy");
+    until_health(&apac, "parrot--us", "healthy");
+    us.cli(&["federation", "evict", "apac"]).ended(0);
+    assert!(
+        apac.client()
+            .say("/agents/parrot--us", "hello")
+            .json()
+            .get("error")
+            .is_some()
+    );
+    until_peer(&eu, "apac", "problems", "evicted by `us`");
+    until_gone(&eu, "parrot--apac");
+    until_gone(&apac, "parrot--us");
+    assert!(
+        apac.cli(&["federation", "join", &invite(&eu)])
+            .ended(1)
+            .stderr
+            .contains("evicted")
+    );
+
+    apac.cli(&["federation", "leave"]).ended(0);
+    join(&apac, &eu);
+    until_health(&us, "parrot--apac", "healthy");
+    assert_eq!(apac.json(&["federation", "leave"])["told"], 2);
+    until_peer(&us, "apac", "state", "left");
+    until_gone(&us, "parrot--apac");
+    assert!(
+        us.trail()
+            .iter()
+            .any(|event| event["spec"]["action"]["operation"] == "was evicted by this cluster")
+    );
+}
+
+#[test]
+fn witnesses_reveal_a_trail_that_was_rolled_back() {
+    let [mut us, eu] = federation(["us", "eu"]);
+    let verify = |mesh: &Mesh| mesh.cli(&["audit", "verify", "--witnesses", "--output", "json"]);
+    let witnessed_beyond = |mesh: &Mesh, size: u64| {
+        (0..20).for_each(|_| drop(answered(mesh.client().say("/agents/echo", "hello"))));
+        until("a cosigned checkpoint", || {
+            verify(mesh).json()["witnesses"][0]["size"]
+                .as_u64()
+                .filter(|now| *now > size + 15)
+        })
+    };
+    let first = witnessed_beyond(&us, 0);
+    us.kill();
+    let backup = us.scratch().join("backup");
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .arg(us.data())
+            .arg(&backup)
+            .status()
+            .unwrap()
+            .success()
+    );
+    us.up();
+    witnessed_beyond(&us, first + 10);
+    assert_eq!(
+        verify(&us).ended(0).json()["witnesses"][0]["state"],
+        "confirmed"
+    );
+
+    us.kill();
+    fs::remove_dir_all(us.data()).unwrap();
+    fs::rename(backup, us.data()).unwrap();
+    us.up();
+    us.verified();
+    assert!(verify(&us).ended(1).stdout.contains("truncated"));
+    // Writing over the gap does not hide it.
+    (0..100).for_each(|_| drop(us.client().say("/agents/echo", "hello")));
+    until_peer(&us, "eu", "problems", "does not extend");
+    until("the other root", || {
+        verify(&us).ended(1).stdout.contains("differ").then_some(())
+    });
+    drop(eu);
+    assert_eq!(
+        verify(&us).ended(1).json()["witnesses"][0]["state"],
+        "unreachable"
+    );
+}

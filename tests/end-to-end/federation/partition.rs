@@ -1,0 +1,167 @@
+//! Three clusters in network namespaces on one bridge, cut apart with nftables.
+
+use std::process::{Child, Command, Stdio};
+
+use kgents_tests::{Mesh, Setup, binary, until};
+
+use super::{add_compliance, agent_of, join, setup_at, until_gone, until_health, until_peer};
+
+const AGENT: &str = "127.0.0.1:9999";
+
+/// A process that is killed when this is dropped.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn spawn(words: &[String]) -> Process {
+    Process(
+        Command::new(&words[0])
+            .args(&words[1..])
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap(),
+    )
+}
+
+fn words(line: &str) -> Vec<String> {
+    line.split_whitespace().map(str::to_owned).collect()
+}
+
+/// A network namespace, which lasts as long as its process.
+struct Namespace(Process);
+
+impl Namespace {
+    fn new(launcher: &str) -> Self {
+        let process = spawn(&words(&format!("{launcher} --net sleep 600")));
+        let name = format!("/proc/{}/comm", process.0.id());
+        until("a network namespace", || {
+            std::fs::read_to_string(&name)
+                .ok()
+                .filter(|name| name == "sleep\n")
+        });
+        Self(process)
+    }
+
+    fn enter(&self) -> String {
+        format!(
+            "nsenter --target {} --user --net --preserve-credentials",
+            self.0.0.id()
+        )
+    }
+
+    fn run(&self, script: &str) {
+        let enter = words(&self.enter());
+        let script = format!("PATH=$PATH:/usr/sbin:/sbin; {script}");
+        let ran = Command::new(&enter[0])
+            .args(&enter[1..])
+            .args(["sh", "-ec", &script])
+            .output()
+            .unwrap();
+        assert!(
+            ran.status.success(),
+            "this test needs iproute2 and nftables: {}",
+            String::from_utf8_lossy(&ran.stderr)
+        );
+    }
+
+    /// Drops all packets from and to these addresses, and no others.
+    fn block(&self, addresses: &str) {
+        self.run(&format!(
+            "nft 'flush ruleset; table ip cut {{ chain in {{ type filter hook input priority 0; ip saddr {{ {addresses} }} drop; }}; }}'"
+        ));
+    }
+}
+
+fn cluster(hub: &Namespace, name: &str, number: u8) -> (Mesh, Process, Namespace) {
+    let namespace = Namespace::new(&format!("{} unshare", hub.enter()));
+    hub.run(&format!("ip link add v{number} type veth peer name eth0 netns {}; ip link set v{number} master hub up", namespace.0.0.id()));
+    namespace.run(&format!(
+        "ip link set lo up; ip address add 10.25.0.{number}/24 dev eth0; ip link set eth0 up"
+    ));
+    let launcher = words(&namespace.enter());
+    let agent = spawn(
+        &[
+            launcher.clone(),
+            vec![binary().display().to_string()],
+            words(&format!("demo --agent --listen {AGENT}")),
+        ]
+        .concat(),
+    );
+    let mesh = Mesh::with(Setup {
+        launcher,
+        ..setup_at(name, &format!("10.25.0.{number}:8425"), "")
+    });
+    until("the agent", || {
+        (mesh
+            .cli(&["agents", "add", &format!("http://{AGENT}")])
+            .code
+            == 0)
+            .then_some(())
+    });
+    (mesh, agent, namespace)
+}
+
+#[test]
+fn a_partition_stops_nothing_local_and_after_it_all_clusters_agree() {
+    let hub = Namespace::new("unshare --user --map-root-user");
+    hub.run("ip link add hub type bridge; ip link set hub up");
+    let [(us, _a, _us), (eu, _b, network), (apac, _c, _apac)] =
+        [("us", 1), ("eu", 2), ("apac", 3)].map(|(name, number)| cluster(&hub, name, number));
+    let adds = |mesh: &Mesh, agent: &str| {
+        mesh.cli(&["call", agent, "add 12 and 30"])
+            .stdout
+            .contains("42")
+    };
+    let url = format!("http://{AGENT}/");
+    join(&eu, &us);
+    join(&apac, &us);
+    add_compliance(&eu, "old", &url);
+    until_health(&us, "old--eu", "healthy");
+    assert!(adds(&us, "calc--eu"));
+
+    network.block("10.25.0.1, 10.25.0.3");
+    let stale = until_health(&us, "calc--eu", "degraded");
+    assert!(
+        stale["health_reason"]
+            .as_str()
+            .unwrap()
+            .starts_with("stale"),
+        "{stale}"
+    );
+    until_health(&us, "calc--eu", "failed");
+    until_peer(&eu, "us", "state", "unavailable");
+    assert!([&us, &eu, &apac].iter().all(|mesh| adds(mesh, "calc")) && adds(&us, "calc--apac"));
+    assert!(
+        eu.cli(&["ask", "What is the sum of 17 and 391?"])
+            .stdout
+            .contains("408")
+    );
+    assert!(!adds(&us, "calc--eu"));
+    eu.cli(&["agents", "remove", "old"]).ended(0);
+    add_compliance(&eu, "new", &url);
+    add_compliance(&us, "new", &url);
+
+    // Only through apac: changes arrive, but calls cannot.
+    network.block("10.25.0.1");
+    until_gone(&us, "old--eu");
+    until_health(&us, "new--eu", "failed");
+
+    network.run("nft flush ruleset");
+    for (mesh, names) in [
+        (&us, ["new--eu", "calc--apac"]),
+        (&eu, ["new--us", "calc--apac"]),
+        (&apac, ["new--eu", "new--us"]),
+    ] {
+        names
+            .into_iter()
+            .for_each(|name| drop(until_health(mesh, name, "healthy")));
+        assert!(agent_of(mesh, "old--eu").is_none());
+        mesh.verified();
+    }
+    assert!(adds(&us, "calc--eu") && adds(&eu, "calc--us"));
+}

@@ -1,0 +1,126 @@
+//! Which cluster a question goes to.
+
+use kgents_tests::{Agent, Mesh, root, until};
+use serde_json::Value;
+
+use super::{add_compliance, answered, federation, until_health};
+
+const QUESTION: &str = "Is this GDPR compliant?";
+
+fn url(agent: &Agent) -> String {
+    agent.card()["supportedInterfaces"][0]["url"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+#[track_caller]
+fn until_routed(mesh: &Mesh, arguments: &[&str], agent: &str) -> Value {
+    until(agent, || {
+        Some(
+            mesh.cli(&[&["route", "--output", "json"], arguments].concat())
+                .json(),
+        )
+        .filter(|route| route["agent"] == agent)
+    })
+}
+
+#[test]
+fn a_question_stays_local_goes_abroad_or_fails_over_to_a_twin() {
+    let ([us, eu, apac], remote) = (federation(["us", "eu", "apac"]), Agent::start());
+    add_compliance(&eu, "compliance-gent", &url(&remote));
+    let route = until_routed(
+        &us,
+        &["--explain", "Who handles GDPR compliance?"],
+        "compliance-gent--eu",
+    );
+    assert_eq!(
+        (&route["method"], &route["cluster"]),
+        (&"federated".into(), &"eu".into())
+    );
+    assert_ne!(route["alternatives"], serde_json::json!([]));
+    let stages = route["explanation"]["rungs"].as_array().unwrap();
+    let decided: Vec<_> = stages
+        .iter()
+        .filter(|stage| stage["decided"] == true)
+        .collect();
+    assert!(
+        decided.len() == 1
+            && decided[0]["says"]
+                .as_str()
+                .unwrap()
+                .contains("locality penalty"),
+        "{route}"
+    );
+    assert_eq!(
+        us.cli(&["route", "--output", "json", "bake me a lemon cake"])
+            .json()["fallback"],
+        true
+    );
+
+    // Twins do not share the probability.
+    add_compliance(&apac, "compliance-gent", &url(&remote));
+    until_health(&us, "compliance-gent--apac", "healthy");
+    until_routed(&us, &[QUESTION], "compliance-gent--apac");
+    let local = Agent::start();
+    add_compliance(&us, "compliance-gent", &url(&local));
+    assert_ne!(
+        until_routed(&us, &[QUESTION], "compliance-gent")["method"],
+        "federated"
+    );
+
+    drop(local);
+    until_health(&us, "compliance-gent", "failed");
+    let route = until_routed(&us, &[QUESTION], "compliance-gent--apac");
+    assert!(
+        route["reason"].as_str().unwrap().contains("its twin"),
+        "{route}"
+    );
+    let answer = answered(us.client().say("/", QUESTION));
+    assert!(answer.header("kgents-degraded").unwrap().contains("twin"));
+}
+
+#[test]
+fn eu_data_stays_in_the_eu() {
+    let ([us, eu], agent) = (federation(["us", "eu"]), Agent::start());
+    let manual = std::fs::read_to_string(root().join("docs/federation.md")).unwrap();
+    let recipe = manual
+        .split("```")
+        .find(|block| block.contains("eu-data-stays-in-eu"))
+        .unwrap();
+    us.write(
+        "policies/residency.cedar",
+        recipe.strip_prefix("cedar").unwrap(),
+    );
+    [&us, &eu]
+        .into_iter()
+        .for_each(|mesh| add_compliance(mesh, "compliance-gent", &url(&agent)));
+    until_routed(
+        &us,
+        &["--data-class", "eu-personal", QUESTION],
+        "compliance-gent--eu",
+    );
+    until_routed(&us, &[QUESTION], "compliance-gent");
+    let reason = |class| {
+        us.client()
+            .with("x-kgents-data-class", class)
+            .say("/agents/compliance-gent", "hello")
+            .refusal()
+            .reason
+    };
+    assert_eq!(
+        [reason("eu-personal"), reason("EU personal")],
+        ["DENIED", "INVALID_PARAMS"]
+    );
+}
+
+#[test]
+fn the_demo_with_three_clusters_passes() {
+    let ran = Mesh::folders(kgents_tests::Setup::default()).cli(&["demo", "--clusters", "3"]);
+    assert!(
+        ran.code == 0 && ran.stdout.contains("federated"),
+        "{}{}",
+        ran.stdout,
+        ran.stderr
+    );
+}
