@@ -10,6 +10,7 @@
 mod agent;
 mod audit;
 mod codecs;
+mod compliance;
 mod deciders;
 mod encoder;
 mod federation;
@@ -43,7 +44,7 @@ struct Subject {
 }
 
 /// In the order they run: what matters most comes first.
-const SUBJECTS: [Subject; 12] = [
+const SUBJECTS: [Subject; 13] = [
     Subject {
         name: "hop",
         run: hop::run,
@@ -87,6 +88,10 @@ const SUBJECTS: [Subject; 12] = [
     Subject {
         name: "federation",
         run: federation::run,
+    },
+    Subject {
+        name: "compliance",
+        run: compliance::run,
     },
     Subject {
         name: "spin",

@@ -17,6 +17,7 @@ mod cards;
 mod clients;
 #[path = "../compatibility/mod.rs"]
 mod compatibility;
+mod compliance;
 mod crash;
 mod damage;
 mod deviating_agents;

@@ -12,6 +12,7 @@
 
 pub mod agent;
 pub mod app;
+pub mod generated_trail;
 pub mod http;
 pub mod mesh;
 pub mod output;

@@ -179,6 +179,24 @@ pub enum AuditCommand {
         after_help = "Examples:\n  kgents audit verify\n  kgents audit verify --data /backup/mesh --key audit.vkey"
     )]
     Verify(VerifyArgs),
+    /// Find events by day, caller, target, outcome, task or trace
+    #[command(
+        after_help = "Examples:\n  kgents audit search --caller planner --outcome denied --start 2025-12-01"
+    )]
+    Search(super::compliance::SearchArgs),
+    /// Write events as Parquet, JSON Lines or OCSF
+    #[command(
+        after_help = "Examples:\n  kgents audit export events.parquet\n  kgents audit export - --format ocsf --start 2025-12-01"
+    )]
+    Export(super::compliance::ExportArgs),
+    /// Prove that the trail includes an event
+    #[command(
+        after_help = "Examples:\n  kgents audit prove evt-2025-12-11-143052-b7d9f0a1c2 --output json > proof.json"
+    )]
+    Prove {
+        /// The event's name
+        event: String,
+    },
 }
 
 /// `kgents audit tail`

@@ -5,6 +5,7 @@ mod add;
 mod args;
 mod card;
 mod cluster;
+mod compliance;
 mod federation;
 mod reflex;
 mod router;
@@ -20,6 +21,10 @@ pub use add::*;
 pub use args::*;
 pub use card::*;
 pub use cluster::*;
+pub use compliance::{
+    ComplianceCommand, ExportArgs, ExportFormat, FilterArgs, ReportArgs, ReportFormat, SearchArgs,
+    TrailArgs,
+};
 pub use federation::FederationCommand;
 pub use reflex::*;
 pub use router::*;
@@ -214,6 +219,12 @@ pub enum Command {
         after_help = "Examples:\n  kgents audit verify && kgents audit tail -n 20"
     )]
     Audit(AuditCommand),
+    /// Make and check signed reports from the audit trail
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents compliance report --start 2025-12-01 --end 2025-12-11"
+    )]
+    Compliance(ComplianceCommand),
     /// Print a bearer token (JWT-SVID) for the mesh
     ///
     /// Only the token is written to stdout. Its subject is the local operator unless you pass

@@ -9,6 +9,7 @@ mod ask;
 mod audit;
 mod card;
 mod check;
+mod compliance;
 pub mod controller;
 mod demo;
 mod federation;
@@ -79,6 +80,7 @@ pub const fn reach(command: &Command) -> Reach {
     match command {
         Command::Federation(crate::cli::FederationCommand::Status) => Reach::Remote,
         Command::Audit(_)
+        | Command::Compliance(_)
         | Command::Federation(_)
         | Command::Identity(_)
         | Command::Router(Router::Replay(_) | Router::Forget(_))
@@ -138,6 +140,7 @@ pub async fn run(
         Command::Sidecars(command) => sidecars::list(&command, context).await,
         Command::Identity(command) => identity::run(command, context),
         Command::Federation(command) => federation::run(command, context).await,
+        Command::Compliance(command) => compliance::run(command, context),
         Command::Inject(args) => inject::run(&args, context, target).await,
         Command::Token(args) => token::run(&args, context),
         Command::Pheromones(command) => pheromones::run(command, context).await,

@@ -1,6 +1,7 @@
 //! `kgents audit`: reads and verifies the audit trail in the data folder. Needs no running
 //! mesh.
 
+pub mod query;
 mod trail;
 mod witnesses;
 
@@ -45,6 +46,9 @@ pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failu
     match command {
         AuditCommand::Tail(args) => tail(&args, context).await,
         AuditCommand::Verify(args) => verify(&args, context).await,
+        AuditCommand::Search(args) => query::search(&args, context),
+        AuditCommand::Export(args) => query::export(&args, context),
+        AuditCommand::Prove { event } => query::prove(&event, context),
     }
 }
 
@@ -205,7 +209,7 @@ async fn tail(args: &TailArgs, context: &Context) -> Result<Exit, Failure> {
     }
 }
 
-fn key(file: &Path) -> Result<VerifierKey, Failure> {
+pub fn key(file: &Path) -> Result<VerifierKey, Failure> {
     let bad = |why: String| {
         Failure::new(
             Exit::Usage,

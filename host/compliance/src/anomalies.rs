@@ -1,0 +1,207 @@
+//! Finds unusual access patterns. Pure; the order of events changes only which ones are named.
+
+use std::collections::{BTreeMap, HashMap};
+
+use jiff::ToSpan as _;
+use jiff::civil::Date;
+use kgents_audit::DecisionOutcome;
+use serde::Serialize;
+
+use crate::period::Period;
+use crate::trails::Row;
+
+/// A pair's normal rate is its mean over so many days before: traffic has a week's rhythm.
+const BASELINE_DAYS: i32 = 7;
+const RATE_FACTOR: u64 = 10;
+/// Fewer calls in a day are no anomaly, however rare they were.
+const CALLS_MIN: u64 = 20;
+/// Denials of one caller within a minute of the clock.
+const BURST_MIN: u64 = 20;
+/// Events that are named. `kgents audit search` finds the rest.
+pub(crate) const NAMED_MAX: usize = 10;
+
+/// One unusual pattern on one day.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Anomaly {
+    pub date: String,
+    /// `rate`, `first_seen`, `blocked_caller` or `denial_burst`.
+    pub kind: &'static str,
+    pub caller: String,
+    pub target: Option<String>,
+    /// The number of its events, of which `events` has the first.
+    pub count: u64,
+    pub text: String,
+    pub events: Vec<String>,
+}
+
+#[derive(Default)]
+struct Tally {
+    count: u64,
+    events: Vec<String>,
+}
+
+impl Tally {
+    fn add(&mut self, row: &Row<'_>, is_named: bool) {
+        self.count += 1;
+        if is_named && self.events.len() < NAMED_MAX {
+            self.events.push(row.event.metadata.name.clone());
+        }
+    }
+}
+
+#[derive(Default)]
+struct Caller {
+    name: String,
+    /// By target: the first day, and the days that count for the period.
+    allowed: HashMap<String, (Date, BTreeMap<Date, Tally>)>,
+    denied: BTreeMap<Date, Tally>,
+    denied_by_minute: BTreeMap<(Date, i64), Tally>,
+}
+
+#[derive(Default)]
+pub(crate) struct Detector {
+    callers: HashMap<String, Caller>,
+}
+
+impl Detector {
+    /// Takes in an interaction of the period, or from before it.
+    pub fn add(&mut self, row: &Row<'_>, day: Date, period: &Period) {
+        let spec = &row.event.spec;
+        let caller = entry(&mut self.callers, row.caller(), || Caller {
+            name: spec.agent.name.clone(),
+            ..Caller::default()
+        });
+        if spec.decision.outcome == DecisionOutcome::Allowed || spec.processing.sent {
+            let (first, days) = entry(&mut caller.allowed, &spec.action.target, || {
+                (day, BTreeMap::new())
+            });
+            *first = day.min(*first);
+            if day >= baseline_start(period.start) {
+                days.entry(day).or_default().add(row, period.has(day));
+            }
+        } else if row.is_denial() && period.has(day) {
+            caller.denied.entry(day).or_default().add(row, true);
+            caller
+                .denied_by_minute
+                .entry((day, row.time.as_second() / 60))
+                .or_default()
+                .add(row, true);
+        }
+    }
+
+    /// The anomalies, by date. Rates and new pairs need a whole baseline after `first_day`.
+    pub fn finish(self, period: &Period, first_day: Date) -> Vec<Anomaly> {
+        let mut found = Vec::new();
+        for (
+            id,
+            Caller {
+                name,
+                allowed,
+                denied,
+                denied_by_minute,
+            },
+        ) in &self.callers
+        {
+            let mut note =
+                |day: &Date, kind, target: Option<&String>, tally: &Tally, text: String| {
+                    found.push(Anomaly {
+                        date: day.to_string(),
+                        kind,
+                        caller: id.clone(),
+                        target: target.cloned(),
+                        count: tally.count,
+                        text,
+                        events: tally.events.clone(),
+                    });
+                };
+            for (target, (first, days)) in allowed {
+                for (day, tally) in days
+                    .range(period.start..)
+                    .filter(|(day, _)| has_baseline(**day, first_day))
+                {
+                    // Days without traffic have no entry, and count as zero.
+                    let before: u64 = days
+                        .range(baseline_start(*day)..*day)
+                        .map(|(_, tally)| tally.count)
+                        .sum();
+                    let times = (tally.count * BASELINE_DAYS as u64).checked_div(before);
+                    let (kind, text) = match times {
+                        _ if day == first => ("first_seen", "for the first time".to_owned()),
+                        _ if tally.count < CALLS_MIN => continue,
+                        None => (
+                            "rate",
+                            format!(
+                                "{} times after {BASELINE_DAYS} days without traffic",
+                                tally.count
+                            ),
+                        ),
+                        Some(times) if times >= RATE_FACTOR => {
+                            ("rate", format!("{times}x normal rate"))
+                        }
+                        Some(_) => continue,
+                    };
+                    note(
+                        day,
+                        kind,
+                        Some(target),
+                        tally,
+                        format!("{name} accessed {target} {text}"),
+                    );
+                }
+            }
+            let first_allowed = allowed.values().map(|(first, _)| first).min();
+            for (day, tally) in denied
+                .iter()
+                .filter(|(day, _)| first_allowed.is_none_or(|first| first > day))
+            {
+                note(
+                    day,
+                    "blocked_caller",
+                    None,
+                    tally,
+                    format!("{name} attempted access (blocked)"),
+                );
+            }
+            let mut worst: BTreeMap<&Date, &Tally> = BTreeMap::new();
+            for ((day, _), tally) in denied_by_minute
+                .iter()
+                .filter(|(_, tally)| tally.count >= BURST_MIN)
+            {
+                let known = worst.entry(day).or_insert(tally);
+                *known = if tally.count > known.count {
+                    tally
+                } else {
+                    known
+                };
+            }
+            for (day, tally) in worst {
+                note(
+                    day,
+                    "denial_burst",
+                    None,
+                    tally,
+                    format!("{name} was denied {} times in a minute", tally.count),
+                );
+            }
+        }
+        found.sort();
+        found
+    }
+}
+
+fn baseline_start(day: Date) -> Date {
+    day.saturating_sub(BASELINE_DAYS.days())
+}
+
+pub(crate) fn has_baseline(day: Date, first_day: Date) -> bool {
+    baseline_start(day) >= first_day
+}
+
+/// As `HashMap::entry`, without a copy of a key that is there.
+#[expect(clippy::expect_used, reason = "the key is inserted on the line before")]
+fn entry<'a, V>(map: &'a mut HashMap<String, V>, key: &str, new: impl FnOnce() -> V) -> &'a mut V {
+    if !map.contains_key(key) {
+        map.insert(key.to_owned(), new());
+    }
+    map.get_mut(key).expect("it was inserted")
+}

@@ -1,0 +1,41 @@
+//! Why there is no result.
+
+/// Why there is no result.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// An argument is invalid.
+    #[error("{0}")]
+    Usage(String),
+    /// A trail cannot be read.
+    #[error(transparent)]
+    Audit(#[from] kgents_audit::Error),
+    /// A trail fails verification.
+    #[error("the trail in `{dir}` is changed or damaged at record {index}: {why}")]
+    Damaged {
+        /// Its folder.
+        dir: String,
+        /// The first bad record.
+        index: u64,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// A report or proof does not hold, or cannot be made.
+    #[error("{0}")]
+    Unproven(String),
+    /// The output cannot be written.
+    #[error("cannot write the export")]
+    Write(#[from] std::io::Error),
+}
+
+impl Error {
+    /// Stable name of the failure.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Usage(_) => "usage",
+            Self::Audit(error) => error.code(),
+            Self::Damaged { .. } => "audit-damaged",
+            Self::Unproven(_) => "not-proven",
+            Self::Write(_) => "write",
+        }
+    }
+}

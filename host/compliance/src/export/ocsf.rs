@@ -1,0 +1,53 @@
+//! Events in the Open Cybersecurity Schema Framework: the class API Activity, with the profiles
+//! `security_control` and `trace`.
+
+use kgents_audit::DecisionOutcome;
+use serde_json::{Value, json};
+
+use crate::trails::Row;
+
+const VERSION: &str = "1.8.0";
+const CATEGORY: u32 = 6;
+const CLASS: u32 = 6003;
+
+pub(super) fn api_activity(row: &Row<'_>) -> Value {
+    let spec = &row.event.spec;
+    // Create, read, update, delete, other.
+    let activity = match spec.action.kind.as_str() {
+        "INVOKE" | "REGISTER" | "EMIT" => 1,
+        "GET_TASK" | "LIST_TASKS" | "SUBSCRIBE" | "CARD" | "ROUTE" | "LIST" | "DESCRIBE"
+        | "SENSE" | "OBSERVE" => 2,
+        "CANCEL_TASK" | "NOTIFY" => 3,
+        "REMOVE" => 4,
+        _ => 99,
+    };
+    let is_denied = spec.decision.outcome == DecisionOutcome::Denied;
+    let mut event = json!({
+        "category_uid": CATEGORY,
+        "class_uid": CLASS,
+        "activity_id": activity,
+        "type_uid": CLASS * 100 + activity,
+        "time": row.time.as_millisecond(),
+        "duration": spec.decision.latency_ms,
+        "severity_id": if is_denied { 2 } else { 1 },
+        "action_id": if is_denied { 2 } else { 1 },
+        "status_id": if spec.decision.outcome == DecisionOutcome::Allowed { 1 } else { 2 },
+        "metadata": {
+            "version": VERSION,
+            "uid": row.event.metadata.name,
+            "log_name": format!("kgents/{}/audit", row.trail),
+            "product": { "name": "kgents", "vendor_name": "kgents" },
+            "profiles": ["security_control", "trace"],
+        },
+        "actor": { "user": { "name": spec.agent.name, "uid": row.caller() } },
+        "api": { "operation": spec.action.method, "service": { "name": spec.action.target } },
+        "src_endpoint": { "name": spec.agent.cluster },
+        "policy": { "name": spec.decision.policy },
+        "trace": { "uid": spec.trace.trace_id },
+        "unmapped": { "type": spec.action.kind, "span_id": spec.trace.span_id, "processing": spec.processing },
+    });
+    if let Some((fields, reason)) = event.as_object_mut().zip(row.reason()) {
+        fields.insert("status_code".to_owned(), reason.into());
+    }
+    event
+}

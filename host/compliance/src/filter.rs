@@ -1,0 +1,46 @@
+//! Selects events.
+
+use kgents_audit::DecisionOutcome;
+
+use crate::period::Period;
+use crate::trails::Row;
+
+/// An event must match everything that is given.
+#[derive(Clone, Debug)]
+pub struct Filter {
+    /// When it began.
+    pub period: Period,
+    /// The caller's name or SPIFFE ID.
+    pub caller: Option<String>,
+    /// Its target.
+    pub target: Option<String>,
+    /// How it ended.
+    pub outcome: Option<DecisionOutcome>,
+    /// Its task.
+    pub task: Option<String>,
+    /// Its trace id.
+    pub trace: Option<String>,
+}
+
+impl Filter {
+    /// Whether the event matches.
+    pub fn matches(&self, row: &Row<'_>) -> bool {
+        let spec = &row.event.spec;
+        self.caller
+            .as_ref()
+            .is_none_or(|caller| [&spec.agent.name, &spec.agent.svid].contains(&caller))
+            && self
+                .target
+                .as_ref()
+                .is_none_or(|target| *target == spec.action.target)
+            && self
+                .outcome
+                .is_none_or(|outcome| outcome == spec.decision.outcome)
+            && (self.task.is_none() || self.task == spec.processing.task)
+            && self
+                .trace
+                .as_ref()
+                .is_none_or(|trace| trace.eq_ignore_ascii_case(&spec.trace.trace_id))
+            && self.period.has(self.period.day_of(row.time))
+    }
+}

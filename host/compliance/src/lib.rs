@@ -1,0 +1,26 @@
+//! Reads the audit trail for auditors: a signed report, proofs, search and export.
+//!
+//! [`Trails`] verifies trails and yields their events. [`Report`] counts those of a [`Period`],
+//! with `anomalies`, and [`render`] shows it. [`proof`] signs and checks reports and single
+//! events. [`Filter`] selects events, and [`export`] writes them for other tools.
+//!
+//! Invariants:
+//! - A figure comes only from records that a verified checkpoint covers.
+//! - A report is a function of its settings and those records, so it can be recomputed.
+//! - What is not known is absent, and never zero.
+
+mod anomalies;
+mod error;
+pub mod export;
+mod filter;
+mod period;
+pub mod proof;
+pub mod render;
+mod report;
+mod trails;
+
+pub use error::Error;
+pub use filter::Filter;
+pub use period::Period;
+pub use report::{Report, Settings};
+pub use trails::{Checkpoint, Row, Trails};

@@ -1,0 +1,142 @@
+//! Shows a report. Names from callers and cards stay text in every format.
+
+mod html;
+mod sections;
+
+pub use html::html;
+
+use crate::report::Report;
+use sections::{period, sections};
+
+const TITLE: &str = "kgents compliance report";
+
+/// For a terminal.
+pub fn text(report: &Report) -> String {
+    let mut lines = vec![TITLE.to_uppercase(), format!("Period: {}", period(report))];
+    lines.extend(report.warnings.iter().map(|warning| format!("! {warning}")));
+    for section in sections(report) {
+        lines.extend([String::new(), section.title.to_uppercase()]);
+        lines.extend(
+            section
+                .figures
+                .iter()
+                .map(|(label, value)| format!("{label}: {value}")),
+        );
+        for (item, events) in &section.items {
+            lines.push(format!("- {item}"));
+            lines.extend(
+                events.first().map(|event| {
+                    format!("  {}{event}", if events.len() > 1 { "from " } else { "" })
+                }),
+            );
+        }
+    }
+    join(&lines)
+}
+
+/// As CommonMark with a table for each section.
+pub fn markdown(report: &Report) -> String {
+    let escape = |text: &str| -> String {
+        text.chars()
+            .flat_map(|letter| {
+                "\\`*_[]<>|&~!#@"
+                    .contains(letter)
+                    .then_some('\\')
+                    .into_iter()
+                    .chain([letter])
+            })
+            .collect()
+    };
+    let mut lines = vec![
+        format!("# {TITLE}"),
+        String::new(),
+        format!("Period: {}", escape(&period(report))),
+    ];
+    lines.extend(
+        report
+            .warnings
+            .iter()
+            .flat_map(|warning| [String::new(), format!("> {}", escape(warning))]),
+    );
+    for section in sections(report) {
+        lines.extend([
+            String::new(),
+            format!("## {}", section.title),
+            String::new(),
+            "| Figure | Value |".to_owned(),
+            "|---|---|".to_owned(),
+        ]);
+        lines.extend(
+            section
+                .figures
+                .iter()
+                .map(|(label, value)| format!("| {} | {} |", escape(label), escape(value))),
+        );
+        lines.extend((!section.items.is_empty()).then(String::new));
+        let with_events = |(item, events): &(String, Vec<String>)| {
+            if events.is_empty() {
+                item.clone()
+            } else {
+                format!("{item} ({})", events.join(", "))
+            }
+        };
+        lines.extend(
+            section
+                .items
+                .iter()
+                .map(|item| format!("- {}", escape(&with_events(item)))),
+        );
+    }
+    join(&lines)
+}
+
+/// One row for each value of the JSON, by its path. Missing values are empty.
+pub fn csv(report: &Report) -> String {
+    fn flatten(path: &str, value: &serde_json::Value, lines: &mut Vec<String>) {
+        use serde_json::Value;
+        let mut child = |key: &str, value| {
+            flatten(
+                format!("{path}.{key}").trim_start_matches('.'),
+                value,
+                lines,
+            )
+        };
+        match value {
+            Value::Object(members) => members.iter().for_each(|(key, value)| child(key, value)),
+            Value::Array(items) => items
+                .iter()
+                .enumerate()
+                .for_each(|(index, value)| child(&index.to_string(), value)),
+            Value::String(text) => lines.push(format!("{path},{}", cell(text))),
+            Value::Null => lines.push(format!("{path},")),
+            other => lines.push(format!("{path},{other}")),
+        }
+    }
+    let mut json = serde_json::to_value(report).unwrap_or_default();
+    let mut lines = vec!["figure,value".to_owned()];
+    let warnings = json
+        .as_object_mut()
+        .and_then(|members| members.remove("warnings"));
+    flatten("warnings", &warnings.unwrap_or_default(), &mut lines);
+    flatten("", &json, &mut lines);
+    lines.join("\r\n") + "\r"
+}
+
+/// A spreadsheet would run a cell that starts like a formula.
+fn cell(text: &str) -> String {
+    let guard =
+        if text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r']) {
+            "'"
+        } else {
+            ""
+        };
+    format!("\"{guard}{}\"", text.replace('"', "\"\""))
+}
+
+fn join(lines: &[String]) -> String {
+    lines
+        .iter()
+        .map(|line| line.replace(char::is_control, "\u{fffd}"))
+        .collect::<Vec<_>>()
+        .join("\n")
+}

@@ -1,0 +1,291 @@
+//! The figures of a period.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use jiff::civil::Date;
+use serde::{Deserialize, Serialize};
+
+use crate::anomalies::{Anomaly, Detector, has_baseline};
+use crate::error::Error;
+use crate::period::Period;
+use crate::trails::{Checkpoint, Row, Trails};
+
+/// Violations that are listed. All are counted.
+const VIOLATIONS_MAX: usize = 1000;
+
+/// What a report is about.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Settings {
+    /// Its first day.
+    pub start: String,
+    /// Its last day.
+    pub end: String,
+    /// The time zone of both.
+    pub time_zone: String,
+    /// Data of this class, or one that starts with it and `-`, belongs in such a region.
+    pub residency: String,
+}
+
+/// A compliance report. Its sections are absent if the period has no events.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    pub(crate) settings: Settings,
+    /// What the figures leave out.
+    pub(crate) warnings: Vec<String>,
+    pub(crate) interactions: Option<Interactions>,
+    pub(crate) residency: Option<Residency>,
+    /// Always absent: the mesh does not record erasures.
+    pub(crate) erasures: Option<()>,
+    pub(crate) audit: Option<Audit>,
+    pub(crate) anomalies: Option<Vec<Anomaly>>,
+    pub(crate) proof: Proof,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Interactions {
+    pub total: u64,
+    pub cross_cluster: u64,
+    pub denials: u64,
+    pub throttled: u64,
+    pub by_day: BTreeMap<String, u64>,
+}
+
+/// Of the interactions that were sent to an agent.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Residency {
+    /// With data of the class. The next three add up to it.
+    pub declared: u64,
+    pub in_region: u64,
+    pub elsewhere: u64,
+    pub unknown_region: u64,
+    /// Without any class.
+    pub undeclared: u64,
+    pub violations: Vec<Violation>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Violation {
+    pub event: String,
+    pub data_class: String,
+    pub target: String,
+    pub region: String,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Audit {
+    pub events: u64,
+    pub with_trace: u64,
+    /// Lost sidecars, and calls without an outcome.
+    pub gaps: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Proof {
+    pub checkpoints: Vec<Checkpoint>,
+    /// A signed note with the digest of all the rest.
+    pub signature: Option<String>,
+}
+
+#[derive(Default)]
+struct Counts {
+    interactions: Interactions,
+    days: BTreeMap<Date, u64>,
+    residency: Residency,
+    audit: Audit,
+    clusters: BTreeSet<String>,
+}
+
+impl Report {
+    /// Counts the events of the trails.
+    ///
+    /// # Errors
+    /// For invalid settings, and when a trail cannot be read.
+    pub fn compute(trails: &Trails, settings: Settings) -> Result<Self, Error> {
+        let period = settings.period()?;
+        let (mut counts, mut detector, mut first_day) =
+            (Counts::default(), Detector::default(), Date::MAX);
+        let unfinished = trails.scan(|row| {
+            let day = period.day_of(row.time);
+            first_day = first_day.min(day);
+            if row.is_interaction && day <= period.end {
+                detector.add(row, day, &period);
+            }
+            if period.has(day) {
+                counts.add(row, day, &settings.residency);
+            }
+            Ok(())
+        })?;
+        let unfinished = unfinished
+            .into_iter()
+            .filter(|time| period.has(period.day_of(*time)))
+            .count() as u64;
+        let checkpoints: Vec<Checkpoint> = trails
+            .0
+            .iter()
+            .map(|(_, checkpoint)| checkpoint.clone())
+            .collect();
+        let warnings = counts.warnings(&period, &checkpoints, (first_day, unfinished));
+        let Counts {
+            mut interactions,
+            days,
+            residency,
+            mut audit,
+            ..
+        } = counts;
+        interactions.by_day = days
+            .into_iter()
+            .map(|(day, count)| (day.to_string(), count))
+            .collect();
+        audit.gaps += unfinished;
+        let has_events = audit.events > 0;
+        Ok(Self {
+            warnings,
+            interactions: has_events.then_some(interactions),
+            residency: has_events.then_some(residency),
+            erasures: None,
+            audit: has_events.then_some(audit),
+            anomalies: has_events.then(|| detector.finish(&period, first_day)),
+            proof: Proof {
+                checkpoints,
+                signature: None,
+            },
+            settings,
+        })
+    }
+}
+
+impl Settings {
+    /// Their period.
+    ///
+    /// # Errors
+    /// As [`Period::parse`].
+    pub fn period(&self) -> Result<Period, Error> {
+        Period::parse(Some(&self.start), Some(&self.end), &self.time_zone)
+    }
+}
+
+impl Counts {
+    fn add(&mut self, row: &Row<'_>, day: Date, area: &str) {
+        let spec = &row.event.spec;
+        self.audit.events += 1;
+        self.audit.with_trace += u64::from(row.has_trace());
+        self.audit.gaps += u64::from(spec.action.kind == "GAP");
+        if !row.is_interaction {
+            return;
+        }
+        self.interactions.total += 1;
+        self.interactions.denials += u64::from(row.is_denial());
+        self.interactions.throttled += u64::from(row.is_throttled());
+        *self.days.entry(day).or_default() += 1;
+        if row.is_cross_cluster() {
+            self.interactions.cross_cluster += 1;
+            self.clusters.extend(
+                spec.processing
+                    .to_cluster
+                    .iter()
+                    .chain([&spec.agent.cluster])
+                    .cloned(),
+            );
+        }
+        let is_in_area = |name: &str| {
+            name.strip_prefix(area)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+        };
+        let (processing, residency) = (&spec.processing, &mut self.residency);
+        // Events of earlier versions do not say that they were sent.
+        let was_sent =
+            processing.sent || (spec.action.kind == "INVOKE" && spec.decision.reason.is_none());
+        match (&processing.data_class, &processing.to_region) {
+            _ if !was_sent => return,
+            (None, _) => return residency.undeclared += 1,
+            (Some(class), _) if !is_in_area(class) => return,
+            (Some(_), None) => residency.unknown_region += 1,
+            (Some(_), Some(region)) if is_in_area(region) => residency.in_region += 1,
+            (Some(class), Some(region)) => {
+                residency.elsewhere += 1;
+                if residency.violations.len() < VIOLATIONS_MAX {
+                    let (event, target) =
+                        (row.event.metadata.name.clone(), spec.action.target.clone());
+                    residency.violations.push(Violation {
+                        event,
+                        data_class: class.clone(),
+                        target,
+                        region: region.clone(),
+                    });
+                }
+            }
+        }
+        residency.declared += 1;
+    }
+
+    fn warnings(
+        &self,
+        period: &Period,
+        checkpoints: &[Checkpoint],
+        (first_day, unfinished): (Date, u64),
+    ) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let mut warn = |is_due: bool, text: String| warnings.extend(is_due.then_some(text));
+        let has_events = self.audit.events > 0;
+        warn(!has_events, "The period has no events.".to_owned());
+        warn(
+            self.audit.gaps > 0,
+            format!(
+                "Gap: sidecars were lost {} times, and may not have shipped all their events.",
+                self.audit.gaps
+            ),
+        );
+        warn(
+            unfinished > 0,
+            format!(
+                "Gap: {unfinished} calls have no outcome. They were cut off by a crash, or were still running."
+            ),
+        );
+        warn(
+            has_events && first_day > period.start,
+            format!("The trail begins on {first_day}."),
+        );
+        for Checkpoint {
+            origin,
+            signed_at,
+            unsigned,
+            ..
+        } in checkpoints
+        {
+            let signed = signed_at
+                .as_ref()
+                .and_then(|at| Some((at, period.day_of(at.parse::<Timestamp>().ok()?))));
+            if let Some((at, _)) = signed.filter(|(_, day)| *day <= period.end) {
+                warn(
+                    true,
+                    format!("`{origin}` is covered until its last checkpoint, at {at}."),
+                );
+            }
+            warn(
+                *unsigned > 0,
+                format!("{unsigned} records of `{origin}` are not signed yet, and are left out."),
+            );
+        }
+        let is_absent =
+            |cluster: &&String| !checkpoints.iter().any(|one| one.cluster() == *cluster);
+        let absent: Vec<&str> = self
+            .clusters
+            .iter()
+            .filter(is_absent)
+            .map(String::as_str)
+            .collect();
+        warn(
+            !absent.is_empty(),
+            format!(
+                "The trails of these clusters are not included, only calls to and from them: {}.",
+                absent.join(", ")
+            ),
+        );
+        warn(
+            has_events && !has_baseline(period.start.max(first_day), first_day),
+            "Rates and new pairs are not checked in the trail's first 7 days.".to_owned(),
+        );
+        warnings
+    }
+}

@@ -1,0 +1,236 @@
+//! Verifies trails, and reads their signed records.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use jiff::Timestamp;
+use kgents_audit::calls::{Calls, Pairing};
+use kgents_audit::{
+    AgentAuditEvent, DecisionOutcome, FsDisk, Position, Record, VerifierKey, consistency, replay,
+    verify_disk,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+
+/// The methods of events that the mesh records about itself.
+const NOTICES: [&str; 2] = ["Sidecar", "Federation"];
+/// Reasons for a refusal that are no matter of permission.
+const THROTTLED: [&str; 2] = ["BUDGET_EXHAUSTED", "RATE_LIMITED"];
+
+/// How far a trail is read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// `kgents/CLUSTER/audit`.
+    pub origin: String,
+    /// The number of records.
+    pub size: u64,
+    /// Their Merkle root, in base64.
+    pub root: String,
+    /// When it was signed.
+    pub signed_at: Option<String>,
+    /// The verifier key of the trail.
+    pub key: String,
+    /// Records after it, which were not signed yet.
+    pub unsigned: u64,
+}
+
+impl Checkpoint {
+    pub(crate) fn cluster(&self) -> &str {
+        self.origin.split('/').nth(1).unwrap_or_default()
+    }
+}
+
+/// Verified trails of different clusters.
+pub struct Trails(pub(crate) Vec<(PathBuf, Checkpoint)>);
+
+/// An event, with what follows from its place in the trails.
+pub struct Row<'a> {
+    /// The event.
+    pub event: &'a AgentAuditEvent,
+    /// When it began.
+    pub time: Timestamp,
+    /// The cluster whose trail has it.
+    pub trail: &'a str,
+    /// Its record's place there.
+    pub index: u64,
+    /// Whether it counts as an interaction: it is no notice, nor a second event of one call.
+    pub is_interaction: bool,
+}
+
+impl Row<'_> {
+    /// The caller's SPIFFE ID, or its name if it has none.
+    pub(crate) fn caller(&self) -> &str {
+        let agent = &self.event.spec.agent;
+        if agent.svid.is_empty() {
+            &agent.name
+        } else {
+            &agent.svid
+        }
+    }
+
+    /// The code of its denial or failure.
+    pub(crate) fn reason(&self) -> Option<&str> {
+        self.event
+            .spec
+            .decision
+            .reason
+            .as_deref()?
+            .split(' ')
+            .next()
+    }
+
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.reason()
+            .is_some_and(|reason| THROTTLED.contains(&reason))
+    }
+
+    pub(crate) fn is_denial(&self) -> bool {
+        self.event.spec.decision.outcome == DecisionOutcome::Denied && !self.is_throttled()
+    }
+
+    pub(crate) fn is_cross_cluster(&self) -> bool {
+        self.event.spec.processing.to_cluster.is_some()
+            || self.event.spec.agent.cluster != self.trail
+    }
+
+    pub(crate) fn has_trace(&self) -> bool {
+        let trace = &self.event.spec.trace;
+        let is_id = |id: &str, digits| id.len() == digits && id.bytes().any(|digit| digit != b'0');
+        is_id(&trace.trace_id, 32) && is_id(&trace.span_id, 16)
+    }
+}
+
+impl Trails {
+    /// Verifies the trails in these `audit` folders, the first with the `trusted` key if given.
+    ///
+    /// # Errors
+    /// When one is missing, unreadable or damaged, or two are of one cluster.
+    pub fn open(dirs: &[PathBuf], mut trusted: Option<&VerifierKey>) -> Result<Self, Error> {
+        let mut trails: Vec<(PathBuf, Checkpoint)> = Vec::new();
+        for dir in dirs {
+            let checkpoint = verify(dir, trusted.take())?;
+            if trails
+                .iter()
+                .any(|(_, known)| known.origin == checkpoint.origin)
+            {
+                return Err(Error::Usage(format!(
+                    "two of the trails are of the cluster `{}`; give each once",
+                    checkpoint.cluster()
+                )));
+            }
+            trails.push((dir.clone(), checkpoint));
+        }
+        Ok(Self(trails))
+    }
+
+    /// The same trails, as far as these earlier checkpoints.
+    pub(crate) fn until(&self, checkpoints: &[Checkpoint]) -> Result<Self, Error> {
+        let find = |checkpoint: &Checkpoint| {
+            let Checkpoint { origin, size, .. } = checkpoint;
+            let found = self
+                .0
+                .iter()
+                .find(|(_, now)| (&now.origin, &now.key) == (origin, &checkpoint.key));
+            let (dir, now) = found.ok_or_else(|| Error::Unproven(format!("the report covers `{origin}` with another key than any trail here; add that trail with --trail DIR")))?;
+            let tree =
+                consistency::tree_at(&FsDisk::read_only(dir), *size)?.filter(|_| *size <= now.size);
+            match tree.is_some_and(|tree| BASE64.encode(tree.root()) == checkpoint.root) {
+                true => Ok((dir.clone(), checkpoint.clone())),
+                false => Err(Error::Unproven(format!(
+                    "the first {size} records of `{origin}` are not those that the report covers"
+                ))),
+            }
+        };
+        checkpoints
+            .iter()
+            .map(find)
+            .collect::<Result<_, _>>()
+            .map(Self)
+    }
+
+    /// Passes each event on, trail by trail. Returns when the calls without an outcome began.
+    ///
+    /// # Errors
+    /// When a trail cannot be read, or what `visit` returns.
+    pub fn scan(
+        &self,
+        mut visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
+    ) -> Result<Vec<Timestamp>, Error> {
+        let mut unfinished = Vec::new();
+        for (dir, checkpoint) in &self.0 {
+            let (trail, mut calls, mut open) =
+                (checkpoint.cluster(), Calls::default(), HashMap::new());
+            let size = usize::try_from(checkpoint.size).unwrap_or(usize::MAX);
+            for item in replay(Arc::new(FsDisk::read_only(dir)), Position::START)?.take(size) {
+                let (index, event) = match item? {
+                    (_, Record::Intent(intent)) => {
+                        open.insert(intent.event, intent.timestamp_ms);
+                        continue;
+                    }
+                    (position, Record::Outcome(outcome)) => (position.index(), outcome.event),
+                };
+                open.remove(&event.metadata.name);
+                let spec = &event.spec;
+                let time = spec.timestamp.parse().map_err(|_| Error::Damaged {
+                    dir: dir.display().to_string(),
+                    index,
+                    why: "its timestamp is invalid".to_owned(),
+                })?;
+                let is_notice = NOTICES.contains(&spec.action.method.as_str());
+                let is_interaction = match spec.agent.cluster == trail {
+                    // A refused connection is a denial like any other.
+                    true if is_notice => spec.decision.outcome == DecisionOutcome::Denied,
+                    true => calls.pair(&event) == Pairing::First,
+                    false => !self
+                        .0
+                        .iter()
+                        .any(|(_, other)| other.cluster() == spec.agent.cluster),
+                };
+                visit(&Row {
+                    event: &event,
+                    time,
+                    trail,
+                    index,
+                    is_interaction,
+                })?;
+            }
+            unfinished.extend(
+                open.into_values()
+                    .filter_map(|ms| Timestamp::from_millisecond(ms.cast_signed()).ok()),
+            );
+        }
+        Ok(unfinished)
+    }
+}
+
+fn verify(dir: &Path, trusted: Option<&VerifierKey>) -> Result<Checkpoint, Error> {
+    let report = verify_disk(&FsDisk::read_only(dir), trusted)?;
+    let damaged = |index, why| Error::Damaged {
+        dir: dir.display().to_string(),
+        index,
+        why,
+    };
+    if let Some(bad) = report.first_bad {
+        return Err(damaged(bad.index, bad.why));
+    }
+    let key = std::fs::read_to_string(dir.join("vkey"))
+        .ok()
+        .and_then(|text| VerifierKey::parse(&text).ok());
+    let key = key.ok_or_else(|| damaged(0, "its key is unreadable".to_owned()))?;
+    let empty = (0, kgents_audit::merkle::Tree::default().root(), None);
+    let (size, root, signed_at) = report
+        .head
+        .map_or(empty, |head| (head.size, head.root, head.signed_at));
+    Ok(Checkpoint {
+        origin: key.name().to_owned(),
+        size,
+        root: BASE64.encode(root),
+        signed_at,
+        key: key.to_string(),
+        unsigned: report.unsigned,
+    })
+}

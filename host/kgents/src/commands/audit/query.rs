@@ -1,0 +1,161 @@
+//! `kgents audit search`, `export` and `prove`. They read only what is verified and signed.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::BufWriter;
+use std::path::PathBuf;
+
+use kgents_audit::VerifierKey;
+use kgents_compliance::export::{self, Format};
+use kgents_compliance::proof::Inclusion;
+use kgents_compliance::{Error, Filter, Period, Trails};
+use serde_json::json;
+
+use super::{Entry, line};
+use crate::cli::{ExportArgs, ExportFormat, FilterArgs, SearchArgs};
+use crate::client::chain;
+use crate::clock;
+use crate::commands::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::safe;
+
+/// The data folder's trail and these others, verified.
+pub fn trails(
+    more: &[PathBuf],
+    key: Option<&VerifierKey>,
+    context: &Context,
+) -> Result<Trails, Failure> {
+    let more = more
+        .iter()
+        .map(|dir| context.environment.current_dir.join(dir));
+    let more = more.map(|dir| {
+        Some(super::dir(&dir))
+            .filter(|inner| inner.is_dir())
+            .unwrap_or(dir)
+    });
+    let dirs = [super::dir(&context.data_dir)]
+        .into_iter()
+        .chain(more)
+        .map(super::require_trail);
+    Trails::open(&dirs.collect::<Result<Vec<_>, _>>()?, key).map_err(failure)
+}
+
+pub fn failure(error: Error) -> Failure {
+    let told = |exit| {
+        Failure::new(
+            exit,
+            &error.code().to_uppercase().replace('-', "_"),
+            safe(&chain(&error)),
+        )
+    };
+    match error {
+        Error::Audit(error) => super::failure(error),
+        Error::Usage(_) => told(Exit::Usage),
+        Error::Damaged { .. } => told(Exit::Failed)
+            .hint("no figure can be proven; run `kgents audit verify`, and use a backup"),
+        Error::Unproven(_) | Error::Write(_) => told(Exit::Failed),
+    }
+}
+
+fn filter(args: &FilterArgs) -> Result<Filter, Failure> {
+    Ok(Filter {
+        period: Period::parse(args.start.as_deref(), args.end.as_deref(), &args.tz)
+            .map_err(failure)?,
+        caller: args.caller.clone(),
+        target: args.target.clone(),
+        outcome: args
+            .outcome
+            .as_ref()
+            .and_then(|name| serde_json::from_value(name.to_uppercase().into()).ok()),
+        task: args.task.clone(),
+        trace: args.trace.clone(),
+    })
+}
+
+pub(super) fn search(args: &SearchArgs, context: &Context) -> Result<Exit, Failure> {
+    let (filter, mut latest, mut matches) = (filter(&args.filter)?, BTreeMap::new(), 0_usize);
+    let scanned = trails(&args.filter.trails.trail, None, context)?.scan(|row| {
+        if filter.matches(row) {
+            matches += 1;
+            latest.insert(
+                (row.time, matches),
+                Entry::Ended(Box::new(row.event.clone())),
+            );
+            if latest.len() > args.count {
+                latest.pop_first();
+            }
+        }
+        Ok(())
+    });
+    scanned.map_err(failure)?;
+    let events: Vec<Entry> = latest.into_values().collect();
+    context
+        .output
+        .show(&json!({ "events": events, "matches": matches }), |style| {
+            let mut lines: Vec<String> = events
+                .iter()
+                .map(|entry| line(entry, Some(clock::now_ms()), style))
+                .collect();
+            lines.push(style.dim(&format!("{} of {matches} matching events", events.len())));
+            lines.join("\n")
+        });
+    Ok(Exit::Done)
+}
+
+pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<Exit, Failure> {
+    let format = match args.format {
+        Some(ExportFormat::Parquet) => Format::Parquet,
+        Some(ExportFormat::Ocsf) => Format::Ocsf,
+        None if args
+            .file
+            .extension()
+            .is_some_and(|it| it.eq_ignore_ascii_case("parquet")) =>
+        {
+            Format::Parquet
+        }
+        Some(ExportFormat::Jsonl) | None => Format::JsonLines,
+    };
+    let filter = filter(&args.filter)?;
+    let trails = trails(&args.filter.trails.trail, None, context)?;
+    if args.file.as_os_str() == "-" {
+        return export::write(&trails, &filter, format, BufWriter::new(std::io::stdout()))
+            .map(|_| Exit::Done)
+            .map_err(failure);
+    }
+    let path = context.environment.current_dir.join(&args.file);
+    let file = File::create_new(&path).map_err(|error| {
+        Failure::new(
+            Exit::Failed,
+            "WRITE",
+            format!("cannot create `{}`: {error}", args.file.display()),
+        )
+        .hint("name a new file in a folder that exists")
+    })?;
+    let written = export::write(&trails, &filter, format, BufWriter::new(file));
+    // Half an export would pass for a whole one.
+    let count = written
+        .inspect_err(|_| drop(std::fs::remove_file(&path)))
+        .map_err(failure)?;
+    context
+        .output
+        .show(&json!({ "events": count, "file": path }), |_| {
+            format!("wrote {count} events to {}", args.file.display())
+        });
+    Ok(Exit::Done)
+}
+
+pub(super) fn prove(event: &str, context: &Context) -> Result<Exit, Failure> {
+    let proof = Inclusion::prove(&trails(&[], None, context)?, event).map_err(failure)?;
+    context.output.show(&proof, |style| {
+        let hint =
+            style.dim("`--output json` writes the whole proof, for `kgents compliance verify`");
+        format!(
+            "{} is record {}; {} hashes lead from it to this checkpoint:\n\n{}\n{hint}",
+            safe(event),
+            proof.index,
+            proof.path.len(),
+            proof.checkpoint
+        )
+    });
+    Ok(Exit::Done)
+}
