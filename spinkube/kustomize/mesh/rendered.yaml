@@ -151,6 +151,21 @@ data:
     metadata: { name: mesh }
     spec: { account: mesh, tokens: 1000000, window: day }
 ---
+# Source: kgents/templates/sidecar.yaml
+# What `kgents inject` adds to pods. The nucleus adds the key `meshKey`.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kgents-sidecar
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+data:
+  container: "{\"args\":[\"--server=http://kgents.kgents.svc.cluster.local:8420\",\"--token-file=/var/run/secrets/kgents.io/token\",\"--mesh-key=$(KGENTS_MESH_KEY)\",\"--admin=0.0.0.0:8424\"],\"env\":[{\"name\":\"KGENTS_MESH_KEY\",\"value\":\"@meshKey\"},{\"name\":\"KGENTS_UPSTREAM\",\"valueFrom\":{\"fieldRef\":{\"fieldPath\":\"metadata.annotations['kgents.io/upstream']\"}}}],\"image\":\"ghcr.io/kgents/kgents:0.1.0-sidecar\",\"imagePullPolicy\":\"IfNotPresent\",\"name\":\"kgents-sidecar\",\"ports\":[{\"containerPort\":8423,\"name\":\"kgents-mtls\"},{\"containerPort\":8424,\"name\":\"kgents-admin\"}],\"resources\":{\"limits\":{\"memory\":\"512Mi\"},\"requests\":{\"cpu\":\"10m\",\"memory\":\"48Mi\"}},\"restartPolicy\":\"Always\",\"securityContext\":{\"allowPrivilegeEscalation\":false,\"capabilities\":{\"drop\":[\"ALL\"]},\"readOnlyRootFilesystem\":true,\"runAsGroup\":65532,\"runAsNonRoot\":true,\"runAsUser\":65532,\"seccompProfile\":{\"type\":\"RuntimeDefault\"}},\"startupProbe\":{\"failureThreshold\":600,\"httpGet\":{\"path\":\"/readyz\",\"port\":8424},\"periodSeconds\":1},\"terminationMessagePolicy\":\"FallbackToLogsOnError\",\"volumeMounts\":[{\"mountPath\":\"/var/lib/kgents\",\"name\":\"kgents-data\"},{\"mountPath\":\"/var/run/secrets/kgents.io\",\"name\":\"kgents-token\",\"readOnly\":true}]}"
+  volumes: "[{\"emptyDir\":{},\"name\":\"kgents-data\"},{\"name\":\"kgents-token\",\"projected\":{\"sources\":[{\"serviceAccountToken\":{\"audience\":\"kgents\",\"path\":\"token\"}}]}}]"
+
+---
 # Source: kgents/templates/rbac.yaml
 # Reads resources, writes their status, and makes AgentCards for annotated Services.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -288,6 +303,22 @@ rules:
     verbs: [create, patch]
 ---
 # Source: kgents/templates/rbac.yaml
+# Publishes the mesh key for sidecars.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: kgents-nucleus
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kgents-sidecar]
+    verbs: [patch]
+---
+# Source: kgents/templates/rbac.yaml
 # Reaches the nucleus through the API server.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -302,6 +333,10 @@ rules:
     resources: [pods/portforward]
     resourceNames: [kgents-0]
     verbs: [get, create]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [kgents-sidecar]
+    verbs: [get]
 ---
 # Source: kgents/templates/rbac.yaml
 # Makes a user a member of the Cedar group `kgents-admins`.
@@ -330,6 +365,18 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: kgents-controller }
 subjects: [{ kind: ServiceAccount, name: kgents-controller, namespace: kgents }]
+---
+# Source: kgents/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: kgents-nucleus
+  namespace: kgents
+  labels:
+    app.kubernetes.io/name: kgents
+    app.kubernetes.io/version: "0.1.0"
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: kgents-nucleus }
+subjects: [{ kind: ServiceAccount, name: kgents, namespace: kgents }]
 ---
 # Source: kgents/templates/nucleus.yaml
 apiVersion: v1

@@ -53,6 +53,41 @@ fn the_caller_arrives_one_budget_pays_and_both_trails_have_the_trace() {
             .header("traceparent")
             .contains(trace.as_str().unwrap())
     );
+    let other = eu.data().display().to_string();
+    let report = |more: &[&str]| {
+        us.json(
+            &[
+                &[
+                    "compliance",
+                    "report",
+                    "--start",
+                    "2025-01-01",
+                    "--end",
+                    "9000-01-01",
+                ],
+                more,
+            ]
+            .concat(),
+        )
+    };
+    until("both events to be signed", || {
+        (us.json(&[
+            "audit",
+            "search",
+            "--trail",
+            &other,
+            "--trace",
+            trace.as_str().unwrap(),
+        ])["matches"]
+            == 2)
+            .then_some(())
+    });
+    assert!(report(&[])["warnings"].to_string().contains("not included"));
+    assert_eq!(
+        [report(&[]), report(&["--trail", &other])]
+            .map(|it| it["interactions"]["cross_cluster"].clone()),
+        [1, 1]
+    );
     assert_eq!((spent(&us), spent(&eu)), (json!(70), json!(0)));
     assert!(
         !agent_of(&us, "parrot--eu")
@@ -74,7 +109,7 @@ fn both_clusters_apply_their_policies() {
     let seen = agent
         .seen()
         .iter()
-        .filter(|seen| seen.text() == "hello")
+        .filter(|seen| seen.text().contains("hello"))
         .count();
     assert_eq!(reason("ada"), "UNKNOWN_AGENT");
     us.write(
@@ -93,7 +128,7 @@ fn both_clusters_apply_their_policies() {
         agent
             .seen()
             .iter()
-            .filter(|seen| seen.text() == "hello")
+            .filter(|seen| seen.text().contains("hello"))
             .count(),
         seen
     );
@@ -202,7 +237,7 @@ fn a_loop_is_cut() {
         let seen = agent
             .seen()
             .into_iter()
-            .rfind(|seen| seen.text() == "again")
+            .rfind(|seen| seen.text().contains("again"))
             .unwrap();
         state = seen.header("tracestate").to_owned();
         assert_eq!(state, format!("kgents-hops={hops},vendor=1"));

@@ -123,7 +123,7 @@ fn witnesses_reveal_a_trail_that_was_rolled_back() {
     let [mut us, eu] = federation(["us", "eu"]);
     let verify = |mesh: &Mesh| mesh.cli(&["audit", "verify", "--witnesses", "--output", "json"]);
     let witnessed_beyond = |mesh: &Mesh, size: u64| {
-        (0..20).for_each(|_| drop(answered(mesh.client().say("/agents/echo", "hello"))));
+        (0..40).for_each(|_| drop(answered(mesh.client().say("/agents/echo", "hello"))));
         until("a cosigned checkpoint", || {
             verify(mesh).json()["witnesses"][0]["size"]
                 .as_u64()

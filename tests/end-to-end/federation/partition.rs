@@ -165,3 +165,26 @@ fn a_partition_stops_nothing_local_and_after_it_all_clusters_agree() {
     }
     assert!(adds(&us, "calc--eu") && adds(&eu, "calc--us"));
 }
+
+/// It is here for the address that is not loopback.
+#[test]
+fn with_tls_required_only_this_machine_may_use_plaintext() {
+    let namespace = Namespace::new("unshare --user --map-root-user");
+    namespace.run("ip link set lo up; ip address add 10.25.0.1/32 dev lo");
+    let (launcher, listen) = (words(&namespace.enter()), Some("0.0.0.0:8420".to_owned()));
+    let mesh = Mesh::with(Setup {
+        yaml: "tls: { required: true }".to_owned(),
+        launcher,
+        listen,
+        ..Setup::default()
+    });
+    let status = |host: &str, path: &str, expected: u16| {
+        let request =
+            format!("c = http.client.HTTPConnection('{host}', 8420); c.request('GET', '{path}')");
+        namespace.run(&format!("python3 -c \"import http.client; {request}; assert c.getresponse().status == {expected}\""));
+    };
+    status("127.0.0.1", "/v1/agents", 401);
+    status("10.25.0.1", "/v1/agents", 403);
+    status("10.25.0.1", "/readyz", 200);
+    drop(mesh);
+}

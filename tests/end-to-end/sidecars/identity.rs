@@ -65,6 +65,7 @@ pub fn post_bytes(config: ClientConfig, address: &str, path: &str, body: &[u8]) 
     let session =
         rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let mut stream = rustls::StreamOwned::new(session, TcpStream::connect(address).unwrap());
+    stream.sock.set_nodelay(true).unwrap();
     let head = "host: localhost\r\nconnection: close\r\ncontent-type: application/json\r\na2a-version: 1.0";
     let _ = write!(
         stream,

@@ -3,6 +3,7 @@
 mod budgets;
 mod calls;
 pub mod identity;
+mod injection;
 mod outages;
 
 use std::net::TcpListener;
