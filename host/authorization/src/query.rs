@@ -8,6 +8,8 @@ use kgents_exchange::principal::{Principal, PrincipalKind};
 
 /// The group of every identified principal but reflexes.
 const EVERYONE: &str = "everyone";
+/// The group of callers from other clusters, in place of that. Each is in `cluster.NAME` too.
+const CLUSTERS: &str = "clusters";
 
 impl PolicyStore {
     pub(super) fn query(&self, who: &Principal, ask: &PolicyRequest<'_>) -> Query {
@@ -60,14 +62,15 @@ impl PolicyStore {
             PrincipalKind::Reflex => Kind::Reflex,
         };
         // What everybody may is not said of rules that act by themselves.
-        let groups = if who.is_identified() && kind != Kind::Reflex {
-            who.groups()
+        let groups = match who.home_cluster() {
+            _ if !who.is_identified() || kind == Kind::Reflex => Vec::new(),
+            Some(home) => vec![format!("cluster.{}", home.name), CLUSTERS.to_owned()],
+            None => who
+                .groups()
                 .iter()
                 .cloned()
                 .chain([EVERYONE.to_owned()])
-                .collect()
-        } else {
-            Vec::new()
+                .collect(),
         };
         let home = who.home_cluster();
         let (cluster, region) = home.map_or((&self.cluster, &self.region), |home| {

@@ -74,6 +74,14 @@ impl ToClusters {
                 format!("`{cluster}` does not let `{}` use that agent", who.svid()),
             )
             .hint(format!("permit it in a policy of `{cluster}`")),
+            FailureKind::Denied if !failure.message.contains(&member.endpoint.id) => Failure::new(
+                FailureKind::Denied,
+                format!("`{cluster}` refused: {}", failure.message),
+            )
+            .hint(format!(
+                "see the policies of `{cluster}`, where the caller is `{}`",
+                who.svid()
+            )),
             _ => of_peer(member, failure),
         })
     }

@@ -50,6 +50,13 @@ impl Federation {
             return Err(refused("this cluster made the invitation")
                 .hint("run `kgents federation join` on the other one"));
         }
+        let members = self.view.load().members.keys().copied().collect::<Vec<_>>();
+        if !members.is_empty() && !members.contains(&cluster) {
+            return Err(refused(
+                "this cluster is in another federation, whose members would all join with it",
+            )
+            .hint("run `kgents federation leave` first"));
+        }
         let (entry, _) = self.greet(&address, &cluster).await?;
         let (head, details) = valid(&entry)?;
         self.node
@@ -281,7 +288,7 @@ fn valid(entry: &Verified) -> Result<(&Head, Details), Failure> {
 fn not_admitted(head: &Head, fault: Fault) -> Failure {
     match fault {
         Fault::NameTaken => refused(&format!("the name `{}` or the trust domain `{}` is taken", head.name, head.trust_domain))
-            .hint("give each cluster its own `cluster` and `trust_domain` in mesh.yaml, or evict the old member: kgents federation evict NAME"),
+            .hint("each cluster needs its own `cluster` and `trust_domain`; docs/federation.md says how to rename one. A former self is removed with `kgents federation evict NAME`"),
         fault => refused(&format!("`{}` {fault}", head.name)),
     }
 }

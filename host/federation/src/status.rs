@@ -72,11 +72,19 @@ impl Federation {
         for peer in peers.iter_mut().filter(|peer| peer.key.is_some()) {
             peer.imported = imported.get(peer.cluster.as_str()).copied().unwrap_or(0);
         }
-        peers.sort_by(|a, b| a.cluster.cmp(&b.cluster));
+        // A name that is in use again stands for its present cluster.
+        peers.sort_by(|a, b| (&a.cluster, a.key.is_none()).cmp(&(&b.cluster, b.key.is_none())));
+        peers.dedup_by(|later, first| later.cluster == first.cluster);
+        peers.retain(|peer| peer.key.is_some() || peer.cluster != settings.cluster);
         let own = node.own();
         let mut problems = self.problems_of(&[Topic::Refresh, Topic::Exports, Topic::Join]);
         problems.extend(own.and_then(|own| evicted_by(&node, own)).map(|by| {
             format!("this cluster was {by}; run `kgents federation leave`, then join again")
+        }));
+        let is_absent =
+            |primary: &&String| !self.is_primary() && self.view.load().named(primary).is_none();
+        problems.extend(settings.primary.iter().filter(is_absent).map(|primary| {
+            format!("the primary `{primary}` is not a member, so registrations fail")
         }));
         Status {
             cluster: settings.cluster.clone(),

@@ -31,7 +31,7 @@ impl Keys {
         let (_lock, path) = (self.lock()?, self.0.join(MESH_KEY));
         let invalid = |why: String| Error::File {
             path: path.clone(),
-            source: io::Error::other(why),
+            cause: io::Error::other(why),
         };
         let seed = match files::read_json::<[u8; 32]>(&path)? {
             Some(seed) => seed,
@@ -123,6 +123,6 @@ impl Keys {
             let file = options.create(true).append(true).open(&path)?;
             file.lock().map(|()| file)
         };
-        lock().map_err(|source| Error::File { path, source })
+        lock().map_err(|cause| Error::File { path, cause })
     }
 }

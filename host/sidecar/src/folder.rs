@@ -45,6 +45,19 @@ pub fn random_hex<const BYTES: usize>() -> anyhow::Result<String> {
 impl Folder {
     pub fn open(path: &Path, args: &Args) -> anyhow::Result<Self> {
         let shown = path.display();
+        // Before the token is spent.
+        if let Some(((_, grant), agent)) = args
+            .join
+            .as_deref()
+            .and_then(JoinGrant::read)
+            .zip(args.agent.as_ref())
+        {
+            ensure!(
+                grant.agent == *agent,
+                "this token's identity is `{}`, not `{agent}`; use a token for that agent",
+                grant.agent
+            );
+        }
         let given = match &args.join {
             Some(token) => Some(
                 JoinGrant::read(token)

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
@@ -44,6 +44,8 @@ pub struct Identity {
     mesh_key: PublicKey,
     source: Source,
     parts: Mutex<Parts>,
+    /// A CA was added or removed.
+    rotated: Notify,
 }
 
 /// A failure that waiting does not mend.
@@ -68,6 +70,7 @@ impl Identity {
             mesh_key: folder.mesh_key,
             source,
             parts: Mutex::default(),
+            rotated: Notify::new(),
         }
     }
 
@@ -92,7 +95,8 @@ impl Identity {
             } else if let Err(refused) = renewed {
                 return refused;
             }
-            tokio::time::sleep(renewed.unwrap_or(RETRY)).await;
+            // The old CA goes after the current `svid_ttl`, which may be less than this SVID's.
+            let _ = tokio::time::timeout(renewed.unwrap_or(RETRY), self.rotated.notified()).await;
         }
     }
 
@@ -100,6 +104,9 @@ impl Identity {
     pub fn set_bundle(&self, bundle: Vec<Vec<u8>>) -> anyhow::Result<()> {
         self.update(|parts| {
             if let Some(trust) = &mut parts.trust {
+                if trust.bundle != bundle {
+                    self.rotated.notify_one();
+                }
                 trust.bundle = bundle;
             }
         })

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read or written, or has the wrong contents.
-    #[error("cannot use `{}`: {source}", path.display())]
+    #[error("cannot use `{}`: {cause}", path.display())]
     File {
         /// The file.
         path: PathBuf,
         /// The cause.
-        source: io::Error,
+        cause: io::Error,
     },
     /// A certificate or signing request cannot be made or read.
     #[error("cannot issue a certificate: {0}")]

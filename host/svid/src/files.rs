@@ -115,8 +115,8 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error {
-    move |source| Error::File {
+    move |cause| Error::File {
         path: path.to_owned(),
-        source,
+        cause,
     }
 }

@@ -89,10 +89,11 @@ spec:
         expression: >-
           (has(object.spec.initContainers) ? [] : [JSONPatch{op: "add", path: "/spec/initContainers", value: []}])
           + (has(object.spec.volumes) ? [] : [JSONPatch{op: "add", path: "/spec/volumes", value: []}])
-          + [JSONPatch{op: "add", path: "/spec/initContainers/0", value: {{ include "kgents.cel" $container }}}
-          {{- range $volumes }},
-          JSONPatch{op: "add", path: "/spec/volumes/-", value: {{ include "kgents.cel" . }}}
-          {{- end }}]
+          + [JSONPatch{op: "add", path: "/spec/initContainers/0", value: {{ include "kgents.cel" $container }}}]
+          {{- range $volumes }}
+          + (object.spec.?volumes.orValue([]).exists(one, one.name == {{ quote .name }}) ? []
+          : [JSONPatch{op: "add", path: "/spec/volumes/-", value: {{ include "kgents.cel" . }}}])
+          {{- end }}
 ---
 apiVersion: {{ . }}
 kind: MutatingAdmissionPolicyBinding

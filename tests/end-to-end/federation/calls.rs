@@ -132,7 +132,7 @@ fn both_clusters_apply_their_policies() {
             .count(),
         seen
     );
-    eu.write("policies/region.cedar", r#"permit (principal, action in Action::"use", resource) when { principal has region && principal.region == "us-1" };"#);
+    eu.write("policies/region.cedar", r#"permit (principal in Group::"cluster.us", action in Action::"use", resource) when { principal has region && principal.region == "us-1" };"#);
     until("an answer", || {
         us.client_of("ada")
             .say("/agents/parrot--eu", "hello")
@@ -266,6 +266,10 @@ fn a_replica_forwards_registrations_to_its_primary() {
         (eu.cli(&["agents", "add", &agent.card_url()]).code == 0).then_some(())
     });
     assert!(agent_of(&us, "parrot").is_some() && agent_of(&eu, "parrot").is_none());
+    assert_eq!(
+        eu.json(&["agents", "add", &agent.card_url()])["name"],
+        "parrot--us"
+    );
     until_health(&eu, "parrot--us", "healthy");
     eu.cli(&["agents", "remove", "parrot--us"]).ended(0);
     assert!(agent_of(&us, "parrot").is_none());
@@ -302,7 +306,9 @@ fn a_member_that_misbehaves_is_refused_and_named() {
                 .as_bytes(),
         )
     };
-    assert!(call("spiffe://eu.example/users/ada", "parrot").contains("hello"));
+    assert!(call("spiffe://eu.example/users/tester", "parrot").contains("hello"));
+    // What everyone may do is not for other clusters.
+    assert!(!call("spiffe://eu.example/users/ada", "parrot").contains("hello"));
     for caller in [
         "spiffe://us.example/users/tester",
         "spiffe://apac.example/users/tester",

@@ -32,6 +32,7 @@ fn an_invitation_works_once_and_nothing_is_shared_by_default() {
     eu.cli(&["federation", "join", &token]).ended(0);
     refused(&apac, &token, "used");
     refused(&twin, &invite(&us), "is taken");
+    refused(&eu, &invite(&apac), "another federation");
 
     [&us, &eu].into_iter().for_each(|mesh| mesh.add(&agent));
     assert_eq!(until_peer(&us, "eu", "exported", "1")["imported"], 0);

@@ -6,12 +6,12 @@ use kgents_tests::{Mesh, Setup};
 use serde_json::json;
 
 const MANIFESTS: &str = "\u{feff}---\r\nkind: Service\r\nmetadata: { name: web }\r\n---\r\n# A comment.\r\nkind: Job\r\nmetadata: { name: once }\r\n\
-    spec:\r\n  template:\r\n    spec:\r\n      initContainers: [{ name: first, args: ['on', '0644', '1e3'] }]\r\n      volumes: [{ name: own, defaultMode: 0644 }]\r\n";
+    spec:\r\n  template:\r\n    spec:\r\n      initContainers: [{ name: first, args: ['on', '0644', '1e3'] }]\r\n      volumes: [{ name: kgents-data, defaultMode: 0644 }]\r\n";
 
 #[test]
 fn the_sidecar_is_added_once_and_the_rest_keeps_its_meaning() {
     let mesh = Mesh::folders(Setup::default());
-    let config = json!({ "data": { "container": r#"{"name":"kgents-sidecar","args":["@meshKey"]}"#, "volumes": r#"[{"name":"kgents-data"}]"#, "meshKey": "KEY" } });
+    let config = json!({ "data": { "container": r#"{"name":"kgents-sidecar","args":["@meshKey"]}"#, "volumes": r#"[{"name":"kgents-data"},{"name":"token"}]"#, "meshKey": "KEY" } });
     fs::write(mesh.scratch().join("config.json"), config.to_string()).unwrap();
     let inject = |text: &str, format: &str| {
         fs::write(mesh.scratch().join("in.yaml"), text).unwrap();
@@ -34,7 +34,7 @@ fn the_sidecar_is_added_once_and_the_rest_keeps_its_meaning() {
     );
     let expected = json!({
         "initContainers": [{ "name": "kgents-sidecar", "args": ["KEY"] }, { "name": "first", "args": ["on", "0644", "1e3"] }],
-        "volumes": [{ "name": "kgents-data" }, { "name": "own", "defaultMode": 0o644 }],
+        "volumes": [{ "name": "kgents-data", "defaultMode": 0o644 }, { "name": "token" }],
     });
     assert_eq!(items[1]["spec"]["template"]["spec"], expected);
     assert!(

@@ -7,8 +7,14 @@
 # SPIFFE trust domain of all identities: spiffe://mesh.local/agents/<name>.
 trust_domain: mesh.local
 
-# This cluster's name, shown in routing decisions and audit events.
+# This cluster's name, shown in routing decisions and audit events. The audit trail is
+# signed with it, so choose it before the first start.
 cluster: local
+
+# For a federation, where each cluster needs its own name and trust domain.
+# region: eu-west-1
+# federation:
+#   listen: 127.0.0.1:8425
 
 # Listen addresses for callers and for /metrics. Port 0 picks a free port.
 listen: 127.0.0.1:8420

@@ -168,7 +168,12 @@ impl AuditContext {
         let mut event = AgentAuditEvent::new(
             self.event.clone(),
             kgents_audit::event::Spec {
-                processing: self.processing.clone(),
+                processing: Processing {
+                    to_cluster: home
+                        .map(|_| cluster.to_owned())
+                        .or_else(|| self.processing.to_cluster.clone()),
+                    ..self.processing.clone()
+                },
                 timestamp: timestamp(self.began_ms),
                 agent: Agent {
                     name: name.to_owned(),

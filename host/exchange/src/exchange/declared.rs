@@ -61,7 +61,7 @@ impl Exchange {
                 &self.region
             }
             .clone(),
-            to_cluster: (agent.is_remote() || home.is_some()).then(|| agent.cluster.to_string()),
+            to_cluster: agent.is_remote().then(|| agent.cluster.to_string()),
             sent: true,
             tokens: None,
             task: processing.task.take(),

@@ -3,6 +3,7 @@
 
 mod add;
 mod args;
+mod audit;
 mod card;
 mod cluster;
 mod compliance;
@@ -19,12 +20,10 @@ use clap::{Args, Parser, Subcommand};
 
 pub use add::*;
 pub use args::*;
+pub use audit::*;
 pub use card::*;
 pub use cluster::*;
-pub use compliance::{
-    ComplianceCommand, ExportArgs, ExportFormat, FilterArgs, ReportArgs, ReportFormat, SearchArgs,
-    TrailArgs,
-};
+pub use compliance::*;
 pub use federation::FederationCommand;
 pub use reflex::*;
 pub use router::*;

@@ -132,6 +132,7 @@ fn text(status: &Status, style: &Style, columns: Option<usize>) -> String {
         "ADDRESS",
     ];
     lines.push(match rows.is_empty() {
+        true if status.key.is_none() => "not a member".to_owned(),
         true => "no other clusters; invite one: kgents federation invite".to_owned(),
         false => table(style, columns, &head, &rows, |_, _, cell| cell.to_owned()),
     });

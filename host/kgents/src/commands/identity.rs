@@ -86,7 +86,7 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
             keys.revoke(agent.get(), now_ms).map_err(failed)?;
             let within = humantime::format_duration(ttl);
             let said = format!(
-                "revoked the join tokens of `{agent}`; its sidecars stop working within {within}"
+                "revoked the join tokens of `{agent}`; its sidecars stop when their SVIDs expire: within {within}, unless `svid_ttl` was longer when they got them"
             );
             output.show(&json!({ "revoked": agent.get() }), |_| said);
         }

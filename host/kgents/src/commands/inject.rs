@@ -40,7 +40,7 @@ pub async fn run(
         invalid(
             "the ConfigMap `kgents-sidecar` lacks `container`, `volumes` or `meshKey`".to_owned(),
         )
-        .hint("the nucleus adds `meshKey` when it starts")
+        .hint("the running nucleus adds `meshKey`; get a copy with: kubectl -n kgents get configmap kgents-sidecar -o yaml")
     })?;
     let mut notes = Vec::new();
     for manifest in &mut manifests {
@@ -121,19 +121,23 @@ impl Template {
                 "uses the host's network, where every process could act as its agent",
             ));
         }
-        for (key, added) in [
-            ("initContainers", std::slice::from_ref(&self.container)),
-            ("volumes", &self.volumes),
-        ] {
-            let own = spec
-                .get(key)
+        let own = |key| {
+            spec.get(key)
                 .and_then(Value::as_array)
-                .into_iter()
-                .flatten();
-            let own = own.filter(|one| added.iter().all(|new| new.get("name") != one.get("name")));
-            let all: Vec<Value> = added.iter().chain(own).cloned().collect();
-            spec.insert(key.to_owned(), all.into());
+                .cloned()
+                .unwrap_or_default()
+        };
+        let (mut containers, mut volumes) = (own("initContainers"), own("volumes"));
+        containers.retain(|one| one.get("name") != self.container.get("name"));
+        containers.insert(0, self.container.clone());
+        // A pod may bring its own, to keep the sidecar's data.
+        for new in &self.volumes {
+            if volumes.iter().all(|one| one.get("name") != new.get("name")) {
+                volumes.push(new.clone());
+            }
         }
+        spec.insert("initContainers".to_owned(), containers.into());
+        spec.insert("volumes".to_owned(), volumes.into());
         notes.push(match upstream.is_empty() {
             true => format!("{kind} `{name}`: makes calls; to take calls too, annotate its pods with kgents.io/upstream"),
             false => format!("{kind} `{name}`: takes calls for {upstream}; its Service needs `targetPort: kgents-mtls`"),

@@ -28,7 +28,13 @@ impl Admin {
         self.intend(it).await?;
         if let Some(primary) = self.services.primary.get() {
             let write = (Target::Mesh, Operation::RegisterAgent(registration.clone()));
-            return self.forward_write(&**primary, (it, who), write).await;
+            let registered = self.forward_write(&**primary, (it, who), write).await?;
+            let name: Option<String> = registered
+                .member("name")
+                .and_then(|name| serde_json::from_slice(name.as_bytes()).ok());
+            let name_here =
+                name.map(|name| Payload::of(&kgents_directory::remote_name(&name, primary.name())));
+            return Ok(registered.amended(&[("name", name_here)]));
         }
         let entry = self.entry(registration).await?;
         self.services.cards.admit(&entry.card).await?;

@@ -3,9 +3,12 @@
 //! agent cards (`renewals`).
 
 mod background;
+mod error;
 mod renewals;
 mod servers;
 mod state;
+
+pub use error::Error;
 
 use crate::admin::{Admin, Services};
 use crate::telemetry::{HistoryMetrics, RoutingMetrics};
@@ -13,15 +16,14 @@ use kgents_audit::Log;
 use kgents_authorization::PolicyStore;
 use kgents_budget::Budget;
 use kgents_directory::Origin;
+use kgents_engine::Deciders;
 use kgents_engine::deciders::policy::Source;
-use kgents_engine::{Deciders, LoadError};
 use kgents_exchange::clock::{Clock, SystemClock};
 use kgents_exchange::exchange::{Exchange, Limits, Parts};
 use kgents_exchange::metrics::Metrics;
 use kgents_exchange::ports;
 use kgents_exchange::ports::{Audit, Catalog, Policy};
 use kgents_history::{History, Limits as HistoryLimits};
-use kgents_identity as identity;
 use kgents_identity::Authenticator;
 use kgents_identity::kubernetes::ServiceAccounts;
 use kgents_identity::{Authority, Issuer, IssuerSettings};
@@ -40,9 +42,7 @@ use kgents_routing::route_cache as decisions;
 use kgents_routing::route_cache::RouteCache;
 use kgents_routing::routing;
 use kgents_routing::routing::{HistoryConfig, Routing};
-use kgents_store::journal;
 use kgents_store::journal::Journal;
-use kgents_store::store;
 use kgents_types::Failure;
 use kgents_upstream::dial::{Allow, Timeouts, UpstreamClient, WebhookClient};
 use state::State;
@@ -104,63 +104,6 @@ pub struct HistorySettings {
     pub limits: HistoryLimits,
     /// Whether questions' words are kept too, sealed with a key of their caller's.
     pub has_text: bool,
-}
-
-/// The nucleus cannot start.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The store.
-    #[error(transparent)]
-    Store(#[from] store::Error),
-    /// The audit log.
-    #[error("cannot open the audit log")]
-    Audit(#[from] kgents_audit::Error),
-    /// What rides on the log.
-    #[error(transparent)]
-    Journal(#[from] journal::Error),
-    /// The authority.
-    #[error(transparent)]
-    Identity(#[from] identity::Error),
-    /// The policy decider.
-    #[error(transparent)]
-    Policy(#[from] LoadError),
-    /// A card of our own.
-    #[error(transparent)]
-    Card(#[from] Failure),
-    /// A key that signs cards or notifications.
-    #[error(transparent)]
-    Keyring(#[from] kgents_identity::keyring::Error),
-    /// TLS for calls to agents.
-    #[error("cannot set up TLS")]
-    Tls(#[source] std::io::Error),
-    /// Where decisions are shared.
-    #[error("cannot use `decisions.shared` in mesh.yaml")]
-    RouteCache(#[source] decisions::Error),
-    /// The thread that wakes reflexes.
-    #[error("cannot start a thread for reflexes")]
-    Reflexes(#[source] std::io::Error),
-    /// The thread that learns.
-    #[error("cannot start a thread for router training")]
-    Trainer(#[source] std::io::Error),
-}
-
-impl Error {
-    /// Stable name of the failure.
-    pub fn code(&self) -> &'static str {
-        match self {
-            Self::Store(error) => error.code(),
-            Self::Audit(error) => error.code(),
-            Self::Journal(error) => error.code(),
-            Self::Identity(error) => error.code(),
-            Self::Policy(error) => error.code(),
-            Self::Card(failure) => failure.kind.code(),
-            Self::Keyring(_) => "signing-key",
-            Self::Tls(_) => "tls",
-            Self::RouteCache(_) => "decisions",
-            Self::Reflexes(_) => "reflexes",
-            Self::Trainer(_) => "teacher",
-        }
-    }
 }
 
 /// The nucleus, running.

@@ -193,10 +193,11 @@ fn ended(event: &AgentAuditEvent, now_ms: Option<u64>, style: &Style) -> String 
         DecisionOutcome::Denied => style.red("denied "),
         DecisionOutcome::Failed => style.red("failed "),
     };
-    let what = format!(
-        "{} {} → {}",
-        spec.action.kind, spec.agent.name, spec.action.target
-    );
+    let mut caller = spec.agent.name.clone();
+    if spec.processing.to_cluster.is_some() {
+        caller = format!("{caller}@{}", spec.agent.cluster);
+    }
+    let what = format!("{} {caller} → {}", spec.action.kind, spec.action.target);
     let mut facts = Vec::new();
     facts.extend(spec.decision.reason.clone());
     if let Some(routing) = &spec.routing {

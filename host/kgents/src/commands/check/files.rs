@@ -230,14 +230,7 @@ pub fn mesh_folder(context: &Context, mesh_dir: Option<PathBuf>) -> (Vec<Finding
     findings.extend(
         warnings.map(|message| Finding::warn("mesh folder", message, "correct, move or delete it")),
     );
-    let for_sidecars = crate::up::sidecars::settings(&config, config.mesh.listen.get()).err();
-    let refused = for_sidecars
-        .into_iter()
-        .chain(crate::up::federation::settings(&config, None).err());
-    findings.extend(
-        refused
-            .map(|failure| Finding::fail("mesh folder", failure.to_string(), "correct mesh.yaml")),
-    );
+    findings.extend(super::settings::findings(&config));
     findings.push(finding);
     (findings, Some(Folder { config, policies }))
 }

@@ -12,6 +12,7 @@ mod route_cache;
 mod routing;
 mod runtime;
 mod secrets;
+mod settings;
 mod trust;
 
 use serde::Serialize;

@@ -19,7 +19,7 @@ const NAMES: [&str; 8] = [
     "us-west", "eu", "apac", "us-east", "latam", "africa", "india", "canada",
 ];
 const POLICY: &str = "@id(\"share\")\npermit (principal, action in [Action::\"export\", Action::\"import\"], resource);\n\
-    @id(\"visitors\")\npermit (principal is User, action in Action::\"use\", resource);\n";
+    @id(\"visitors\")\npermit (principal in Group::\"clusters\", action in Action::\"use\", resource);\n";
 const QUESTION: &str = "Who handles GDPR compliance?";
 const REQUEST: &str = "Do we need consent under the GDPR?";
 
