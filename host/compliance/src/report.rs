@@ -11,6 +11,8 @@ use crate::error::Error;
 use crate::period::Period;
 use crate::trails::{Checkpoint, Row, Trails};
 
+/// The form of a report, with its wording. A later one must still recompute this one.
+const VERSION: u32 = 1;
 /// Violations that are listed. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 
@@ -30,6 +32,7 @@ pub struct Settings {
 /// A compliance report. Its sections are absent if the period has no events.
 #[derive(Debug, Serialize)]
 pub struct Report {
+    version: u32,
     pub(crate) settings: Settings,
     /// What the figures leave out.
     pub(crate) warnings: Vec<String>,
@@ -140,6 +143,7 @@ impl Report {
         audit.gaps += unfinished;
         let has_events = audit.events > 0;
         Ok(Self {
+            version: VERSION,
             warnings,
             interactions: has_events.then_some(interactions),
             residency: has_events.then_some(residency),

@@ -1,7 +1,7 @@
 //! Keeps the CAs, the nucleus's own SVID and the listener's certificate current.
 
 use crate::keys::Keys;
-use crate::sidecars::Settings;
+use crate::settings::Settings;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kgents_exchange::exchange::Exchange;
 use kgents_peer::Peers;

@@ -15,7 +15,9 @@ pub mod keys;
 mod members;
 mod publish;
 mod routes;
+mod settings;
 mod sidecars;
 
 pub use members::SidecarView;
-pub use sidecars::{Settings, Sidecars};
+pub use settings::Settings;
+pub use sidecars::Sidecars;

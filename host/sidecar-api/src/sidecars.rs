@@ -6,6 +6,7 @@ use crate::joins::Joins;
 use crate::keys::Keys;
 use crate::members::{Members, SidecarView, State};
 use crate::publish::{Published, Surroundings};
+use crate::settings::Settings;
 use kgents_audit::{AgentAuditEvent, DecisionOutcome, timestamp};
 use kgents_exchange::exchange::Notice;
 use kgents_nucleus::nucleus::Nucleus;
@@ -15,7 +16,7 @@ use kgents_svid::Error;
 use kgents_sync::Cursor;
 use kgents_sync::signing::{PublicKey, Signer};
 use parking_lot::{Mutex, RwLock};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -25,27 +26,6 @@ const PUBLISH_EVERY: Duration = Duration::from_millis(100);
 const TEND_EVERY: Duration = Duration::from_secs(1);
 /// A silent sidecar has stopped spending after `max_age`; this much later it counts as lost.
 const LOST_MARGIN: Duration = Duration::from_secs(2);
-
-/// `tls` and `sidecars` of mesh.yaml, and what sidecars follow of the rest.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The trust domain.
-    pub trust_domain: String,
-    /// The names and addresses in the nucleus's SVID.
-    pub hosts: Vec<String>,
-    /// The listener's certificate and key files, if it has any.
-    pub certificate: Option<(PathBuf, PathBuf)>,
-    /// Whether plaintext from other machines is refused.
-    pub requires_tls: bool,
-    /// Files with further CAs of the trust domain.
-    pub trust: Vec<PathBuf>,
-    /// The lifetime of an SVID.
-    pub svid_ttl: Duration,
-    /// How long a sidecar works without the nucleus.
-    pub age_max: Duration,
-    /// What is published.
-    pub published: items::Settings,
-}
 
 /// The nucleus's service for sidecars.
 pub struct Sidecars {

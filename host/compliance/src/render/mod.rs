@@ -94,13 +94,7 @@ pub fn markdown(report: &Report) -> String {
 pub fn csv(report: &Report) -> String {
     fn flatten(path: &str, value: &serde_json::Value, lines: &mut Vec<String>) {
         use serde_json::Value;
-        let mut child = |key: &str, value| {
-            flatten(
-                format!("{path}.{key}").trim_start_matches('.'),
-                value,
-                lines,
-            )
-        };
+        let mut child = |key: &str, value| flatten(&format!("{path}.{key}"), value, lines);
         match value {
             Value::Object(members) => members.iter().for_each(|(key, value)| child(key, value)),
             Value::Array(items) => items
@@ -112,13 +106,13 @@ pub fn csv(report: &Report) -> String {
             other => lines.push(format!("{path},{other}")),
         }
     }
-    let mut json = serde_json::to_value(report).unwrap_or_default();
+    let json = serde_json::to_value(report).unwrap_or_default();
+    let mut members: Vec<_> = json.as_object().into_iter().flatten().collect();
+    members.sort_by_key(|(key, _)| *key != "warnings");
     let mut lines = vec!["figure,value".to_owned()];
-    let warnings = json
-        .as_object_mut()
-        .and_then(|members| members.remove("warnings"));
-    flatten("warnings", &warnings.unwrap_or_default(), &mut lines);
-    flatten("", &json, &mut lines);
+    members
+        .into_iter()
+        .for_each(|(key, value)| flatten(key, value, &mut lines));
     lines.join("\r\n") + "\r"
 }
 

@@ -25,6 +25,9 @@
   (func (export "kgents:router/routing@0.1.0#decide") (param i32) (result i32)
     (unreachable))
 
+  (func (export "kgents:router/routing@0.1.0#locate") (param i32) (result i32)
+    (unreachable))
+
   ;; The tables, behind a pointer; their ninth byte begins the dimensions.
   (func (export "kgents:router/routing@0.1.0#[static]model.load")
     (param i32) (result i32)

@@ -20,7 +20,7 @@ pub enum FederationCommand {
         ttl: Duration,
     },
     /// Join the federation of the cluster that made a token
-    #[command(after_help = "Examples:\n  kgents federation join - < token.txt")]
+    #[command(after_help = "Examples:\n  kgents federation join invite.TOKEN")]
     Join {
         /// The token; `-` reads it from stdin
         token: String,

@@ -401,7 +401,11 @@ mod tests {
             for argument in command.get_arguments() {
                 assert!(argument.get_env().is_none(), "{}", argument.get_id());
             }
-            command.get_subcommands().for_each(visit);
+            // Its flags are those of `kgents-sidecar`, which containers set by variables.
+            command
+                .get_subcommands()
+                .filter(|one| one.get_name() != "sidecar")
+                .for_each(visit);
         }
         visit(&Cli::command());
         let help = Cli::command().render_help().to_string();

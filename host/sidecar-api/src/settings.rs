@@ -1,0 +1,26 @@
+//! The settings of TLS and sidecars.
+
+use kgents_peer::items;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// `tls` and `sidecars` of mesh.yaml, and what sidecars follow of the rest.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The trust domain.
+    pub trust_domain: String,
+    /// The names and addresses in the nucleus's SVID.
+    pub hosts: Vec<String>,
+    /// The listener's certificate and key files, if it has any.
+    pub certificate: Option<(PathBuf, PathBuf)>,
+    /// Whether plaintext from other machines is refused.
+    pub requires_tls: bool,
+    /// Files with further CAs of the trust domain.
+    pub trust: Vec<PathBuf>,
+    /// The lifetime of an SVID.
+    pub svid_ttl: Duration,
+    /// How long a sidecar works without the nucleus.
+    pub age_max: Duration,
+    /// What is published.
+    pub published: items::Settings,
+}
