@@ -12,7 +12,7 @@
 //!   earliest that this record can have been written.
 //! - An outcome is written right when its interaction ended, which is when the
 //!   waiting begins. An intent's moment says nothing of the kind: routing may
-//!   have taken long.
+//!   have taken long. Nor does an event of a sidecar, which may ship it much later.
 
 use serde::Deserialize;
 
@@ -68,7 +68,14 @@ impl Moment {
         }
         #[derive(Deserialize)]
         struct Event {
+            #[serde(default)]
+            metadata: Metadata,
             spec: Spec,
+        }
+        #[derive(Default, Deserialize)]
+        struct Metadata {
+            #[serde(rename = "recordedBy")]
+            recorded_by: Option<serde::de::IgnoredAny>,
         }
         #[derive(Deserialize)]
         struct Spec {
@@ -81,6 +88,7 @@ impl Moment {
         }
         match serde_json::from_slice(payload).ok()? {
             Shape::Intent { timestamp_ms } => Some(Self::Began(timestamp_ms)),
+            Shape::Outcome { event } if event.metadata.recorded_by.is_some() => None,
             Shape::Outcome { event } => {
                 let began = read_timestamp(&event.spec.timestamp)?;
                 let ended = began.saturating_add(event.spec.decision.latency_ms);
@@ -126,6 +134,14 @@ mod tests {
         check(&[ended(0, 5), ended(59_000, 1_005)], false);
         check(&[ended(0, 5), ended(59_000, 1_006)], true);
         check(&[ended(0, 5), began(60_006)], true);
+    }
+
+    #[test]
+    fn what_a_sidecar_ships_after_an_outage_is_not_overdue() {
+        let shipped =
+            |at| ended(at, 1).replace(r#""spec""#, r#""metadata":{"recordedBy":"a-1"},"spec""#);
+        check(&[shipped(0), shipped(600_000), ended(600_001, 1)], false);
+        check(&[ended(0, 1), shipped(0), ended(600_001, 1)], true);
     }
 
     #[test]

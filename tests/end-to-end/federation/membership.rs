@@ -110,8 +110,9 @@ fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again()
     join(&apac, &eu);
     until_health(&us, "parrot--apac", "healthy");
     assert_eq!(apac.json(&["federation", "leave"])["told"], 2);
-    until_peer(&us, "apac", "state", "left");
     until_gone(&us, "parrot--apac");
+    eu.cli(&["federation", "leave"]).ended(0);
+    until_peer(&us, "eu", "state", "left");
     assert!(
         us.trail()
             .iter()
