@@ -43,7 +43,7 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All of them.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 22] = [
     ("documents", documents),
     ("manifest", manifest),
     ("lock", lock),
@@ -53,6 +53,7 @@ pub const TARGETS: [Target; 21] = [
     ("answer", answer),
     ("agent", agent),
     ("ask", ask),
+    ("inquiry", inquiry),
     ("reflex", reflex),
     ("card", card),
     ("history", history),
@@ -358,6 +359,13 @@ pub fn ask(bytes: &[u8]) {
     let _ = kgents_decide_wire::from_json::<PolicyAsk>(bytes);
     let _ = kgents_decide_wire::from_json::<PheromoneAsk>(bytes);
     let _ = kgents_decide_wire::from_json::<HealthAsk>(bytes);
+}
+
+/// A question to n-gent or t-gent.
+pub fn inquiry(bytes: &[u8]) {
+    for agent in ["n-gent", "t-gent"] {
+        let _ = kgents_agents::inquiry::inquire(agent, &String::from_utf8_lossy(bytes));
+    }
 }
 
 /// A ReflexSpec: its YAML, the CEL in it, its examples; and the mistakes as they are

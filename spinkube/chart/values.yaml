@@ -94,6 +94,19 @@ reflexes:
   # The namespaces in which reflexes may record Events, and annotate and scale Deployments.
   namespaces: []
 
+proposals:
+  # The namespaces in which the mesh reads Proposals and merges changes.
+  namespaces: []
+
+monitoring:
+  # These two need the Prometheus Operator. See also `networkPolicy.monitoring`.
+  serviceMonitor: false
+  prometheusRule: false
+  # A ConfigMap with the label that Grafana's dashboard sidecar looks for.
+  dashboard: false
+  # For all three, such as the `release` that Prometheus selects.
+  labels: {}
+
 networkPolicy:
   enabled: true
   # The `from` of port 8420; empty admits everyone.

@@ -207,8 +207,11 @@ fn outcome(number: usize) -> (usize, Record) {
             policies_checked: vec!["operator".into(), "allow-l-gent".into()],
             latency_ms: 47,
             reason: None,
+            shadow: None,
+            audit_required: false,
         },
         routing: Some(Routing {
+            latency_us: None,
             method: "exact".into(),
             confidence: 0.93,
             fallback: false,

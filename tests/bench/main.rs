@@ -18,6 +18,7 @@ mod hop;
 mod load;
 mod memory;
 mod mesh;
+mod observed;
 mod process;
 mod reflex;
 mod routing;
@@ -44,7 +45,7 @@ struct Subject {
 }
 
 /// In the order they run: what matters most comes first.
-const SUBJECTS: [Subject; 13] = [
+const SUBJECTS: [Subject; 14] = [
     Subject {
         name: "hop",
         run: hop::run,
@@ -92,6 +93,10 @@ const SUBJECTS: [Subject; 13] = [
     Subject {
         name: "compliance",
         run: compliance::run,
+    },
+    Subject {
+        name: "observed",
+        run: observed::run,
     },
     Subject {
         name: "spin",

@@ -4,10 +4,11 @@
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use kgents_tests::process::Killed;
 
 use crate::agent::{self, Agent};
 use crate::load::{Load, Target, Until};
@@ -18,15 +19,6 @@ use crate::{Settings, process};
 const CONNECTIONS: usize = 32;
 /// Long enough for the sidecars to sync, and to ship what they recorded.
 const SETTLE: Duration = Duration::from_millis(500);
-
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// Measures at 32 connections.
 ///

@@ -17,6 +17,7 @@ mod controller;
 mod durability;
 mod manifests;
 mod process;
+mod proposals;
 mod resources;
 mod sidecars;
 mod smoke;
@@ -32,12 +33,13 @@ use kgents_tests::root;
 
 type Scenario = (&'static str, fn(&Cluster));
 
-const SCENARIOS: [Scenario; 12] = [
+const SCENARIOS: [Scenario; 13] = [
     ("smoke", smoke::run),
     ("resources", resources::run),
     ("reflexes", resources::reflexes),
     ("tenancy", tenancy::run),
     ("access", tenancy::access),
+    ("proposals", proposals::run),
     ("sidecars", sidecars::run),
     ("restart", durability::restart),
     ("kills", controller::kills),

@@ -11,7 +11,8 @@ use kgents_tests::root;
 
 use crate::comparison::Comparison;
 use crate::outcome::{self, Checks, Outcome};
-use crate::{Ended, Settings, a2a, node, process};
+use crate::{Ended, Settings, a2a, process};
+use kgents_tests::node;
 
 /// Each takes a few seconds.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -25,7 +26,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
     let work = &settings.work;
     fs::create_dir_all(work)?;
     let python = python(&root().join("tests/clients/requirements.txt"));
-    let (python, node) = match (python, node::installed(work)) {
+    let (python, node) = match (python, node::installed("conformance")) {
         (Ok(python), Ok(node)) => (python, node),
         (Err(why), _) => return Ok(Ended::Skipped(why)),
         (_, Err(why)) => return Ok(Ended::Skipped(format!("{why:#}"))),

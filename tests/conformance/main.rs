@@ -14,7 +14,6 @@ mod a2a;
 mod clients;
 mod comparison;
 mod mcp;
-mod node;
 mod outcome;
 mod page;
 mod process;

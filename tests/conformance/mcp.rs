@@ -13,7 +13,8 @@ use serde::Deserialize;
 use crate::comparison::Comparison;
 use crate::outcome::{Check, Checks, Outcome};
 use crate::process::{self, Server};
-use crate::{Ended, Settings, node};
+use crate::{Ended, Settings};
+use kgents_tests::node;
 
 /// Revisions of the specification.
 const REVISIONS: [&str; 2] = ["2026-07-28", "2025-11-25"];
@@ -78,7 +79,7 @@ struct Details {
 /// When something that it needs does not start.
 pub fn run(settings: &Settings) -> Result<Ended> {
     fs::create_dir_all(&settings.work)?;
-    let node = match node::installed(&settings.work) {
+    let node = match node::installed("conformance") {
         Ok(node) => node,
         Err(why) => return Ok(Ended::Skipped(format!("{why:#}"))),
     };

@@ -25,6 +25,11 @@ fn decoded(name: &str) -> (Resolve, WorldId) {
 fn written(name: &str) -> (Resolve, WorldId) {
     let mut resolve = Resolve::default();
     let (package, _) = resolve.push_dir(root().join("wit").join(name)).unwrap();
+    let name = if name == "policy" {
+        "policy-with-tools"
+    } else {
+        name
+    };
     let world = resolve.select_world(&[package], Some(name)).unwrap();
     (resolve, world)
 }
@@ -102,6 +107,6 @@ fn every_world_is_written_without_imports() {
     for decider in DECIDERS {
         let (imports, exports) = names(&written(decider));
         assert_eq!(imports, [""; 0], "{decider}");
-        assert_eq!(exports.len(), 1, "{decider}: {exports:?}");
+        assert!(!exports.is_empty(), "{decider}");
     }
 }

@@ -55,7 +55,7 @@ fn a_card_that_cannot_be_used_is_refused_with_the_field_named() {
     let hint = failed["error"]["hint"].as_str().unwrap();
     assert!(hint.contains("upstreams.allow"), "{failed}");
     let listed = mesh.json(&["agents", "list"]);
-    assert_eq!(listed["agents"].as_array().unwrap().len(), 3, "{listed}");
+    assert_eq!(listed["agents"].as_array().unwrap().len(), 5, "{listed}");
 }
 
 #[test]

@@ -157,7 +157,7 @@ fn the_python_peers_pass_the_linter() {
     let mut ruff = Command::new(python);
     let linted = ruff
         .args(["-m", "ruff", "check", "--no-cache"])
-        .arg(root().join("tests/peers"))
+        .args(["tests/peers", "tests/third-party"].map(|folder| root().join(folder)))
         .output()
         .unwrap();
     assert!(

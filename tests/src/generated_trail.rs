@@ -17,6 +17,8 @@ pub const DAY_MS: u64 = 86_400_000;
 pub const CROSS_CLUSTER: u64 = 12_847;
 /// Its denials. One is of a caller that was never allowed anything, on 8 December.
 pub const DENIALS: u64 = 47;
+/// Its erasures, each of three events.
+pub const ERASURES: u64 = 3;
 /// The calls of b-gent to l-gent each day. There are ten times as many on 5 December.
 const NORMAL: u64 = 30;
 
@@ -78,6 +80,8 @@ impl TrailWriter {
                 policies_checked: Vec::new(),
                 latency_ms: 47,
                 reason: None,
+                shadow: None,
+                audit_required: false,
             },
             routing: None,
             trace: Trace {
@@ -101,9 +105,19 @@ impl TrailWriter {
         }
     }
 
+    fn erasure(&mut self, at_ms: u64) {
+        let [_, _, _, random @ ..] = (self.count + 1).to_be_bytes();
+        for kind in ["ERASURE_REQUEST", "ERASURE_DONE", "ERASURE_RECEIPT"] {
+            self.call(at_ms, ("agent-0", "subject"), |spec| {
+                (spec.action.kind, spec.action.method) = (kind.to_owned(), "Compliance".to_owned());
+                spec.action.operation = Some(event_name(at_ms, random));
+            });
+        }
+    }
+
     /// Writes the whole trail, with `total` interactions in the period.
     pub fn fill(mut self, total: u64) {
-        let rest = total - 20 * NORMAL - DENIALS;
+        let rest = total - 20 * NORMAL - DENIALS - 3 * ERASURES;
         let pairs: Vec<_> = (0..35)
             .map(|pair| {
                 (
@@ -124,6 +138,9 @@ impl TrailWriter {
             let at = |number: u64| START_MS + day * DAY_MS - 7 * DAY_MS + number * 61_001 % DAY_MS;
             (0..if day == 11 { 10 * NORMAL } else { NORMAL })
                 .for_each(|number| self.call(at(number), ("b-gent", "l-gent"), |_| ()));
+            if day == 0 {
+                self.erasure(at(0));
+            }
             let Some(nth) = day.checked_sub(7) else {
                 (0..before).for_each(|number| self.call(at(number), pair(number), |_| ()));
                 continue;
@@ -141,6 +158,9 @@ impl TrailWriter {
             (nth..DENIALS - 1)
                 .step_by(11)
                 .for_each(|number| self.call(at(number), pair(number), deny));
+            if nth < ERASURES {
+                self.erasure(at(0));
+            }
             if nth == 7 {
                 self.call(at(0), ("unknown-agent", "b-gent"), deny);
             }

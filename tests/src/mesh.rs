@@ -8,6 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::http::{Answer, Client};
+use crate::process::Killed;
 use crate::{Agent, Ran, binary, until};
 
 /// The local operator, unless [`Setup::operator`] names another.
@@ -361,16 +362,6 @@ impl Mesh {
             command.env("XDG_CACHE_HOME", self.folder.path().join("cache"));
         }
         command
-    }
-}
-
-/// A process that does not outlive this.
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -139,6 +139,8 @@ fn read(stream: &TcpStream) -> Option<Received> {
             .insert(name.to_lowercase(), value.trim().to_owned());
     }
     let length = request.header("content-length").parse().unwrap_or(0);
-    reader.take(length).read_to_string(&mut request.body).ok()?;
+    let mut body = Vec::new();
+    reader.take(length).read_to_end(&mut body).ok()?;
+    request.body = String::from_utf8_lossy(&body).into_owned();
     Some(request)
 }

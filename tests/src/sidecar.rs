@@ -14,6 +14,8 @@ use crate::{Client, Mesh, binary, components, until};
 pub struct Sidecar {
     folder: TempDir,
     arguments: Vec<String>,
+    /// The environment of its next start.
+    pub env: Vec<(String, String)>,
     child: Option<Child>,
     announced: Vec<String>,
 }
@@ -51,6 +53,7 @@ impl Sidecar {
                 .chain(arguments)
                 .map(|word| (*word).to_owned())
                 .collect(),
+            env: Vec::new(),
             child: None,
             announced: Vec::new(),
         }
@@ -70,6 +73,7 @@ impl Sidecar {
         let mut command = Command::new(binary().with_file_name("kgents-sidecar"));
         command
             .args(&self.arguments)
+            .envs(self.env.clone())
             .arg("--deciders")
             .arg(components())
             .arg("--data")

@@ -77,7 +77,8 @@ enum Command {
     )]
     Test {
         /// Run only tests whose name contains this; the other steps run too. `cluster` runs
-        /// the Kubernetes scenarios instead.
+        /// the Kubernetes scenarios instead, and `third-party` the tests with llama.cpp,
+        /// SeaweedFS and the OpenTelemetry Collector.
         filter: Option<String>,
         /// After `cluster`: run only these scenarios.
         scenarios: Vec<String>,
@@ -163,6 +164,9 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         } if filter.as_deref() == Some("cluster") => {
             let command = cluster::prepare(&workspace, &scenarios);
             test::run_and_report(&workspace, command.map(|command| vec![command]))
+        }
+        Command::Test { filter, .. } if filter.as_deref() == Some("third-party") => {
+            test::third_party(&workspace)
         }
         Command::Test { scenarios, .. } if !scenarios.is_empty() => {
             anyhow::bail!("`test` takes one filter; only `test cluster` takes scenarios")

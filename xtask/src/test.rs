@@ -47,6 +47,16 @@ pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> 
     run_and_report(workspace, commands)
 }
 
+/// Runs the tests that `run` ignores because their servers take long to install.
+///
+/// # Errors
+/// When a program cannot be started.
+pub fn third_party(workspace: &Workspace) -> Result<ExitCode> {
+    let mut command = test_command(workspace, Some("third_party::"));
+    command.arg("--ignored");
+    run_and_report(workspace, prepare(workspace).map(|()| vec![command]))
+}
+
 /// Runs these test commands, or reports the step that failed before them, and prints the counts.
 ///
 /// # Errors

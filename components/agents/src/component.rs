@@ -4,7 +4,9 @@ mod bindings {
     wit_bindgen::generate!({ path: "../../wit/agents", world: "agents" });
 }
 
-use bindings::exports::kgents::agents::conversing as wit;
+use bindings::exports::kgents::agents::{conversing as wit, governing};
+
+use crate::inquiry::Inquiry;
 
 struct Component;
 
@@ -17,6 +19,55 @@ impl wit::Guest for Component {
 
     fn phrase(outcome: wit::Outcome) -> wit::Reply {
         crate::phrase(&outcome.into()).into()
+    }
+}
+
+impl governing::Guest for Component {
+    fn inquire(agent: String, text: String) -> Option<governing::Inquiry> {
+        Some(match crate::inquiry::inquire(&agent, &text)? {
+            Inquiry::Task(id) => governing::Inquiry::Task(id),
+            Inquiry::Activity(name) => governing::Inquiry::Activity(name),
+            Inquiry::Permission {
+                principal,
+                action,
+                resource,
+            } => governing::Inquiry::Permission(governing::Permission {
+                principal,
+                action,
+                resource,
+            }),
+        })
+    }
+
+    fn assess(change: governing::Change) -> governing::Assessment {
+        let governing::Change {
+            change_type,
+            lines,
+            files,
+            tests,
+            others_ms,
+            widens,
+        } = change;
+        let found = crate::risk::assess(&crate::risk::Change {
+            change_type,
+            lines,
+            files,
+            tests,
+            others_ms,
+            widens,
+        });
+        let term = |(name, value, reason): (&str, f64, String)| governing::Term {
+            name: name.to_owned(),
+            value,
+            reason,
+        };
+        governing::Assessment {
+            risk: found.risk,
+            level: found.level.to_owned(),
+            terms: found.terms.map(term).into(),
+            approvals: found.approvals,
+            needs_person: found.needs_person,
+        }
     }
 }
 

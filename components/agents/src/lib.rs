@@ -12,10 +12,12 @@
 //! Reading order: [`operation`] (types), [`plan`] (dispatch), [`exact`] (the data part),
 //! [`token`], [`number`], [`lexicon`], [`question_words`] and [`name`] (lexing), `mood` and
 //! [`command`] (moving tokens), [`question`] (b-gent's questions), [`library`] (l-gent),
-//! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply).
+//! [`usage`] (examples for unclear messages), [`phrase`] and [`json`] (the reply). [`inquiry`]
+//! parses questions to n-gent and t-gent, and [`risk`] assesses proposals.
 
 pub mod command;
 pub mod exact;
+pub mod inquiry;
 pub mod json;
 pub mod lexicon;
 pub mod library;
@@ -27,6 +29,7 @@ pub mod phrase;
 pub mod plan;
 pub mod question;
 pub mod question_words;
+pub mod risk;
 pub mod token;
 pub mod usage;
 

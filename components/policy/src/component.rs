@@ -1,10 +1,10 @@
 //! WebAssembly exports: converts between the WIT bindings and the native types.
 
 mod bindings {
-    wit_bindgen::generate!({ path: "../../wit/policy", world: "policy" });
+    wit_bindgen::generate!({ path: "../../wit/policy", world: "policy-with-tools" });
 }
 
-use bindings::exports::kgents::policy::authorization as wit;
+use bindings::exports::kgents::policy::{authorization as wit, tooling};
 
 struct Component;
 
@@ -13,6 +13,19 @@ impl wit::Guest for Component {
 
     fn schema() -> String {
         crate::SCHEMA.to_owned()
+    }
+}
+
+impl tooling::Guest for Component {
+    fn annotated(sources: Vec<(String, String)>, names: Vec<String>) -> Vec<Vec<String>> {
+        let sources = sources
+            .into_iter()
+            .map(|(name, text)| crate::Source { name, text });
+        crate::tooling::annotated(&sources.collect::<Vec<_>>(), &names)
+    }
+
+    fn format(text: String) -> Result<String, String> {
+        crate::tooling::format(text)
     }
 }
 

@@ -74,8 +74,11 @@ pub(crate) struct Keys {
 }
 
 impl Index {
-    /// Files the policies, which are sorted by id and have no id twice.
-    pub fn build(vocabulary: &Vocabulary, policies: &[Policy]) -> Result<Self, Problem> {
+    /// Files the policies, each with its place among the sorted ids.
+    pub fn build<'a>(
+        vocabulary: &Vocabulary,
+        policies: impl Iterator<Item = (u32, &'a Policy)>,
+    ) -> Result<Self, Problem> {
         let mut index = Self {
             classes: Vec::new(),
             names: HashMap::new(),
@@ -86,7 +89,7 @@ impl Index {
             .files
             .resize_with(vocabulary.actions().count(), HashMap::new);
         let mut places: HashMap<Scope, usize> = HashMap::new();
-        for (number, policy) in (0..).zip(policies) {
+        for (number, policy) in policies {
             let scope = index.scope(policy, &covered);
             let place = *places.entry(scope).or_insert_with_key(|scope| {
                 let class = Class {

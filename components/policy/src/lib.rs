@@ -22,6 +22,7 @@ mod policy_set;
 mod problem;
 mod query;
 mod schema;
+pub mod tooling;
 
 pub use limits::{DEPTH_MAX, FILE_BYTES_MAX, LINKS_MAX, POLICIES_MAX};
 pub use load::ID_BYTES_MAX;

@@ -147,6 +147,16 @@ fn name(stem: &str, policy: &Policy) -> Result<String, (String, &'static str)> {
         Some(id) => id.to_owned(),
         None => format!("{stem}#{}", number(policy)),
     };
+    // A permit that was meant as a trial would be enforced, or the reverse.
+    let is_mistaken = |(key, value): (&str, &str)| {
+        key.eq_ignore_ascii_case("shadow") && (key, value) != ("shadow", "")
+    };
+    if policy.annotations().any(is_mistaken) {
+        return Err((
+            "this is not the annotation `@shadow`".to_owned(),
+            "write it in lower case, without a value",
+        ));
+    }
     if id.is_empty() {
         let message = "the `@id` is empty".to_owned();
         return Err((

@@ -27,7 +27,11 @@ impl PolicySet {
             .iter()
             .map(|policy| policy.id().to_string())
             .collect();
-        let index = Index::build(&vocabulary, &policies).map_err(|problem| vec![problem])?;
+        let has_shadows = sources.iter().any(|source| source.name == "@shadow");
+        let evaluated = (0..)
+            .zip(&policies)
+            .filter(|(_, policy)| has_shadows || policy.annotation("shadow").is_none());
+        let index = Index::build(&vocabulary, evaluated).map_err(|problem| vec![problem])?;
         Ok(Self {
             ids,
             vocabulary,

@@ -1,4 +1,4 @@
-//! Keyword rules for the built-in agents: `b-gent`, `l-gent` and `echo`.
+//! Keyword rules for the built-in agents.
 //!
 //! These agents are in every mesh and have examples, so a classifier prefers them to cards
 //! without examples. Their vocabulary is small and fixed, so keywords can tell which requests
@@ -53,7 +53,7 @@ const WHICH_AGENT: &str = "which,what,which of the,which of your,is there an,is 
 /// Whether the agent is built in.
 #[must_use]
 pub fn is_builtin(agent: &str) -> bool {
-    matches!(agent, "b-gent" | LIBRARY | "echo")
+    matches!(agent, "b-gent" | LIBRARY | "echo" | "n-gent" | "t-gent")
 }
 
 /// Whether `agent` is built in and the text has none of its keywords.
@@ -66,6 +66,11 @@ pub fn is_off_topic(agent: &str, text: &str) -> bool {
     let has = |list| words.iter().any(|word| is_in(list, word));
     let is_on_topic = match agent {
         "echo" => has(ECHO) || has("back") && has("say send") || has("test") && has("connection"),
+        "n-gent" => {
+            has("task") && has("happened")
+                || has("what") && has("did") && has("do") && has("agent user")
+        }
+        "t-gent" => has("may allowed permitted") && has("agent user") && has("call invoke"),
         LIBRARY => {
             has(DIRECTORY) || has("describe") && words.len() <= 3 || discovery(text).is_some()
         }

@@ -52,6 +52,9 @@ pub fn decode(head: &RequestHead<'_>, body: Bytes) -> Result<Decoded, Refusal> {
                 *object = translate::objects(&operation).1;
                 reply.stream = operation.streams();
             }
+            if let Operation::Infer(call) = &operation {
+                reply.stream = call.stream;
+            }
             arrived(head, route.target, operation, reply)
         }
         Err(failure) => Err(Refusal::new(failure, reply)),

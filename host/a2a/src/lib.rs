@@ -25,6 +25,7 @@
 //! - The agent decides whether a required extension is missing, since it may need it for some
 //!   requests only.
 
+mod admin;
 mod agent_error;
 pub mod card;
 pub mod decode;
@@ -39,6 +40,7 @@ pub mod ingress;
 pub mod jsonrpc;
 pub mod message;
 mod missing_zones;
+mod openai;
 mod params;
 pub mod passthrough;
 pub mod path;

@@ -64,6 +64,8 @@ pub enum ReplyBinding {
     },
     /// The mesh's own `/v1`.
     Rest,
+    /// The OpenAI-compatible API.
+    OpenAi(kgents_types::InferenceApi),
     /// An agent card, or another document that callers keep.
     Card {
         /// The `If-None-Match` header: those that the caller has.
@@ -140,6 +142,9 @@ impl ReplyShape {
     /// One Server-Sent Event.
     #[must_use]
     pub fn event(&self, result: Result<&Payload, &Failure>) -> Bytes {
+        if let ReplyBinding::OpenAi(api) = self.binding {
+            return crate::openai::event(api, result);
+        }
         let mut frame = match (result, self.id()) {
             (Ok(payload), Some(id)) => rpc_success(b"data: ", id, &self.written(payload), b"\n\n"),
             (Ok(payload), None) => [b"data: ", self.written(payload).as_ref(), b"\n\n"].concat(),
@@ -196,6 +201,7 @@ impl ReplyShape {
     fn status_error(&self, failure: &Failure) -> Vec<u8> {
         match self.binding {
             ReplyBinding::HttpJson03 { .. } => rpc_error_alone(failure),
+            ReplyBinding::OpenAi(_) => crate::openai::error(failure),
             _ => status_error(failure),
         }
     }

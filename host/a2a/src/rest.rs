@@ -56,6 +56,10 @@ pub(crate) fn operation(
                 id: id.clone().into_owned(),
             })
         }
+        Endpoint::Admin(operation, ref id) => {
+            crate::admin::decode(head, operation, id, || parse(head, body))
+        }
+        Endpoint::Infer(api) => crate::openai::decode(api, || parse(head, body)),
         Endpoint::ListReflexes => Ok(Operation::ListReflexes),
         Endpoint::DescribeReflex(ref name) => Ok(Operation::DescribeReflex {
             name: name.clone().into_owned(),
@@ -85,7 +89,10 @@ pub struct Question {
 }
 
 /// Reads the body, which is an object in every request that has one.
-fn parse<T: DeserializeOwned>(head: &RequestHead<'_>, body: &Bytes) -> Result<T, Failure> {
+pub(crate) fn parse<T: DeserializeOwned>(
+    head: &RequestHead<'_>,
+    body: &Bytes,
+) -> Result<T, Failure> {
     head.check_content_type()?;
     let text = json::text(body).map_err(message::failure)?;
     // Serde would take its elements for the members, in their order.

@@ -24,6 +24,7 @@ pub struct Calls {
     /// By caller and the caller's event: the name of the half that was seen.
     unpaired: HashMap<(String, String), (String, Side)>,
     order: VecDeque<(String, String)>,
+    unpaired_max: Option<usize>,
 }
 
 /// In order of preference.
@@ -35,6 +36,15 @@ enum Side {
 }
 
 impl Calls {
+    /// With a lower limit of waiting events, for a reader that runs as long as the mesh.
+    #[must_use]
+    pub fn limited(unpaired_max: usize) -> Self {
+        Self {
+            unpaired_max: Some(unpaired_max),
+            ..Self::default()
+        }
+    }
+
     /// Takes in the next event of the trail.
     pub fn pair(&mut self, event: &AgentAuditEvent) -> Pairing {
         let metadata = &event.metadata;
@@ -58,7 +68,7 @@ impl Calls {
         self.unpaired
             .insert(key.clone(), (metadata.name.clone(), side));
         self.order.push_back(key);
-        if self.order.len() > UNPAIRED_MAX
+        if self.order.len() > self.unpaired_max.unwrap_or(UNPAIRED_MAX)
             && let Some(oldest) = self.order.pop_front()
         {
             self.unpaired.remove(&oldest);

@@ -35,9 +35,8 @@ fn empty(disk: &dyn Disk, span: &Span, may_empty: bool) -> io::Result<bool> {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     let temporary = format!("{name}.new");
-    // Either may be absent, and creating the first fails if it is not.
+    // It may be absent, and creating it fails if it is not.
     let _ = disk.remove(&temporary);
-    let _ = disk.remove(&file_name(span.number, Part::Leaves));
     let mut emptied = disk.create(&temporary)?;
     emptied.append(&header)?;
     emptied.sync()?;

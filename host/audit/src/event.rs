@@ -85,12 +85,12 @@ pub struct Spec {
     pub routing: Option<Routing>,
     /// The W3C trace it belongs to.
     pub trace: Trace,
-    /// What data went where. Absent if nothing is known, as in events of earlier versions.
+    /// The data and its destination. Absent if nothing is known, as in events of earlier versions.
     #[serde(default, skip_serializing_if = "Processing::is_empty")]
     pub processing: Processing,
 }
 
-/// What a request declared, where it went and what it used.
+/// A request's declarations, destination and usage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Processing {
@@ -118,6 +118,32 @@ pub struct Processing {
     /// The task that it began, or was about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
+    /// The pseudonym of its data subject, which only that subject's key links to an id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// The use of a language model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inference: Option<Inference>,
+}
+
+/// A call of a language model.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inference {
+    /// The model that was asked for.
+    pub model: String,
+    /// The provider that was called last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
+    /// Input tokens, if the provider reported them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input_tokens: Option<u64>,
+    /// Output tokens, likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub output_tokens: Option<u64>,
+    /// The charge in millionths of the currency, if the model has a price.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost_micros: Option<u64>,
 }
 
 impl Processing {
@@ -182,6 +208,21 @@ pub struct Decision {
     /// The stable code of a denial or failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The decision with the `@shadow` policies in force, if it differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shadow: Option<Shadow>,
+    /// Whether a policy with `@audit` applied.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub audit_required: bool,
+}
+
+/// A decision that was not enforced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shadow {
+    /// Whether it allows.
+    pub allowed: bool,
+    /// The deciding policy's id.
+    pub policy: String,
 }
 
 /// How the target was found.
@@ -193,6 +234,9 @@ pub struct Routing {
     pub confidence: f64,
     /// Whether nobody was found and the fallback took it.
     pub fallback: bool,
+    /// The time that the router took, in microseconds; absent for a call by name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latency_us: Option<u64>,
 }
 
 /// The W3C trace context.

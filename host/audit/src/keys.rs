@@ -81,7 +81,7 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-fn secret(dir: &Path, name: &str) -> Result<[u8; 32], Error> {
+pub(crate) fn secret(dir: &Path, name: &str) -> Result<[u8; 32], Error> {
     let path = dir.join(name);
     let fail = |why: String| Error::Key {
         file: path.display().to_string(),

@@ -14,6 +14,7 @@
 //! - `recovery`, [`replay`](mod@replay), [`verify`](mod@verify) and `unsigned`: reading and
 //!   verification;
 //! - [`consistency`] and [`witness`]: cosigning by other clusters;
+//! - [`retention`] and [`subjects`]: expiry and erasure;
 //! - [`simulation`]: a fault-injecting disk for tests.
 //!
 //! INVARIANT: once [`Log::durable`] resolves `Ok` for a position, that record survives any
@@ -50,10 +51,12 @@ mod queue;
 pub mod record;
 mod recovery;
 pub mod replay;
+pub mod retention;
 mod scan;
 pub mod segment;
 pub mod simulation;
 mod store;
+pub mod subjects;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -66,8 +69,8 @@ pub use config::{Clock, Config};
 pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::{Damage, Error, Failure};
 pub use event::{
-    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Processing, Routing, Trace,
-    event_name, timestamp,
+    Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Inference, Processing, Routing,
+    Shadow, Trace, event_name, timestamp,
 };
 pub use heads::note_at;
 pub use keys::Keys;

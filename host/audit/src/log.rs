@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use crate::config::Config;
@@ -15,6 +16,8 @@ use crate::queue::Shared;
 use crate::record::{Record, RecordSummary};
 use crate::recovery::{Recovery, recover};
 use crate::replay::Replay;
+use crate::retention::{self, Segment};
+use crate::segment::{Part, file_name};
 use crate::store::Spans;
 use crate::writer::Writer;
 
@@ -30,6 +33,9 @@ struct Inner {
     keys: Keys,
     disk: Arc<dyn Disk>,
     spans: Spans,
+    signer: NoteSigner,
+    seal: Arc<AtomicBool>,
+    first_kept: AtomicU64,
     writer: Writer,
 }
 
@@ -47,7 +53,11 @@ impl Log {
     ) -> Result<(Self, Recovery), Error> {
         let head_ms = config.head_ms;
         let buffer_bytes = config.buffer_bytes;
+        let origin = config.origin();
         let (mut store, recovery) = recover(&disk, config, &keys)?;
+        let signer = NoteSigner::new(&origin, keys.signer()).ok_or(Error::Closed)?;
+        let first_kept = retention::first_kept(&*disk, Some(signer.verifier()))?.into();
+        let seal = Arc::clone(&store.seal);
         // What a crash left unsigned is signed before anything is added, so
         // that records of two runs never lie there unsigned together.
         if store.count() > 0
@@ -64,6 +74,9 @@ impl Log {
             keys,
             disk,
             spans,
+            signer,
+            seal,
+            first_kept,
             writer,
         };
         let log = Self {
@@ -133,6 +146,10 @@ impl Log {
     pub fn replay(&self, from: Position) -> Replay {
         let spans = self.inner.spans.lock();
         let spans = spans.unwrap_or_else(PoisonError::into_inner).clone();
+        let from = Position::at(
+            from.index()
+                .max(self.inner.first_kept.load(Ordering::Relaxed)),
+        );
         Replay::new(Arc::clone(&self.inner.disk), spans, from)
     }
 
@@ -140,11 +157,76 @@ impl Log {
     /// log goes on, but no longer passes [`verify`](fn@crate::verify). Blocks.
     ///
     /// # Errors
-    /// What the disk reports.
+    /// When the disk fails.
     pub fn discard_before(&self, index: u64) -> Result<u64, Error> {
         let spans = self.inner.spans.lock();
         let spans = spans.unwrap_or_else(PoisonError::into_inner).clone();
-        crate::discard::before(&*self.inner.disk, &spans, index)
+        let first = crate::discard::before(&*self.inner.disk, &spans, index)?;
+        for span in spans.iter().take_while(|span| span.first < first) {
+            // It is absent if it was discarded before.
+            let _ = self
+                .inner
+                .disk
+                .remove(&file_name(span.number, Part::Leaves));
+        }
+        Ok(first)
+    }
+
+    /// The segments that have not expired, oldest first.
+    #[must_use]
+    pub fn segments(&self) -> Vec<Segment> {
+        let spans = self
+            .inner
+            .spans
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let ends = spans
+            .iter()
+            .skip(1)
+            .map(|next| Some(next.first))
+            .chain([None]);
+        let all = spans.iter().zip(ends).map(|(span, end)| Segment {
+            number: span.number,
+            first: span.first,
+            end,
+        });
+        let kept = self.inner.first_kept.load(Ordering::Relaxed);
+        all.filter(|segment| segment.first >= kept && segment.end != Some(segment.first))
+            .collect()
+    }
+
+    /// When a segment's last head was signed, in milliseconds since the epoch. Blocks.
+    ///
+    /// # Errors
+    /// When its heads cannot be read.
+    pub fn signed_ms(&self, segment: u64) -> Result<Option<u64>, Error> {
+        retention::signed_ms(self.disk(), segment, self.inner.signer.verifier())
+    }
+
+    /// Has the next write begin a new segment.
+    pub fn seal(&self) {
+        self.inner.seal.store(true, Ordering::Relaxed);
+    }
+
+    /// Deletes the records before `index`, where a segment must begin. The rest stays verifiable.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn expire_before(&self, index: u64) -> Result<(), Error> {
+        let spans = self
+            .inner
+            .spans
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        if !spans.iter().any(|span| span.first == index) {
+            return Err(retention::invalid("records expire only in whole segments"));
+        }
+        retention::write_note(self.disk(), index, &self.inner.signer)?;
+        crate::discard::before(self.disk(), &spans, index)?;
+        self.inner.first_kept.store(index, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Whether what was last appended could not be written, so that what is
@@ -171,7 +253,7 @@ impl Log {
     pub fn checkpoint(&self) -> Option<(Head, String, VerifierKey)> {
         let head = self.head()?;
         // Ed25519 is deterministic, so this is the note on the disk.
-        let signer = NoteSigner::new(&head.origin, self.inner.keys.signer())?;
+        let signer = &self.inner.signer;
         let note = String::from_utf8(signer.sign(&head.text())).ok()?;
         Some((head, note, signer.verifier().clone()))
     }

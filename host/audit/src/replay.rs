@@ -41,6 +41,10 @@ impl Span {
 /// [`Error::Corrupt`] or [`Error::DiskFailed`].
 pub fn replay(disk: Arc<dyn Disk>, from: Position) -> Result<Replay, Error> {
     let chain = chain::load(&*disk)?;
+    let from = Position::at(
+        from.index()
+            .max(crate::retention::first_kept(&*disk, None)?),
+    );
     Ok(Replay::new(
         disk,
         chain.links.iter().map(Span::of).collect(),

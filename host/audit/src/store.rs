@@ -2,6 +2,7 @@
 //! threads and no clock.
 
 use std::io::{Error, ErrorKind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::config::Config;
@@ -116,6 +117,8 @@ pub(crate) struct Store {
     ledger: CarriedState,
     spans: Spans,
     head_signed_ms: u64,
+    /// Asks for a new segment with the next group.
+    pub(crate) seal: Arc<AtomicBool>,
 }
 
 impl Store {
@@ -129,6 +132,7 @@ impl Store {
     ) -> Self {
         Self {
             head_signed_ms: (config.now_ms)(),
+            seal: Arc::default(),
             disk,
             config,
             signer,
@@ -157,7 +161,8 @@ impl Store {
     pub(crate) fn commit(&mut self, group: &mut Group) -> Result<(), Failure> {
         // A sync says that the file has it, not that anyone will find the file.
         self.in_place()?;
-        let full = self.current.durable >= self.config.segment_bytes;
+        let full = self.current.durable >= self.config.segment_bytes
+            || self.seal.swap(false, Ordering::Relaxed);
         if !self.current.usable || (full && self.count() > self.current.first) {
             self.rotate()?;
         }

@@ -23,6 +23,7 @@ use crate::note::{Head, VerifierKey};
 use crate::open_intents::OpenIntents;
 use crate::record::{RecordSummary, name_in};
 use crate::recovery::{VERIFIER_FILE, read_leaves, stored_key};
+use crate::retention;
 use crate::scan::{Bad, Scan, ScanItem};
 use crate::segment::{Header, Part, file_name};
 use crate::tail::is_torn;
@@ -153,7 +154,7 @@ struct Walk<'a> {
 impl Walk<'_> {
     fn log(&mut self, key: &VerifierKey) -> Result<(), Error> {
         let chain = chain::load(self.disk)?;
-        for link in &chain.links {
+        for link in self.skip_expired(&chain.links, key)? {
             self.header(link)?;
             // Heads before records: what a writer adds meanwhile is then beyond
             // the heads that are known, and not missing below them.
@@ -171,6 +172,37 @@ impl Walk<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the segments that have not expired. The first one's header stands for the others,
+    /// and is checked against their last head.
+    fn skip_expired<'a>(
+        &mut self,
+        links: &'a [Link],
+        key: &VerifierKey,
+    ) -> Result<&'a [Link], Error> {
+        let first = retention::first_kept(self.disk, Some(key))?;
+        if first == 0 {
+            return Ok(links);
+        }
+        let (expired, kept) =
+            links.split_at(links.partition_point(|link| link.header.first < first));
+        let invalid =
+            || retention::invalid("the trail does not begin where the retention note says");
+        let header = &kept
+            .first()
+            .filter(|link| link.header.first == first)
+            .ok_or_else(invalid)?
+            .header;
+        let last = heads::read(self.disk, expired.last().ok_or_else(invalid)?.number, key)?
+            .heads
+            .pop()
+            .ok_or_else(invalid)?;
+        self.integrity = IntegrityCheck::new(header.tree().ok_or_else(invalid)?);
+        self.open = OpenIntents::from_header(&header.open).ok_or_else(invalid)?;
+        self.head = Some(last.head.clone());
+        self.integrity.expect(vec![last])?;
+        Ok(kept)
     }
 
     /// Holds a header against the records before it.

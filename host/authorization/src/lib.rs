@@ -6,20 +6,23 @@
 //!
 //! Policies from Kubernetes form one more set per `namespace`.
 
+mod loaded_set;
 mod namespace;
 mod query;
 
 pub use namespace::{NamespacePolicies, PolicySources, Scope};
 
 use arc_swap::ArcSwap;
-use kgents_engine::deciders::policy::{Query, Source, Verdict};
-use kgents_engine::{LoadError, PolicySet};
+use kgents_engine::LoadError;
+use kgents_engine::deciders::policy::{Query, Source};
 use kgents_exchange::ports::{PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, FailureKind};
+use loaded_set::LoadedSet;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -55,16 +58,7 @@ struct Generation {
     /// The policies of the mesh folder.
     folder: Arc<LoadedSet>,
     namespaces: BTreeMap<Scope, Arc<LoadedSet>>,
-}
-
-struct LoadedSet {
-    /// Of its files, whatever order they were read in.
-    digest: [u8; 32],
-    set: PolicySet,
-    ids: Vec<Arc<str>>,
-    /// What its ids start with.
-    prefix: String,
-    sources: Vec<Source>,
+    has_shadows: bool,
 }
 
 /// What an answer depends on. Looked up with borrowed names, so that a call
@@ -116,10 +110,10 @@ impl PolicyStore {
         cluster: &str,
         trust_domain: &str,
     ) -> Result<Self, LoadError> {
-        let (folder, problems) = match decider.load(sources) {
-            Ok(set) => (LoadedSet::new("", set, sources), Vec::new()),
+        let (folder, problems) = match LoadedSet::load(&decider, "", sources, NonZeroUsize::MAX) {
+            Ok(set) => (set, Vec::new()),
             Err(LoadError::Problems(problems)) => {
-                let nothing = LoadedSet::new("", decider.load(&[])?, &[]);
+                let nothing = LoadedSet::load(&decider, "", &[], NonZeroUsize::MAX)?;
                 (nothing, problems.iter().map(describe).collect())
             }
             Err(error) => return Err(error),
@@ -150,10 +144,10 @@ impl PolicyStore {
     /// The problems, or the decider's failure; the old set stays.
     pub fn reload(&self, sources: &[Source]) -> Result<(), LoadError> {
         let _one_at_a_time = self.loading.lock();
-        match self.decider.load(sources) {
+        match LoadedSet::load(&self.decider, "", sources, NonZeroUsize::MAX) {
             Ok(set) => {
                 let number = self.next.fetch_add(1, Ordering::Relaxed);
-                let folder = Arc::new(LoadedSet::new("", set, sources));
+                let folder = Arc::new(set);
                 let namespaces = self.current.load().namespaces.clone();
                 let generation = Generation::new(number, folder, namespaces);
                 self.current.store(Arc::new(generation));
@@ -192,14 +186,57 @@ impl PolicyStore {
         }
     }
 
+    /// Another store, with these sets in place of those of the same scope, to try them.
+    ///
+    /// # Errors
+    /// Their problems, or the decider's failure.
+    pub fn with_changed(&self, changed: &[PolicySources]) -> Result<Self, LoadError> {
+        let other = Self::open(self.decider.clone(), &[], &self.cluster, &self.trust_domain)?
+            .in_region(self.region.clone());
+        let current = self.current.load();
+        other.current.store(Arc::new(Generation::new(
+            0,
+            Arc::clone(&current.folder),
+            current.namespaces.clone(),
+        )));
+        for PolicySources { namespace, sources } in changed {
+            match namespace {
+                None => other.reload(sources)?,
+                Some((scope, name)) => {
+                    other.install(scope.clone(), Some(other.load_namespace(name, sources)?))
+                }
+            }
+        }
+        Ok(other)
+    }
+
+    /// The decisions of all sets in scope.
+    fn decide(
+        &self,
+        current: &Generation,
+        who: &Principal,
+        asks: &[&PolicyRequest<'_>],
+        with_shadows: bool,
+    ) -> Result<Vec<PolicyDecision>, Failure> {
+        let queries: Vec<Query> = asks.iter().map(|ask| self.query(who, ask)).collect();
+        let mut decisions = self.evaluate((&current.folder, with_shadows), who, &queries)?;
+        if !current.namespaces.is_empty() {
+            self.apply_namespaces((current, with_shadows), who, asks, &mut decisions)?;
+        }
+        Ok(decisions)
+    }
+
     fn evaluate(
         &self,
-        current: &LoadedSet,
+        (current, with_shadows): (&LoadedSet, bool),
         who: &Principal,
         queries: &[Query],
     ) -> Result<Vec<PolicyDecision>, Failure> {
         let verdicts = current
-            .set
+            .shadow
+            .as_ref()
+            .filter(|_| with_shadows)
+            .unwrap_or(&current.set)
             .evaluate(&self.subject(who), queries)
             .map_err(|error| {
                 tracing::error!(code = error.code(), %error, "the policy decider failed");
@@ -234,16 +271,22 @@ impl kgents_exchange::ports::Policy for PolicyStore {
             answers.push(known);
         }
         if !open.is_empty() {
-            let queries: Vec<Query> = open
+            let asked: Vec<_> = open
                 .iter()
                 .filter_map(|(number, _)| asks.get(*number))
-                .map(|ask| self.query(who, ask))
                 .collect();
-            let mut judged = self.evaluate(&current.folder, who, &queries)?;
-            if !current.namespaces.is_empty() {
-                let asked = open.iter().filter_map(|(number, _)| asks.get(*number));
-                let asked: Vec<&PolicyRequest<'_>> = asked.collect();
-                self.apply_namespaces(&current, who, &asked, &mut judged)?;
+            let mut judged = self.decide(&current, who, &asked, false)?;
+            if current.has_shadows {
+                // A shadow policy must not change a result, not even by failing.
+                let shadows = self.decide(&current, who, &asked, true).unwrap_or_default();
+                for (real, shadow) in judged.iter_mut().zip(shadows).filter(|(real, shadow)| {
+                    (real.allowed, &real.policy) != (shadow.allowed, &shadow.policy)
+                }) {
+                    real.shadow = Some(Arc::new(kgents_audit::Shadow {
+                        allowed: shadow.allowed,
+                        policy: shadow.policy.to_string(),
+                    }));
+                }
             }
             for ((number, key), judgement) in open.into_iter().zip(judged) {
                 if let Some(key) = key {
@@ -312,64 +355,18 @@ impl Generation {
             let chained = Sha256::new_with_prefix(digest).chain_update(set.digest);
             chained.chain_update(&set.prefix).finalize().into()
         };
+        let has_shadows = namespaces
+            .values()
+            .chain([&folder])
+            .any(|set| set.shadow.is_some());
         Self {
             number,
+            has_shadows,
             digest: namespaces.values().fold(folder.digest, chain),
             folder,
             namespaces,
         }
     }
-}
-
-impl LoadedSet {
-    fn new(prefix: &str, set: PolicySet, sources: &[Source]) -> Self {
-        let prefixed = |id: &String| Arc::from(format!("{prefix}{id}"));
-        Self {
-            digest: digest(sources),
-            ids: set.ids().iter().map(prefixed).collect(),
-            set,
-            prefix: prefix.to_owned(),
-            sources: sources.to_vec(),
-        }
-    }
-
-    fn judgement(&self, verdict: Verdict) -> PolicyDecision {
-        for error in &verdict.errors {
-            tracing::warn!(
-                policy = verdict.policy,
-                error,
-                "a policy failed to evaluate, so the request is denied"
-            );
-        }
-        let known = self
-            .ids
-            .iter()
-            .find(|id| id.strip_prefix(&self.prefix) == Some(&verdict.policy));
-        PolicyDecision {
-            allowed: verdict.allowed,
-            policy: known.cloned().unwrap_or_else(|| verdict.policy.into()),
-            checked: verdict
-                .checked
-                .iter()
-                .filter_map(|index| self.ids.get(*index as usize).cloned())
-                .collect(),
-        }
-    }
-}
-
-/// What the files say, each with its name: answers name policies by it.
-fn digest(sources: &[Source]) -> [u8; 32] {
-    let mut files: Vec<(&str, &str)> = sources
-        .iter()
-        .map(|source| (source.name.as_str(), source.text.as_str()))
-        .collect();
-    files.sort_unstable();
-    let mut digest = Sha256::new();
-    for text in files.into_iter().flat_map(|(name, text)| [name, text]) {
-        digest.update((text.len() as u64).to_le_bytes());
-        digest.update(text);
-    }
-    digest.finalize().into()
 }
 
 /// A problem of a policy file in one line: where, what, and what to do.

@@ -63,8 +63,12 @@ impl PolicyStore {
         sources: &[Source],
     ) -> Result<NamespacePolicies, LoadError> {
         // Decisions are cached and there may be hundreds of sets, so one instance each.
-        let set = self.decider.load_limited(sources, NonZeroUsize::MIN)?;
-        let set = LoadedSet::new(&format!("{namespace}/"), set, sources);
+        let set = LoadedSet::load(
+            &self.decider,
+            &format!("{namespace}/"),
+            sources,
+            NonZeroUsize::MIN,
+        )?;
         Ok(NamespacePolicies(Arc::new(set)))
     }
 
@@ -85,7 +89,7 @@ impl PolicyStore {
     /// Combines `decisions`, one for each request, with those of the namespaces in scope.
     pub(super) fn apply_namespaces(
         &self,
-        current: &Generation,
+        (current, with_shadows): (&Generation, bool),
         who: &Principal,
         asks: &[&PolicyRequest<'_>],
         decisions: &mut [PolicyDecision],
@@ -103,7 +107,9 @@ impl PolicyStore {
             };
             let asked = indices.iter().filter_map(|index| asks.get(*index));
             let queries: Vec<Query> = asked.map(|ask| self.query(who, ask)).collect();
-            let mut answers = self.evaluate(set, who, &queries)?.into_iter();
+            let mut answers = self
+                .evaluate((set, with_shadows), who, &queries)?
+                .into_iter();
             for index in indices {
                 if let Some(decision) = decisions.get_mut(index) {
                     *decision = match answers.next() {
@@ -135,6 +141,7 @@ fn combine(first: &PolicyDecision, second: &PolicyDecision) -> PolicyDecision {
     let checked = first.checked.iter().chain(&*second.checked);
     PolicyDecision {
         checked: checked.cloned().collect(),
+        audit_required: first.audit_required || second.audit_required,
         ..deciding.unwrap_or(first).clone()
     }
 }
@@ -146,6 +153,8 @@ mod tests {
     #[test]
     fn a_forbid_or_an_error_in_either_set_wins() {
         let decision = |policy: &str| PolicyDecision {
+            audit_required: false,
+            shadow: None,
             allowed: policy == "permit",
             policy: policy.into(),
             checked: Arc::new([policy.into()]),

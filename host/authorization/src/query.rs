@@ -30,7 +30,12 @@ impl PolicyStore {
             context.push(attribute("tokens", Value::Number(number)));
         }
         if let Some(target) = ask.target {
-            context.push(attribute("target", Value::Text(target.to_owned())));
+            let name = if ask.action == Action::Infer {
+                "model"
+            } else {
+                "target"
+            };
+            context.push(attribute(name, Value::Text(target.to_owned())));
         }
         if let Some(percent) = ask.intensity_percent {
             let number = Value::Number(i64::from(percent));
@@ -39,7 +44,9 @@ impl PolicyStore {
         if let Some(replicas) = ask.replicas {
             context.push(attribute("replicas", Value::Number(i64::from(replicas))));
         }
-        if let (Some(class), Action::Route | Action::Invoke) = (who.data_class(), ask.action) {
+        if let (Some(class), Action::Route | Action::Invoke | Action::Infer) =
+            (who.data_class(), ask.action)
+        {
             context.push(attribute("data_class", Value::Text(class.to_owned())));
         }
         let action = ask.action.name().to_owned();

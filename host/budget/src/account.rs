@@ -1,55 +1,11 @@
 //! One account of the ledger.
 
-use super::Error;
+use super::{Error, Terms, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Callers beyond the limit are counted together under this name.
 const OTHERS: &str = "(others)";
-
-/// How long what was spent is remembered against the budget. Windows start at
-/// multiples of their length in UTC.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Window {
-    /// From midnight to midnight, UTC.
-    #[default]
-    Day,
-    /// From one full hour to the next.
-    Hour,
-    /// For ever.
-    Total,
-}
-
-impl Window {
-    /// Its name in budgets and answers.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Day => "day",
-            Self::Hour => "hour",
-            Self::Total => "total",
-        }
-    }
-
-    /// Milliseconds until the next window starts; `None` if none will.
-    pub fn remaining_ms(self, now_ms: u64) -> Option<u64> {
-        let length_ms = match self {
-            Self::Day => 86_400_000,
-            Self::Hour => 3_600_000,
-            Self::Total => return None,
-        };
-        Some(length_ms - now_ms % length_ms)
-    }
-
-    /// Number of the window that `now_ms` falls into.
-    pub(super) const fn number(self, now_ms: u64) -> u64 {
-        match self {
-            Self::Day => now_ms / 86_400_000,
-            Self::Hour => now_ms / 3_600_000,
-            Self::Total => 0,
-        }
-    }
-}
 
 /// Tokens of one account, in its current window. What was moved here or from
 /// here is a share of every window from then on, like a grant.
@@ -72,12 +28,24 @@ pub struct Account {
     pub reserved: u64,
     /// Used in this window, by caller.
     pub consumers: BTreeMap<String, u64>,
+    /// The rest of its budget.
+    #[serde(default)]
+    pub terms: Terms,
+    /// Money used in this window, in millionths.
+    #[serde(default)]
+    pub cost_spent: u64,
+    /// Money set aside, in millionths.
+    #[serde(default)]
+    pub cost_reserved: u64,
+    /// The tokens and money of `reserved` and `cost_reserved` that descendants hold.
+    #[serde(default)]
+    pub(super) below: (u64, u64),
 }
 
 impl Account {
     /// An empty account. Its window is the first there is; the first entry
     /// brings it to the one that entry falls into.
-    pub(super) const fn new(window: Window) -> Self {
+    pub(super) fn new(window: Window) -> Self {
         Self {
             window,
             window_number: 0,
@@ -87,6 +55,10 @@ impl Account {
             spent: 0,
             reserved: 0,
             consumers: BTreeMap::new(),
+            terms: Terms::default(),
+            cost_spent: 0,
+            cost_reserved: 0,
+            below: (0, 0),
         }
     }
 
@@ -106,7 +78,44 @@ impl Account {
         self.allocated() > self.nominal()
     }
 
-    fn nominal(&self) -> u64 {
+    /// The number of the window that `now_ms` falls into.
+    pub(super) fn window_at(&self, now_ms: u64) -> u64 {
+        self.window.number(self.terms.time_zone.as_deref(), now_ms)
+    }
+
+    /// Milliseconds until it resets; `None` if it never does.
+    pub fn remaining_ms(&self, now_ms: u64) -> Option<u64> {
+        self.window
+            .remaining_ms(self.terms.time_zone.as_deref(), now_ms)
+    }
+
+    /// Whether a budget names it, or tokens were moved to it.
+    pub const fn is_funded(&self) -> bool {
+        self.granted.is_some() || self.moved_in > 0
+    }
+
+    /// The money that is free then, in millionths; `None` without a limit.
+    pub(super) fn cost_free_at(&self, now_ms: u64) -> Option<u64> {
+        let limit = self.terms.cost_micros?;
+        let spent = if self.window_at(now_ms) > self.window_number {
+            0
+        } else {
+            self.cost_spent
+        };
+        Some(
+            limit
+                .saturating_sub(spent)
+                .saturating_sub(self.cost_reserved),
+        )
+    }
+
+    /// The tokens that are free then.
+    pub(super) fn free_at(&self, now_ms: u64) -> u64 {
+        self.free_beside(self.spent_at(now_ms))
+    }
+
+    /// Its limit in each window.
+    pub fn nominal(&self) -> u64 {
         let granted = self.granted.unwrap_or(0);
         granted
             .saturating_add(self.moved_in)
@@ -125,8 +134,8 @@ impl Account {
 
     /// What is used of the window that is current then: a question changes
     /// nothing, not even the window.
-    const fn spent_at(&self, now_ms: u64) -> u64 {
-        if self.window.number(now_ms) > self.window_number {
+    fn spent_at(&self, now_ms: u64) -> u64 {
+        if self.window_at(now_ms) > self.window_number {
             0
         } else {
             self.spent
@@ -139,27 +148,28 @@ impl Account {
 
     /// Counts in windows of another length from now on. What was spent in the
     /// old window counts in the one that is now current: never too generous.
-    pub(super) fn count_by(&mut self, window: Window, now_ms: u64) {
-        if self.window != window {
-            self.window = window;
-            self.window_number = window.number(now_ms);
+    pub(super) fn count_by(&mut self, window: Window, terms: Terms, now_ms: u64) {
+        let is_other = (self.window, &self.terms.time_zone) != (window, &terms.time_zone);
+        (self.window, self.terms) = (window, terms);
+        if is_other {
+            self.window_number = self.window_at(now_ms);
         }
     }
 
     /// Starts a new window when its time has come. A clock that went back
     /// changes nothing.
     pub(super) fn roll(&mut self, now_ms: u64) {
-        let number = self.window.number(now_ms);
+        let number = self.window_at(now_ms);
         if number > self.window_number {
             self.window_number = number;
-            self.spent = 0;
+            (self.spent, self.cost_spent) = (0, 0);
             self.consumers.clear();
         }
     }
 
     /// Fails unless this many are free then.
     pub(super) fn check(&self, name: &str, tokens: u64, now_ms: u64) -> Result<(), Error> {
-        let available = self.free_beside(self.spent_at(now_ms));
+        let available = self.free_at(now_ms);
         if available >= tokens {
             return Ok(());
         }
@@ -170,12 +180,20 @@ impl Account {
         })
     }
 
-    pub(super) const fn reserve(&mut self, tokens: u64) {
-        self.reserved = self.reserved.saturating_add(tokens);
-    }
-
-    pub(super) const fn release(&mut self, tokens: u64) {
-        self.reserved = self.reserved.saturating_sub(tokens);
+    /// Adds or removes a reservation of tokens and money, its own or a descendant's.
+    pub(super) fn hold(
+        &mut self,
+        change: fn(u64, u64) -> u64,
+        (tokens, cost): (u64, u64),
+        is_own: bool,
+    ) {
+        (self.reserved, self.cost_reserved) = (
+            change(self.reserved, tokens),
+            change(self.cost_reserved, cost),
+        );
+        if !is_own {
+            self.below = (change(self.below.0, tokens), change(self.below.1, cost));
+        }
     }
 
     /// What can be charged once `reserved` is given back: all that was used, or

@@ -6,11 +6,18 @@
 //! by another, so a ceiling holds without a lock held across the call.
 
 mod account;
+mod entry;
+mod error;
+mod hierarchy;
 pub mod lease;
+mod window;
 
-pub use account::{Account, Window};
+pub use account::Account;
+pub use entry::Entry;
+pub use error::Error;
+pub use hierarchy::{Available, DEPTH_MAX, Terms};
+pub use window::{Window, is_time_zone};
 
-use kgents_exchange::ports::Reservation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -30,80 +37,8 @@ pub struct Budget {
     pub tokens: u64,
     /// How long a window is.
     pub window: Window,
-}
-
-/// A change to the ledger, as it rides in audit records and is replayed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", tag = "op")]
-pub enum Entry {
-    /// Set tokens aside.
-    Reserve(Reservation),
-    /// Give a reservation back and charge what was really used.
-    Settle {
-        /// What was set aside.
-        reserved: Reservation,
-        /// What was used.
-        used: u64,
-    },
-    /// Move tokens from the mesh's free pool to an account.
-    Allocate {
-        /// The account that gets them.
-        account: String,
-        /// How many.
-        tokens: u64,
-    },
-    /// Charge tokens used outside the mesh.
-    Charge {
-        /// Who pays.
-        account: String,
-        /// Who used them.
-        consumer: String,
-        /// How many.
-        tokens: u64,
-    },
-}
-
-/// Why the ledger says no.
-#[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub enum Error {
-    /// There is no such account.
-    #[error("account `{account}` not found")]
-    NoAccount {
-        /// The account asked for.
-        account: String,
-    },
-    /// More is asked than is free.
-    #[error("`{account}` has {available} tokens available, but {asked} were requested")]
-    Insufficient {
-        /// Who would pay.
-        account: String,
-        /// What was asked for.
-        asked: u64,
-        /// What is there.
-        available: u64,
-    },
-    /// The account counts in windows of another length than the mesh, so a
-    /// token here is not a token there: moving one would make or lose some.
-    #[error(
-        "cannot transfer tokens: the budget of `{account}` is per {window}, and the mesh's is not"
-    )]
-    OtherWindow {
-        /// The account asked for.
-        account: String,
-        /// How it counts: `day`, `hour` or `total`.
-        window: &'static str,
-    },
-}
-
-impl Error {
-    /// Stable name of the failure.
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::NoAccount { .. } => "no-account",
-            Self::Insufficient { .. } => "insufficient-tokens",
-            Self::OtherWindow { .. } => "other-window",
-        }
-    }
+    /// The rest.
+    pub terms: Terms,
 }
 
 /// All accounts.
@@ -119,22 +54,27 @@ impl Ledger {
     pub fn configure(&mut self, budgets: &[Budget], now_ms: u64) {
         for account in self.accounts.values_mut() {
             account.grant(None);
+            account.terms = Terms {
+                time_zone: account.terms.time_zone.take(),
+                ..Terms::default()
+            };
         }
         for budget in budgets {
             let account = self
                 .accounts
                 .entry(budget.account.clone())
                 .or_insert_with(|| Account::new(budget.window));
-            account.count_by(budget.window, now_ms);
+            account.count_by(budget.window, budget.terms.clone(), now_ms);
             account.grant(Some(budget.tokens));
         }
+        self.recount_reservations(now_ms);
         self.accounts.retain(|_, account| !account.is_void());
     }
 
     /// The account that pays for `consumer`: its own when there is one, else
     /// the mesh's.
     pub fn payer<'a>(&self, consumer: &'a str) -> &'a str {
-        if self.accounts.contains_key(consumer) {
+        if self.accounts.get(consumer).is_some_and(Account::is_funded) {
             consumer
         } else {
             MESH_ACCOUNT
@@ -156,7 +96,7 @@ impl Ledger {
         match self.account(name, now_ms) {
             Some(account) if account.free().saturating_add(account.reserved) >= tokens => 1,
             account => {
-                let remaining_ms = account.and_then(|one| one.window.remaining_ms(now_ms));
+                let remaining_ms = account.and_then(|one| one.remaining_ms(now_ms));
                 remaining_ms.map_or(60, |ms| ms.div_ceil(1000))
             }
         }
@@ -173,7 +113,11 @@ impl Ledger {
     pub fn top_consumers(&self, limit: usize, now_ms: u64) -> Vec<(String, u64)> {
         let mut used: BTreeMap<String, u64> = BTreeMap::new();
         for name in self.accounts.keys() {
-            if let Some(account) = self.account(name, now_ms) {
+            // A parent counts its children's consumers too.
+            if let Some(account) = self
+                .account(name, now_ms)
+                .filter(|account| account.terms.parent.is_none())
+            {
                 for (consumer, tokens) in account.consumers {
                     let sum = used.entry(consumer).or_default();
                     *sum = sum.saturating_add(tokens);
@@ -195,15 +139,23 @@ impl Ledger {
     pub fn apply(&mut self, asked: Entry, now_ms: u64) -> Result<Entry, Error> {
         let done = match asked {
             Entry::Reserve(reservation) => {
-                let account = self.known(&reservation.account)?;
-                account.check(&reservation.account, reservation.tokens, now_ms)?;
+                self.check(
+                    &reservation.account,
+                    (reservation.tokens, reservation.cost_micros),
+                    now_ms,
+                )?;
                 Entry::Reserve(reservation)
             }
             Entry::Settle { reserved, used } => {
-                let account = self.known(&reserved.account)?;
-                let used = account.chargeable(reserved.tokens, used, now_ms);
+                self.known(&reserved.account)?;
+                let used = self
+                    .enforced(&reserved.account)
+                    .fold(used, |used, (_, account)| {
+                        account.chargeable(reserved.tokens, used, now_ms)
+                    });
                 Entry::Settle { reserved, used }
             }
+            spend @ Entry::Spend { .. } => spend,
             Entry::Allocate { account, tokens } => {
                 self.check_allocation(&account, tokens, now_ms)?;
                 Entry::Allocate { account, tokens }
@@ -213,7 +165,7 @@ impl Ledger {
                 consumer,
                 tokens,
             } => {
-                self.known(&account)?.check(&account, tokens, now_ms)?;
+                self.check(&account, (tokens, 0), now_ms)?;
                 Entry::Charge {
                     account,
                     consumer,
@@ -229,14 +181,28 @@ impl Ledger {
     /// checked: not even a budget that was cut since changes the past.
     pub fn replay(&mut self, done: &Entry, at_ms: u64) {
         match done {
-            Entry::Reserve(Reservation {
-                account, tokens, ..
-            }) => self.entry(account, at_ms).reserve(*tokens),
-            Entry::Settle { reserved, used } => {
-                let account = self.entry(&reserved.account, at_ms);
-                account.release(reserved.tokens);
-                account.charge(&reserved.consumer, *used, CONSUMERS_MAX);
+            Entry::Reserve(reserved) => {
+                self.upwards(&reserved.account, at_ms, |account, is_own| {
+                    account.hold(
+                        u64::saturating_add,
+                        (reserved.tokens, reserved.cost_micros),
+                        is_own,
+                    )
+                });
             }
+            Entry::Settle { reserved, used } => {
+                self.upwards(&reserved.account, at_ms, |account, is_own| {
+                    account.hold(
+                        u64::saturating_sub,
+                        (reserved.tokens, reserved.cost_micros),
+                        is_own,
+                    );
+                    account.charge(&reserved.consumer, *used, CONSUMERS_MAX);
+                })
+            }
+            Entry::Spend { account, micros } => self.upwards(account, at_ms, |account, _| {
+                account.cost_spent = account.cost_spent.saturating_add(*micros)
+            }),
             Entry::Allocate { account, tokens } => {
                 // Nothing moved makes no account, which would pay from then on.
                 if account != MESH_ACCOUNT && *tokens > 0 {
@@ -248,9 +214,9 @@ impl Ledger {
                 account,
                 consumer,
                 tokens,
-            } => self
-                .entry(account, at_ms)
-                .charge(consumer, *tokens, CONSUMERS_MAX),
+            } => self.upwards(account, at_ms, |account, _| {
+                account.charge(consumer, *tokens, CONSUMERS_MAX)
+            }),
         }
     }
 
@@ -267,14 +233,16 @@ impl Ledger {
                 account,
                 consumer,
                 tokens,
-            } => {
-                let account = self.entry(account, at_ms);
+            } => self.upwards(account, at_ms, |account, _| {
                 // A window that has passed has forgotten the charge already.
-                if account.window_number() <= account.window.number(at_ms) {
+                if account.window_number() <= account.window_at(at_ms) {
                     account.refund(consumer, *tokens);
                 }
-            }
-            Entry::Allocate { .. } | Entry::Reserve(_) | Entry::Settle { .. } => {}
+            }),
+            Entry::Allocate { .. }
+            | Entry::Spend { .. }
+            | Entry::Reserve(_)
+            | Entry::Settle { .. } => {}
         }
     }
 
@@ -318,6 +286,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kgents_exchange::ports::Reservation;
     use proptest::prelude::*;
 
     const DAY_MS: u64 = 86_400_000;
@@ -325,6 +294,7 @@ mod tests {
     fn ledger(tokens: u64) -> Ledger {
         let mut ledger = Ledger::default();
         let mesh = Budget {
+            terms: Default::default(),
             account: MESH_ACCOUNT.into(),
             tokens,
             window: Window::Day,
@@ -335,6 +305,7 @@ mod tests {
 
     fn reserve(tokens: u64) -> Reservation {
         Reservation {
+            cost_micros: 0,
             account: MESH_ACCOUNT.into(),
             consumer: "ada".into(),
             tokens,
@@ -418,6 +389,7 @@ mod tests {
         let mut ledger = ledger(100);
         ledger.apply(Entry::Reserve(reserve(80)), 0).unwrap();
         let cut = Budget {
+            terms: Default::default(),
             account: "mesh".into(),
             tokens: 50,
             window: Window::Day,
@@ -428,6 +400,7 @@ mod tests {
 
     fn budget(account: &str, tokens: u64, window: Window) -> Budget {
         Budget {
+            terms: Default::default(),
             account: account.into(),
             tokens,
             window,
@@ -517,6 +490,7 @@ mod tests {
         let account = prop_oneof!["mesh", "a", "b"];
         let entry = (account, 0u64..200, 0u64..300, 0u8..4).prop_map(|(account, n, used, kind)| {
             let reserved = Reservation {
+                cost_micros: 0,
                 account: account.clone(),
                 consumer: "ada".into(),
                 tokens: n,

@@ -25,6 +25,7 @@ pub struct Client {
     /// Without a trailing slash.
     url: String,
     token: Option<String>,
+    timeout: Duration,
     gateway_token: Option<String>,
     data_class: Option<String>,
     http: reqwest::Client,
@@ -50,6 +51,7 @@ impl Client {
             .map_err(|error| Error::unreachable(url, error))?;
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
+            timeout: REQUEST_TIMEOUT,
             token: None,
             gateway_token: None,
             data_class: None,
@@ -70,6 +72,12 @@ impl Client {
     #[must_use]
     pub fn with_token(self, token: Option<String>) -> Self {
         Self { token, ..self }
+    }
+
+    /// The same with another limit for a whole response.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// The same client, acting as its own gateway: for a mesh that serves only gateways.
@@ -143,16 +151,16 @@ impl Client {
         serde_json::from_slice(body).map_err(|error| Error::Malformed(error.to_string()))
     }
 
-    /// Sends a request and reads its whole response within [`REQUEST_TIMEOUT`].
+    /// Sends a request and reads its whole response within the timeout.
     async fn fetch(&self, request: RequestBuilder) -> Result<(StatusCode, Bytes), Error> {
         let failed = |error: reqwest::Error| match error.is_timeout() && !error.is_connect() {
             true => Error::Timeout {
                 url: self.url.clone(),
-                seconds: REQUEST_TIMEOUT.as_secs(),
+                seconds: self.timeout.as_secs(),
             },
             false => self.unreachable(error),
         };
-        let response = request.timeout(REQUEST_TIMEOUT).send().await;
+        let response = request.timeout(self.timeout).send().await;
         let response = response.map_err(failed)?;
         Ok((response.status(), response.bytes().await.map_err(failed)?))
     }

@@ -55,6 +55,8 @@ pub struct Refusal {
     pub hint: Option<String>,
     /// Where routing found nobody: the nearest agents, as `NAME CONFIDENCE, …`.
     pub nearest: Option<String>,
+    /// Where an MCP tool was chosen and not run: its server, name and schema.
+    pub tool: Option<Box<serde_json::Value>>,
     /// The HTTP status it came with.
     pub status: u16,
 }
@@ -85,6 +87,9 @@ impl Refusal {
                 .unwrap_or_else(|| format!("request failed with {status}")),
             hint: text(info.and_then(|info| info.pointer("/metadata/hint"))),
             nearest: text(info.and_then(|info| info.pointer("/metadata/nearest"))),
+            tool: info.and_then(|info| {
+                serde_json::from_str(info.pointer("/metadata/tool")?.as_str()?).ok()
+            }),
             reason: reason.unwrap_or_else(code),
             status: status.as_u16(),
         })
@@ -97,6 +102,7 @@ impl Refusal {
             message: format!("the mesh returned {status}"),
             hint: None,
             nearest: None,
+            tool: None,
             status: status.as_u16(),
         }
     }
@@ -149,6 +155,7 @@ mod tests {
                         message: "no".into(),
                         hint: Some("do this".into()),
                         nearest: None,
+                        tool: None,
                         status: status.as_u16(),
                     })
                 );

@@ -35,10 +35,18 @@ pub(crate) fn budget(content: &Content, tenancy: Tenancy<'_>) -> Result<Budget, 
     let budget: resources::Budget = parse_node(node(content)?).map_err(mistaken)?;
     let account = budget.spec.account.get();
     tenancy.check_account(account)?;
-    Ok(Budget {
+    budget
+        .check()
+        .map_err(|(field, message)| Problem::invalid(format!("{field}: {message}")))?;
+    let mut budget = Budget {
         account: tenancy.qualify(account),
         ..budget.for_ledger()
-    })
+    };
+    if let Some(parent) = &mut budget.terms.parent {
+        tenancy.check_account(parent)?;
+        *parent = tenancy.qualify(parent);
+    }
+    Ok(budget)
 }
 
 pub(crate) fn examples(key: &Key, content: &Content) -> Result<ExampleFile, Problem> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use jiff::ToSpan as _;
 use jiff::civil::Date;
 use kgents_audit::DecisionOutcome;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::period::Period;
 use crate::trails::Row;
@@ -21,16 +21,21 @@ const BURST_MIN: u64 = 20;
 pub(crate) const NAMED_MAX: usize = 10;
 
 /// One unusual pattern on one day.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Anomaly {
+    /// Its day.
     pub date: String,
     /// `rate`, `first_seen`, `blocked_caller` or `denial_burst`.
-    pub kind: &'static str,
+    pub kind: String,
+    /// The caller.
     pub caller: String,
+    /// The target, if it is about one.
     pub target: Option<String>,
     /// The number of its events, of which `events` has the first.
     pub count: u64,
+    /// The same as a sentence.
     pub text: String,
+    /// The names of its first events.
     pub events: Vec<String>,
 }
 
@@ -90,7 +95,29 @@ impl Detector {
     }
 
     /// The anomalies, by date. Rates and new pairs need a whole baseline after `first_day`.
-    pub fn finish(self, period: &Period, first_day: Date) -> Vec<Anomaly> {
+    pub fn finish(&self, period: &Period, first_day: Date) -> Vec<Anomaly> {
+        self.of_callers(self.callers.keys(), period, first_day)
+    }
+
+    /// Drops the counts that no day from `start` on depends on.
+    pub fn forget_before(&mut self, start: Date) {
+        for caller in self.callers.values_mut() {
+            caller.denied.retain(|day, _| *day >= start);
+            caller.denied_by_minute.retain(|(day, _), _| *day >= start);
+            caller
+                .allowed
+                .values_mut()
+                .for_each(|(_, days)| days.retain(|day, _| *day >= baseline_start(start)));
+        }
+    }
+
+    /// As [`Self::finish`], for some callers.
+    pub fn of_callers<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a String>,
+        period: &Period,
+        first_day: Date,
+    ) -> Vec<Anomaly> {
         let mut found = Vec::new();
         for (
             id,
@@ -100,13 +127,13 @@ impl Detector {
                 denied,
                 denied_by_minute,
             },
-        ) in &self.callers
+        ) in ids.filter_map(|id| self.callers.get_key_value(id))
         {
             let mut note =
-                |day: &Date, kind, target: Option<&String>, tally: &Tally, text: String| {
+                |day: &Date, kind: &str, target: Option<&String>, tally: &Tally, text: String| {
                     found.push(Anomaly {
                         date: day.to_string(),
-                        kind,
+                        kind: kind.to_owned(),
                         caller: id.clone(),
                         target: target.cloned(),
                         count: tally.count,

@@ -20,9 +20,27 @@ pub struct Filter {
     pub task: Option<String>,
     /// Its trace id.
     pub trace: Option<String>,
+    /// The pseudonym of its data subject.
+    pub subject: Option<String>,
+    /// Its action type; any if empty.
+    pub actions: Vec<String>,
 }
 
 impl Filter {
+    /// All events of a period.
+    pub const fn of(period: Period) -> Self {
+        Self {
+            period,
+            caller: None,
+            target: None,
+            outcome: None,
+            task: None,
+            trace: None,
+            subject: None,
+            actions: Vec::new(),
+        }
+    }
+
     /// Whether the event matches.
     pub fn matches(&self, row: &Row<'_>) -> bool {
         let spec = &row.event.spec;
@@ -36,6 +54,12 @@ impl Filter {
             && self
                 .outcome
                 .is_none_or(|outcome| outcome == spec.decision.outcome)
+            && (self.subject.is_none() || self.subject == spec.processing.subject)
+            && (self.actions.is_empty()
+                || self
+                    .actions
+                    .iter()
+                    .any(|kind| kind.eq_ignore_ascii_case(&spec.action.kind)))
             && (self.task.is_none() || self.task == spec.processing.task)
             && self
                 .trace

@@ -7,20 +7,24 @@
 //! Invariants:
 //! - A figure comes only from records that a verified checkpoint covers.
 //! - A report is a function of its settings and those records, so it can be recomputed.
-//! - What is not known is absent, and never zero.
+//! - An unknown figure is absent, and never zero.
 
 mod anomalies;
+pub mod erasures;
 mod error;
 pub mod export;
 mod filter;
+mod live;
 mod period;
 pub mod proof;
 pub mod render;
 mod report;
 mod trails;
 
+pub use anomalies::Anomaly;
 pub use error::Error;
 pub use filter::Filter;
+pub use live::LiveDetector;
 pub use period::Period;
 pub use report::{Report, Settings};
 pub use trails::{Checkpoint, Row, Trails};

@@ -45,6 +45,20 @@ impl Period {
         Ok(period)
     }
 
+    /// From the day of `time` on, in UTC.
+    pub fn from_day_of(time: Timestamp) -> Self {
+        Self {
+            start: TimeZone::UTC.to_datetime(time).date(),
+            end: Date::MAX,
+            zone: TimeZone::UTC,
+        }
+    }
+
+    /// Whether it starts after `time`.
+    pub fn starts_after(&self, time: Timestamp) -> bool {
+        self.day_of(time) < self.start
+    }
+
     pub(crate) fn day_of(&self, time: Timestamp) -> Date {
         self.zone.to_datetime(time).date()
     }

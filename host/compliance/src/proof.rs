@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::Error;
-use crate::report::{Report, Settings};
+use crate::report::{Report, Settings, VERSION};
 use crate::trails::{Checkpoint, Trails};
 
 /// The first line of a report's note. No checkpoint can have it, since an origin has no spaces.
@@ -51,6 +51,7 @@ impl Report {
 pub fn verify_report(given: &Value, trails: &Trails) -> Result<Option<String>, Error> {
     #[derive(Deserialize)]
     struct Claims {
+        version: u32,
         settings: Settings,
         proof: Proof,
     }
@@ -59,7 +60,11 @@ pub fn verify_report(given: &Value, trails: &Trails) -> Result<Option<String>, E
         checkpoints: Vec<Checkpoint>,
         signature: Option<String>,
     }
-    let Claims { settings, proof } = Claims::deserialize(given).map_err(|error| {
+    let Claims {
+        version,
+        settings,
+        proof,
+    } = Claims::deserialize(given).map_err(|error| {
         Error::Usage(format!(
             "this is not a report from `--output json`: {error}"
         ))
@@ -68,7 +73,11 @@ pub fn verify_report(given: &Value, trails: &Trails) -> Result<Option<String>, E
         .checkpoints
         .first()
         .ok_or_else(|| Error::Unproven("the report names no checkpoint".to_owned()))?;
-    let mut report = Report::compute(&trails.until(&proof.checkpoints)?, settings)?;
+    let mut report = Report::compute_as(
+        version.clamp(1, VERSION),
+        &trails.until(&proof.checkpoints, proof.signature.is_some())?,
+        settings,
+    )?;
     let text = report.signed_text();
     report.proof.signature.clone_from(&proof.signature);
     if let Some(difference) = difference(
@@ -141,7 +150,7 @@ impl Inclusion {
     pub fn prove(trails: &Trails, event: &str) -> Result<Self, Error> {
         let absent = || {
             Error::Unproven(format!(
-                "the trail has no signed event `{event}`; a new one is signed within a second"
+                "the trail has no signed event `{event}`; a new one is signed within a second, and an old one may have expired"
             ))
         };
         let (dir, checkpoint) = trails.0.first().ok_or_else(absent)?;

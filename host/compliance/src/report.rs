@@ -7,12 +7,13 @@ use jiff::civil::Date;
 use serde::{Deserialize, Serialize};
 
 use crate::anomalies::{Anomaly, Detector, has_baseline};
+use crate::erasures::{Erasures, Tracker};
 use crate::error::Error;
 use crate::period::Period;
 use crate::trails::{Checkpoint, Row, Trails};
 
-/// The form of a report, with its wording. A later one must still recompute this one.
-const VERSION: u32 = 1;
+/// The form of a report, with its wording. Earlier ones must still be recomputed: 1 has no erasures.
+pub(crate) const VERSION: u32 = 2;
 /// Violations that are listed. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 
@@ -30,7 +31,7 @@ pub struct Settings {
 }
 
 /// A compliance report. Its sections are absent if the period has no events.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
     version: u32,
     pub(crate) settings: Settings,
@@ -38,14 +39,13 @@ pub struct Report {
     pub(crate) warnings: Vec<String>,
     pub(crate) interactions: Option<Interactions>,
     pub(crate) residency: Option<Residency>,
-    /// Always absent: the mesh does not record erasures.
-    pub(crate) erasures: Option<()>,
+    pub(crate) erasures: Option<Erasures>,
     pub(crate) audit: Option<Audit>,
     pub(crate) anomalies: Option<Vec<Anomaly>>,
     pub(crate) proof: Proof,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Interactions {
     pub total: u64,
     pub cross_cluster: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Interactions {
 }
 
 /// Of the interactions that were sent to an agent.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Residency {
     /// With data of the class. The next three add up to it.
     pub declared: u64,
@@ -67,7 +67,7 @@ pub(crate) struct Residency {
     pub violations: Vec<Violation>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Violation {
     pub event: String,
     pub data_class: String,
@@ -75,7 +75,7 @@ pub(crate) struct Violation {
     pub region: String,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Audit {
     pub events: u64,
     pub with_trace: u64,
@@ -83,7 +83,7 @@ pub(crate) struct Audit {
     pub gaps: u64,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Proof {
     pub checkpoints: Vec<Checkpoint>,
     /// A signed note with the digest of all the rest.
@@ -105,12 +105,21 @@ impl Report {
     /// # Errors
     /// For invalid settings, and when a trail cannot be read.
     pub fn compute(trails: &Trails, settings: Settings) -> Result<Self, Error> {
-        let period = settings.period()?;
+        Self::compute_as(VERSION, trails, settings)
+    }
+
+    pub(crate) fn compute_as(
+        version: u32,
+        trails: &Trails,
+        settings: Settings,
+    ) -> Result<Self, Error> {
+        let (period, mut erasures) = (settings.period()?, Tracker::default());
         let (mut counts, mut detector, mut first_day) =
             (Counts::default(), Detector::default(), Date::MAX);
         let unfinished = trails.scan(|row| {
             let day = period.day_of(row.time);
             first_day = first_day.min(day);
+            erasures.add(row, period.has(day));
             if row.is_interaction && day <= period.end {
                 detector.add(row, day, &period);
             }
@@ -143,11 +152,11 @@ impl Report {
         audit.gaps += unfinished;
         let has_events = audit.events > 0;
         Ok(Self {
-            version: VERSION,
+            version,
             warnings,
             interactions: has_events.then_some(interactions),
             residency: has_events.then_some(residency),
-            erasures: None,
+            erasures: (has_events && version >= 2).then(|| erasures.finish()),
             audit: has_events.then_some(audit),
             anomalies: has_events.then(|| detector.finish(&period, first_day)),
             proof: Proof {
@@ -254,6 +263,7 @@ impl Counts {
             origin,
             signed_at,
             unsigned,
+            expired,
             ..
         } in checkpoints
         {
@@ -266,6 +276,12 @@ impl Counts {
                     format!("`{origin}` is covered until its last checkpoint, at {at}."),
                 );
             }
+            warn(
+                *expired > 0 && first_day >= period.start,
+                format!(
+                    "The first {expired} records of `{origin}` have expired, and are left out."
+                ),
+            );
             warn(
                 *unsigned > 0,
                 format!("{unsigned} records of `{origin}` are not signed yet, and are left out."),

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 
 /// The methods of events that the mesh records about itself.
-const NOTICES: [&str; 2] = ["Sidecar", "Federation"];
+const NOTICES: [&str; 4] = ["Sidecar", "Federation", "Retention", "Proposal"];
 /// Reasons for a refusal that are no matter of permission.
 const THROTTLED: [&str; 2] = ["BUDGET_EXHAUSTED", "RATE_LIMITED"];
 
@@ -36,6 +36,13 @@ pub struct Checkpoint {
     pub key: String,
     /// Records after it, which were not signed yet.
     pub unsigned: u64,
+    /// The records at its start that have expired.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub expired: u64,
+}
+
+fn is_zero(value: &u64) -> bool {
+    *value == 0
 }
 
 impl Checkpoint {
@@ -61,7 +68,38 @@ pub struct Row<'a> {
     pub is_interaction: bool,
 }
 
-impl Row<'_> {
+impl<'a> Row<'a> {
+    /// The row of the next event of the cluster `trail`; `None` if its timestamp is invalid.
+    /// `has_trail` says whether another cluster's trail is read too, which then counts its calls.
+    pub fn new(
+        event: &'a AgentAuditEvent,
+        (trail, index): (&'a str, u64),
+        calls: &mut Calls,
+        has_trail: impl Fn(&str) -> bool,
+    ) -> Option<Self> {
+        let spec = &event.spec;
+        let is_interaction = match spec.agent.cluster == trail {
+            // Dashboards and reports would otherwise count themselves.
+            _ if matches!(spec.action.kind.as_str(), "OBSERVE" | "AUDIT") => {
+                spec.decision.outcome == DecisionOutcome::Denied
+            }
+            // A refused connection is a denial like any other.
+            true if NOTICES.contains(&spec.action.method.as_str()) => {
+                spec.decision.outcome == DecisionOutcome::Denied
+            }
+            true => calls.pair(event) == Pairing::First,
+            // An erasure's event at home does not say how each cluster decided.
+            false => spec.action.kind == "ERASE" || !has_trail(&spec.agent.cluster),
+        };
+        Some(Self {
+            event,
+            time: spec.timestamp.parse().ok()?,
+            trail,
+            index,
+            is_interaction,
+        })
+    }
+
     /// The caller's SPIFFE ID, or its name if it has none.
     pub(crate) fn caller(&self) -> &str {
         let agent = &self.event.spec.agent;
@@ -128,14 +166,25 @@ impl Trails {
     }
 
     /// The same trails, as far as these earlier checkpoints.
-    pub(crate) fn until(&self, checkpoints: &[Checkpoint]) -> Result<Self, Error> {
+    pub(crate) fn until(&self, checkpoints: &[Checkpoint], is_signed: bool) -> Result<Self, Error> {
         let find = |checkpoint: &Checkpoint| {
             let Checkpoint { origin, size, .. } = checkpoint;
             let found = self
                 .0
                 .iter()
                 .find(|(_, now)| (&now.origin, &now.key) == (origin, &checkpoint.key));
-            let (dir, now) = found.ok_or_else(|| Error::Unproven(format!("the report covers `{origin}` with another key than any trail here; add that trail with --trail DIR")))?;
+            let (dir, now) = found.ok_or_else(|| Error::Unproven(format!("the report covers `{origin}`, but that trail is absent or has another key; add it with --trail DIR or --all-clusters")))?;
+            if now.expired > checkpoint.expired {
+                return Err(Error::Unproven(format!(
+                    "the first {} records of `{origin}` have expired since the report; verify it against the archive or a backup",
+                    now.expired
+                )));
+            }
+            if now.expired < checkpoint.expired && !is_signed {
+                return Err(Error::Unproven(format!(
+                    "the report leaves out records of `{origin}` that have not expired here, and is not signed"
+                )));
+            }
             let tree =
                 consistency::tree_at(&FsDisk::read_only(dir), *size)?.filter(|_| *size <= now.size);
             match tree.is_some_and(|tree| BASE64.encode(tree.root()) == checkpoint.root) {
@@ -158,14 +207,25 @@ impl Trails {
     /// When a trail cannot be read, or what `visit` returns.
     pub fn scan(
         &self,
+        visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
+    ) -> Result<Vec<Timestamp>, Error> {
+        self.scan_records(0..u64::MAX, visit)
+    }
+
+    /// As [`Self::scan`], for the records with these indices.
+    pub(crate) fn scan_records(
+        &self,
+        records: std::ops::Range<u64>,
         mut visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
     ) -> Result<Vec<Timestamp>, Error> {
         let mut unfinished = Vec::new();
         for (dir, checkpoint) in &self.0 {
             let (trail, mut calls, mut open) =
                 (checkpoint.cluster(), Calls::default(), HashMap::new());
-            let size = usize::try_from(checkpoint.size).unwrap_or(usize::MAX);
-            for item in replay(Arc::new(FsDisk::read_only(dir)), Position::START)?.take(size) {
+            let first = records.start.max(checkpoint.expired);
+            let count = usize::try_from(checkpoint.size.min(records.end).saturating_sub(first))
+                .unwrap_or(usize::MAX);
+            for item in replay(Arc::new(FsDisk::read_only(dir)), Position::at(first))?.take(count) {
                 let (index, event) = match item? {
                     (_, Record::Intent(intent)) => {
                         open.insert(intent.event, intent.timestamp_ms);
@@ -174,29 +234,17 @@ impl Trails {
                     (position, Record::Outcome(outcome)) => (position.index(), outcome.event),
                 };
                 open.remove(&event.metadata.name);
-                let spec = &event.spec;
-                let time = spec.timestamp.parse().map_err(|_| Error::Damaged {
-                    dir: dir.display().to_string(),
-                    index,
-                    why: "its timestamp is invalid".to_owned(),
-                })?;
-                let is_notice = NOTICES.contains(&spec.action.method.as_str());
-                let is_interaction = match spec.agent.cluster == trail {
-                    // A refused connection is a denial like any other.
-                    true if is_notice => spec.decision.outcome == DecisionOutcome::Denied,
-                    true => calls.pair(&event) == Pairing::First,
-                    false => !self
-                        .0
-                        .iter()
-                        .any(|(_, other)| other.cluster() == spec.agent.cluster),
-                };
-                visit(&Row {
-                    event: &event,
-                    time,
-                    trail,
-                    index,
-                    is_interaction,
-                })?;
+                let has_trail =
+                    |cluster: &str| self.0.iter().any(|(_, other)| other.cluster() == cluster);
+                visit(
+                    &Row::new(&event, (trail, index), &mut calls, has_trail).ok_or_else(|| {
+                        Error::Damaged {
+                            dir: dir.display().to_string(),
+                            index,
+                            why: "its timestamp is invalid".to_owned(),
+                        }
+                    })?,
+                )?;
             }
             unfinished.extend(
                 open.into_values()
@@ -232,5 +280,6 @@ fn verify(dir: &Path, trusted: Option<&VerifierKey>) -> Result<Checkpoint, Error
         signed_at,
         key: key.to_string(),
         unsigned: report.unsigned,
+        expired: kgents_audit::retention::first_kept(&FsDisk::read_only(dir), Some(&key))?,
     })
 }

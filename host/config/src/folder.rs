@@ -1,11 +1,11 @@
 //! Reads a mesh folder. Each part can be read separately, so a running mesh can reload it.
 
 mod ambiguous;
+mod budgets;
 mod ignored;
 mod pheromones;
 mod policies;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::cards::cards_json;
@@ -13,12 +13,13 @@ use crate::examples::taught_by;
 use crate::files::{FileError, bytes_of, each, files, keep, placed, text_of};
 pub use crate::layout::*;
 use crate::mesh_file::MeshFile;
-use crate::read::{parse, parse_node, resources};
+use crate::read::{parse, resources};
 use crate::resources::Budget;
 use crate::secrets;
 use crate::templates;
 use crate::values::CardSource;
 use crate::walk::has_extension;
+pub use budgets::read_budgets;
 use kgents_config_yaml::Mistake;
 use kgents_learning::learning::ExampleFile;
 pub use pheromones::read_pheromones;
@@ -175,29 +176,6 @@ pub fn built_in(operator: &str) -> Result<Content, Problems> {
 pub fn read_mesh(dir: &Path) -> Result<MeshFile, Vec<FileError>> {
     let file = mesh_file(dir).unwrap_or_else(|| MESH_FILE.into());
     parse(&text_of(dir, &file)?).map_err(|found| placed(&file, found))
-}
-
-/// Reads budgets/*.yaml.
-///
-/// # Errors
-/// Every mistake in every file; two budgets for one account are one.
-pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
-    let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
-    let mut read = |file: &Path, node| {
-        let budget = parse_node::<Budget>(node)?;
-        let account = budget.spec.account.get().to_owned();
-        match accounts.insert(account.clone(), file.to_owned()) {
-            Some(first) => {
-                let message = format!("`{account}` already has a budget in {}", first.display());
-                Err(vec![Mistake::whole("spec.account", message)])
-            }
-            None => Ok(budget),
-        }
-    };
-    let files = each(dir, BUDGETS, endings(BUDGETS), |file, text| {
-        resources(&text, "Budget", |node| read(file, node))
-    });
-    files.map(|budgets| budgets.concat())
 }
 
 /// Reads reflexes/*.yaml and *.wasm. One that cannot be read is no hindrance to the

@@ -17,6 +17,9 @@ pub struct Kubernetes {
     /// The cluster's DNS domain.
     #[serde(default = "domain")]
     pub domain: String,
+    /// The namespaces whose Proposals are read, and whose resources proposals may change.
+    #[serde(default)]
+    pub proposals: Vec<Label>,
 }
 
 fn controller() -> Label {

@@ -6,6 +6,7 @@
 //! Reading order: `mesh_file` and `resources` (the types), `values` (validated strings),
 //! `read` (text to type), `folder` (a whole mesh folder), `paths` and `run` (this machine).
 
+pub mod audit;
 pub mod candidate;
 pub mod cards;
 #[cfg(test)]
@@ -21,6 +22,8 @@ pub mod mcp_settings;
 pub mod mesh_file;
 pub mod oauth;
 pub mod paths;
+pub mod policy_tests;
+pub mod providers;
 pub mod read;
 pub mod resources;
 pub mod run;

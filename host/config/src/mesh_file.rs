@@ -7,10 +7,12 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::audit::Audit;
 use crate::encoder::EncoderFile;
 use crate::federation::Federation;
 use crate::kubernetes::Kubernetes;
 use crate::oauth::OAuth;
+use crate::providers::Provider;
 use crate::servers::Server;
 use crate::sidecars::{Sidecars, Tls};
 use crate::values::{
@@ -35,9 +37,6 @@ const ACCEPT: f64 = 0.8;
 const PREFER_LOCAL: f64 = 0.85;
 /// A call to another cluster is slower, so its agent must be clearly better.
 const LOCALITY_PENALTY: f64 = 0.9;
-/// Whatever was answered is on disk either way; this is about calls that a crash
-/// cut off, and doubles what each call waits for the disk.
-const STRICT: bool = false;
 /// Often enough to notice within half a minute (three failures make failed).
 const HEALTH_EVERY: Duration = Duration::from_secs(10);
 /// Slower than this is degraded, so waiting longer would tell nothing more.
@@ -87,7 +86,10 @@ pub struct MeshFile {
     /// MCP servers, by agent name.
     #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
     pub mcp: BTreeMap<Label, Server>,
-    /// Durability of the audit trail.
+    /// Providers of language models, by name.
+    #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
+    pub providers: BTreeMap<Label, Provider>,
+    /// Durability, retention and archive of the audit trail.
     pub audit: Audit,
     /// Health probes of agents.
     pub health: Health,
@@ -181,16 +183,6 @@ pub struct Cards {
     pub required: bool,
     /// If true, served cards have only A2A 1.0 fields, for clients that reject unknown fields.
     pub omit_legacy: bool,
-}
-
-/// The audit trail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct Audit {
-    /// If true, a call's intent is synced to disk before the agent is called, which adds a
-    /// second disk sync to each call. If false, a crash may lose the record of a call that was
-    /// still in flight.
-    pub strict: bool,
 }
 
 /// Health probes of agents.
@@ -307,6 +299,7 @@ impl Default for MeshFile {
             agents: Vec::new(),
             cards: Cards::default(),
             mcp: BTreeMap::new(),
+            providers: BTreeMap::new(),
             audit: Audit::default(),
             health: Health::default(),
             limits: Limits::default(),
@@ -344,12 +337,6 @@ impl Default for Thresholds {
             prefer_local: PREFER_LOCAL,
             locality_penalty: LOCALITY_PENALTY,
         }
-    }
-}
-
-impl Default for Audit {
-    fn default() -> Self {
-        Self { strict: STRICT }
     }
 }
 

@@ -82,8 +82,8 @@ mod tests {
             ),
             (
                 "tokens: 1000",
-                "tokens: 5, window: week",
-                "line 4: spec.window: `week` is not one of `day`, `hour`, `total`",
+                "tokens: 5, window: year",
+                "line 4: spec.window: `year` is not one of `day`, `hour`, `week`, `month`, `total`",
             ),
             (
                 "kind: Budget",

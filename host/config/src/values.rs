@@ -21,6 +21,12 @@ pub struct Span(Duration);
 /// Longest duration a file may ask for: longer is a slip of the unit.
 const SPAN_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// An age like `400d` or `7years`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(with = "String", extend("format" = "kgents-age", "examples" = ["400d"]))]
+pub struct Age(pub Duration);
+
 /// A socket address like `127.0.0.1:8420`; port 0 picks a free port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
@@ -105,6 +111,24 @@ impl FromStr for Span {
             ));
         }
         Ok(Self(duration))
+    }
+}
+
+impl FromStr for Age {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // Data is deleted at this age, and `6m` would be six minutes.
+        let is_ambiguous = text
+            .split(|letter: char| !letter.is_alphabetic())
+            .any(|unit| unit == "m");
+        humantime::parse_duration(text)
+            .ok()
+            .filter(|age| !age.is_zero() && !is_ambiguous)
+            .map(Self)
+            .ok_or_else(|| {
+                format!("`{text}` is not an age; write it like `400d`, `6months` or `7years`")
+            })
     }
 }
 
@@ -278,6 +302,7 @@ impl FromStr for KeySource {
 
 written_as_text! {
     Span => |span| humantime::format_duration(span.0).to_string();
+    Age => |age| format!("{}s", age.0.as_secs().max(1));
     Address => |address| address.0.to_string();
     Range => |range| range.text.clone();
     TrustDomain => |domain| domain.0.clone();
@@ -299,6 +324,7 @@ written_as_text! {
 pub fn check_format(format: &str, text: &str) -> Result<(), String> {
     match format {
         "kgents-duration" => text.parse::<Span>().map(drop),
+        "kgents-age" => text.parse::<Age>().map(drop),
         "kgents-address" => text.parse::<Address>().map(drop),
         "kgents-range" => text.parse::<Range>().map(drop),
         "kgents-label" => text.parse::<Label>().map(drop),
@@ -322,6 +348,8 @@ mod tests {
         let cases = [
             ("kgents-duration", "10s", true),
             ("kgents-duration", "0s", false),
+            ("kgents-age", "400d", true),
+            ("kgents-age", "6m", false),
             ("kgents-duration", "2days", false),
             ("kgents-duration", "ten", false),
             ("kgents-address", "127.0.0.1:0", true),

@@ -8,6 +8,7 @@ use kgents_config::resources::{AgentCard, Budget, Pheromone, Policy, RoutingExam
 use kgents_config_yaml::schema_of;
 use kgents_kubernetes::kinds;
 use kgents_reflex_compiler::spec::Reflex;
+use kube::api::ApiResource;
 use serde_json::{Map, Value, json};
 
 const LABEL: &str = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
@@ -27,18 +28,73 @@ const KEPT: [&str; 9] = [
 
 /// All CRDs, as a Kubernetes `List`.
 pub fn list() -> Value {
-    json!({ "apiVersion": "v1", "kind": "List", "items": kinds::ALL.map(crd) })
+    let items: Vec<Value> = kinds::ALL
+        .map(crd)
+        .into_iter()
+        .chain([proposal()])
+        .collect();
+    json!({ "apiVersion": "v1", "kind": "List", "items": items })
+}
+
+/// The nucleus reads Proposals itself, since it owns their life cycle.
+fn proposal() -> Value {
+    let text = |description: &str| json!({ "type": "string", "description": description });
+    let schema = json!({
+        "type": "object",
+        "description": "A change to a resource of this namespace, which the mesh reviews and merges.",
+        "required": ["spec"],
+        "properties": {
+            "spec": {
+                "type": "object",
+                "required": ["target", "reason", "proposer"],
+                "x-kubernetes-validations": [{ "rule": "self == oldSelf", "message": "the spec cannot change; create another Proposal" }],
+                "properties": {
+                    "target": text("KIND/NAME. The kinds are AgentCard, Policy, Budget, Reflex, RoutingExamples, Scale and Image."),
+                    "content": text("The whole new resource; Cedar text, a number of pods or an image."),
+                    "delete": { "type": "boolean", "description": "Delete the target." },
+                    "reason": text("Why, for reviewers."),
+                    "proposer": text("The creator's user name, as `kubectl auth whoami` shows it."),
+                },
+            },
+            "status": {
+                "type": "object",
+                "properties": {
+                    "id": text("Its ID for `kgents proposals`."),
+                    "phase": text("Its phase."),
+                    "risk": text("low, medium, high or critical."),
+                    "message": text("Its last step."),
+                },
+            },
+        },
+    });
+    let columns = [
+        ("Target", ".spec.target"),
+        ("ID", ".status.id"),
+        ("Phase", ".status.phase"),
+        ("Risk", ".status.risk"),
+    ];
+    let columns = columns
+        .map(|(name, path)| column(name, path, 0))
+        .into_iter()
+        .chain([column("Message", ".status.message", 1)]);
+    definition(
+        &kinds::named("kgents.io", "v1", "Proposal", "proposals"),
+        "prop",
+        &columns.collect::<Vec<_>>(),
+        &schema,
+    )
+}
+
+fn column(name: &str, path: &str, priority: u8) -> Value {
+    let of = match name {
+        "Tokens" => "integer",
+        "Age" => "date",
+        _ => "string",
+    };
+    json!({ "name": name, "type": of, "jsonPath": path, "priority": priority })
 }
 
 fn crd(kind: Kind) -> Value {
-    let column = |name: &str, path: &str, priority: u8| {
-        let of = match name {
-            "Tokens" => "integer",
-            "Age" => "date",
-            _ => "string",
-        };
-        json!({ "name": name, "type": of, "jsonPath": path, "priority": priority })
-    };
     let (schema, short, own) = match kind {
         Kind::Policy => (schema_of::<Policy>(), "pol", vec![]),
         Kind::Budget => (
@@ -83,7 +139,10 @@ fn crd(kind: Kind) -> Value {
     columns.extend(own.into_iter().map(|(name, path)| column(name, path, 0)));
     columns.push(column("Age", ".metadata.creationTimestamp", 0));
     columns.push(column("Message", &condition("InForce", "message"), 1));
-    let resource = kinds::resource(kind);
+    definition(&kinds::resource(kind), short, &columns, &root(&schema))
+}
+
+fn definition(resource: &ApiResource, short: &str, columns: &[Value], schema: &Value) -> Value {
     let singular = resource.kind.to_ascii_lowercase();
     json!({
         "apiVersion": "apiextensions.k8s.io/v1",
@@ -105,7 +164,7 @@ fn crd(kind: Kind) -> Value {
                 "storage": true,
                 "subresources": { "status": {} },
                 "additionalPrinterColumns": columns,
-                "schema": { "openAPIV3Schema": root(&schema) },
+                "schema": { "openAPIV3Schema": schema },
             }],
         },
     })

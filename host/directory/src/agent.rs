@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Names of the mesh's own agents, which no card may take.
+/// The built-in agents whose names no card may take. A card named `n-gent` or `t-gent` replaces
+/// that built-in agent, since earlier versions allowed those names.
 pub const BUILTIN_AGENTS: [&str; 3] = ["b-gent", "l-gent", "echo"];
 
 /// Tokens set aside for a call whose agent does not say how many it may use.

@@ -86,6 +86,9 @@ pub mod agents {
     pub use super::bindings::agents::exports::kgents::agents::conversing::{
         Account, Amount, Consumer, Listing, Message, Operation, Outcome, Reply, Unclear,
     };
+    pub use super::bindings::agents::exports::kgents::agents::governing::{
+        Assessment, Change, Inquiry, Permission,
+    };
 }
 
 /// The bytes of all five deciders.

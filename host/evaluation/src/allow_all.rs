@@ -13,6 +13,8 @@ pub struct AllowAll(PolicyDecision);
 impl Default for AllowAll {
     fn default() -> Self {
         Self(PolicyDecision {
+            audit_required: false,
+            shadow: None,
             allowed: true,
             policy: "trial".into(),
             checked: Arc::new([]),

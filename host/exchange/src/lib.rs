@@ -13,5 +13,6 @@ pub mod metrics;
 pub mod ownership;
 pub mod ports;
 pub mod principal;
+pub mod spans;
 pub mod task_page;
 pub mod trace;

@@ -2,9 +2,10 @@
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::exemplar::HistogramWithExemplars;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::metrics::histogram::exponential_buckets;
 use prometheus_client::registry::Registry;
 
 /// One interaction.
@@ -36,7 +37,7 @@ pub struct Metrics {
     /// Interactions, each audited once.
     pub interactions: Family<Interaction, Counter>,
     /// From arrival to outcome.
-    pub duration: Histogram,
+    pub duration: HistogramWithExemplars<[(&'static str, String); 1]>,
     /// Routing decisions by rung.
     pub decisions: Family<Decision, Counter>,
     /// Requests that are not audited: those no codec understood, and what
@@ -55,7 +56,7 @@ impl Metrics {
     pub fn new(registry: &mut Registry) -> Self {
         let metrics = Self {
             interactions: Family::default(),
-            duration: Histogram::new(exponential_buckets(0.000_1, 2.5, 14)),
+            duration: HistogramWithExemplars::new(exponential_buckets(0.000_1, 2.5, 14)),
             decisions: Family::default(),
             refused: Family::default(),
             tokens: Counter::default(),

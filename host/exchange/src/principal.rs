@@ -44,6 +44,7 @@ struct Facts {
     groups: Vec<String>,
     visiting: Option<HomeCluster>,
     data_class: Option<String>,
+    subject: Option<String>,
     /// `None` if the SPIFFE ID says it all.
     policy_key: Option<String>,
 }
@@ -132,6 +133,7 @@ impl Principal {
             groups: Vec::new(),
             visiting: None,
             data_class: None,
+            subject: None,
             policy_key: None,
         })))
     }
@@ -148,6 +150,7 @@ impl Principal {
             groups: Vec::new(),
             visiting: None,
             data_class: None,
+            subject: None,
             policy_key: None,
         }))
     }
@@ -190,6 +193,20 @@ impl Principal {
             policy_key,
             ..Arc::unwrap_or_clone(self.0)
         }))
+    }
+
+    /// The same caller, in a request with data about this person.
+    #[must_use]
+    pub fn about(self, subject: &str) -> Self {
+        Self(Arc::new(Facts {
+            subject: Some(subject.to_owned()),
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// The data subject that its request declares.
+    pub fn subject(&self) -> Option<&str> {
+        self.0.subject.as_deref()
     }
 
     /// Its cluster, if that is another.

@@ -138,6 +138,25 @@ impl Primary for ToClusters {
 }
 
 impl Federation {
+    /// Has another cluster perform an operation for the caller, under its own policies.
+    ///
+    /// # Errors
+    /// When it cannot be reached, or refuses.
+    pub async fn ask(
+        self: &std::sync::Arc<Self>,
+        cluster: &str,
+        operation: &Operation,
+        about: &CallContext<'_>,
+    ) -> Result<Answer, Failure> {
+        let clusters = ToClusters {
+            federation: std::sync::Arc::downgrade(self),
+            primary: String::new(),
+        };
+        clusters
+            .send((cluster, Target::Mesh), operation, about)
+            .await
+    }
+
     /// The caller and the call, if this member may make it.
     pub(crate) fn check_call(
         &self,
@@ -169,8 +188,16 @@ impl Federation {
             FailureKind::Unsupported => unsupported(&self.settings.cluster),
             _ => failure,
         })?;
-        use Operation as O;
+        use {Operation as O, kgents_types::AdminOperation as A};
         let name = match (&call.target, &call.operation) {
+            (Target::Mesh, O::Admin(admin))
+                if matches!(
+                    admin.operation,
+                    A::GetStatus | A::ListTrailFiles | A::ReadTrailFile | A::EraseSubject
+                ) =>
+            {
+                return Ok((Peer { who, event }, call));
+            }
             (Target::Mesh, O::RegisterAgent(_)) => return Ok((Peer { who, event }, call)),
             (Target::Agent(name), O::SendMessage(message) | O::StreamMessage(message))
                 if message.push.is_none() =>

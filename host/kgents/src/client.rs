@@ -159,6 +159,11 @@ impl Mesh {
         }
     }
 
+    /// A client for requests that may take minutes.
+    pub fn patient(&self) -> Client {
+        self.client.clone().with_timeout(Duration::from_secs(600))
+    }
+
     /// What the mesh wrote about itself.
     pub const fn run(&self) -> &Run {
         &self.run

@@ -131,11 +131,11 @@ impl Target {
 }
 
 impl Remote {
-    /// A client of it.
+    /// The bearer token for it.
     ///
     /// # Errors
     /// When the token file cannot be read.
-    pub fn mesh(&self) -> Result<Mesh, ConnectError> {
+    pub fn token(&self) -> Result<Option<String>, ConnectError> {
         let login = self.login.as_ref();
         let token = match &self.target {
             Target::Server {
@@ -151,6 +151,15 @@ impl Remote {
             Target::Server { token, .. } => token.clone(),
             Target::Cluster { .. } => login.map(|login| login.user.token.clone()),
         };
+        Ok(token.map(|token| token.trim().to_owned()))
+    }
+
+    /// A client of it.
+    ///
+    /// # Errors
+    /// When the token file cannot be read.
+    pub fn mesh(&self) -> Result<Mesh, ConnectError> {
+        let login = self.login.as_ref();
         let gateway = login.and_then(|login| login.gateway.clone());
         let run = Run {
             listen: self.listen.clone(),
@@ -164,7 +173,7 @@ impl Remote {
             version: login.map(|one| one.version.clone()).unwrap_or_default(),
             gateway_only: gateway.is_some(),
         };
-        Mesh::new(run, token.map(|token| token.trim().to_owned()), gateway)
+        Mesh::new(run, self.token()?, gateway)
     }
 }
 

@@ -85,7 +85,10 @@ fn not_run(tool: &Object, server: &str, why: &str) -> Failure {
     let schema = serde_json::to_string(&tool.object("inputSchema")).unwrap_or_default();
     // The name stands inside single quotes of a command that may be pasted into a shell.
     let quoted = json!(name).to_string().replace('\'', "\\u0027");
-    invalid(format!("the tool `{name}` of `{server}` {why}")).hint(format!(
+    let is_read_only = tool.object("annotations").read("readOnlyHint") == Some(true);
+    let facts =
+        json!({ "server": server, "name": name, "readOnly": is_read_only, "schema": schema });
+    invalid(format!("the tool `{name}` of `{server}` {why}")).fact("tool", facts.to_string()).hint(format!(
     "send its arguments as data: kgents call {server} run --json '{{\"tool\": {quoted}, \"arguments\": {{…}}}}'; their schema is {schema}"
 ))
 }

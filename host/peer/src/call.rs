@@ -150,6 +150,8 @@ impl PeerCall {
                 if matches!(
                     *operation,
                     O::Mcp(_)
+                        | O::Admin(_)
+                        | O::Infer(_)
                         | O::ExtendedCard
                         | O::OriginalCard
                         | O::CardKeys

@@ -273,9 +273,9 @@ fn actions_are_held_against_what_the_rule_says_of_itself() {
             &["line 7, column 19: unknown name `WARNNG`; did you mean `WARNING`?"],
         ),
         (
-            "- propose: { change: 1 }\n",
+            "- propose: { target: Budget/a, content: x, reason: why }\n",
             &[
-                "line 7, column 5: `propose` is not supported: this mesh has no proposals; `emit` an INTENT that describes the change instead",
+                "line 7, column 5: `propose` affects other agents, which this rule's `io_pattern` does not allow; set `io_pattern: mesh-only` under `spec`",
             ],
         ),
         (

@@ -100,6 +100,7 @@ const fn may(deed: Deed) -> &'static str {
         Deed::Count => "increment counters",
         Deed::Event => "record Kubernetes Events",
         Deed::Annotate => "annotate Deployments",
+        Deed::Propose => "propose changes",
         Deed::Scale => "scale Deployments",
     }
 }

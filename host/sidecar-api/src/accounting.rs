@@ -197,7 +197,7 @@ fn described(entries: &[Entry]) -> String {
             "spent {used}, returned {}",
             reserved.tokens.saturating_sub(*used)
         )),
-        Entry::Allocate { .. } | Entry::Charge { .. } => None,
+        Entry::Allocate { .. } | Entry::Charge { .. } | Entry::Spend { .. } => None,
     };
     entries
         .iter()

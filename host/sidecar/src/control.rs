@@ -92,13 +92,16 @@ impl ControlPlane for Control {
         None
     }
 
-    fn performs_all(&self) -> bool {
+    /// Only the nucleus has the keys of data subjects.
+    fn performs_all(&self, who: &Principal) -> bool {
         let outbound = self.outbound.as_ref();
         outbound.is_some_and(|outbound| {
-            self.replica
-                .rules
-                .at_nucleus(None, &outbound.link.who)
-                .is_some()
+            who.subject().is_some()
+                || self
+                    .replica
+                    .rules
+                    .at_nucleus(None, &outbound.link.who)
+                    .is_some()
         })
     }
 

@@ -240,6 +240,7 @@ impl Budget for Inbound {
     /// The caller's sidecar has paid.
     fn quote(&self, _who: &Principal, _agent: &Agent) -> Reservation {
         Reservation {
+            cost_micros: 0,
             account: String::new(),
             consumer: String::new(),
             tokens: 0,

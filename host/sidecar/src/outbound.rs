@@ -49,11 +49,20 @@ impl Outbound {
     /// The sidecars of an agent, if it can be called directly.
     fn direct(&self, agent: &str) -> Option<Arc<EndpointItem>> {
         let item = self.replica.agents.endpoints.read().get(agent).cloned();
+        let directory = self.replica.agents.directory.load();
+        let has_subject = directory.agent(agent).is_some_and(|agent| {
+            agent
+                .card
+                .labels
+                .contains_key(kgents_exchange::exchange::SUBJECT_LABEL)
+        });
         item.filter(|_| {
-            self.replica
-                .rules
-                .at_nucleus(Some(agent), &self.link.who)
-                .is_none()
+            !has_subject
+                && self
+                    .replica
+                    .rules
+                    .at_nucleus(Some(agent), &self.link.who)
+                    .is_none()
         })
     }
 }
@@ -72,6 +81,7 @@ impl Budget for Outbound {
             .map(|_| who.entity().to_owned())
             .unwrap_or_default();
         Reservation {
+            cost_micros: 0,
             account,
             consumer: String::new(),
             tokens: agent.reserve_tokens(),

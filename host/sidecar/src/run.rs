@@ -20,6 +20,7 @@ use kgents_exchange::metrics::Metrics;
 use kgents_peer::messages::{self, Stopping};
 use kgents_peer::{Endpoint, identity};
 use kgents_reflex_host::metrics::ReflexMetrics;
+use kgents_telemetry::Telemetry;
 use prometheus_client::registry::Registry;
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -86,6 +87,7 @@ struct Sidecar {
     handlers: Arc<ArcSwap<Handlers>>,
     follower: Follower,
     serving: Serving,
+    telemetry: Telemetry,
     accounting: tokio::task::JoinHandle<((), ())>,
 }
 
@@ -123,6 +125,12 @@ impl Sidecar {
             .load_full()
             .context("the nucleus sent no settings")?;
         let client = Arc::new(wiring::agent_client(bound.addresses())?);
+        let telemetry = Telemetry::start(
+            &format!("{}-sidecar", link.who.name()),
+            &settings.cluster,
+            &mut registry,
+        )
+        .map_err(anyhow::Error::msg)?;
         let wiring = Wiring {
             listening: bound.listening(&link, follower.address.clone()),
             outbound: Arc::new(Outbound {
@@ -149,6 +157,7 @@ impl Sidecar {
         };
         let handlers = Arc::new(ArcSwap::from_pointee(wiring.handlers(settings)?));
         Ok(Self {
+            telemetry,
             serving: bound.serve(&wiring, &handlers, (registry, &follower.identity)),
             accounting: tokio::spawn(async move {
                 tokio::join!(leases.keep_current(), shipper.keep_shipping())
@@ -205,6 +214,7 @@ impl Sidecar {
             tokio::time::sleep(ANNOUNCE).await;
         }
         self.serving.stop(&self.handlers.load_full()).await;
+        self.telemetry.flush().await;
         self.accounting.abort();
         let _ = self.accounting.await;
         let closed = journal.log.close().await;

@@ -177,6 +177,7 @@ impl Wiring {
             oauth: None,
             sidecars: None,
             agent: None,
+            console: None,
         })
     }
 }

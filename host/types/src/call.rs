@@ -4,7 +4,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::admin::AdminCall;
 use crate::feedback::FeedbackDraft;
+use crate::inference::InferenceCall;
 use crate::mcp::McpCall;
 use crate::payload::Payload;
 use crate::push;
@@ -39,6 +41,9 @@ pub struct Call {
 
 /// The request header in which a caller declares the class of its data, for policies.
 pub const DATA_CLASS_HEADER: &str = "x-kgents-data-class";
+
+/// The request header that names the person whose data a request holds.
+pub const SUBJECT_HEADER: &str = "x-kgents-subject";
 
 /// Whom a call is addressed to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +128,10 @@ pub enum Operation {
         /// Its name; it need not be there any more.
         name: String,
     },
+    /// Status, audit, compliance, policies and proposals.
+    Admin(AdminCall),
+    /// A request to a language model.
+    Infer(InferenceCall),
 }
 
 /// A question about who would answer.
@@ -307,6 +316,8 @@ impl Operation {
             Self::ListReflexes => "ListReflexes",
             Self::DescribeReflex { .. } => "DescribeReflex",
             Self::ForgetReflex { .. } => "ForgetReflex",
+            Self::Admin(call) => call.operation.route().name,
+            Self::Infer(call) => call.api.name(),
         }
     }
 
@@ -333,7 +344,12 @@ impl Operation {
     /// Whether success is answered by events.
     #[must_use]
     pub const fn streams(&self) -> bool {
-        matches!(self, Self::StreamMessage(_) | Self::SubscribeToTask(_))
+        matches!(
+            self,
+            Self::StreamMessage(_)
+                | Self::SubscribeToTask(_)
+                | Self::Infer(InferenceCall { stream: true, .. })
+        )
     }
 }
 

@@ -5,10 +5,12 @@
 //! Invariants: a [`Payload`] is valid JSON, and keeps the bytes it was received as. The serialised
 //! form of a [`Call`] is the wire format between a gateway and its nucleus. No input causes a panic.
 
+mod admin;
 mod call;
 pub mod error_codes;
 mod failure;
 mod feedback;
+mod inference;
 pub mod json;
 mod mcp;
 mod payload;
@@ -19,12 +21,14 @@ pub mod slug;
 mod task;
 pub mod validate;
 
+pub use admin::{AdminCall, AdminOperation, AdminRoute};
 pub use call::{
     Call, DATA_CLASS_HEADER, Message, Operation, PheromoneDraft, Registration, ReplyHead,
-    RouteCall, SenseFilter, Target,
+    RouteCall, SUBJECT_HEADER, SenseFilter, Target,
 };
 pub use failure::{AgentError, Failure, FailureKind};
 pub use feedback::{FeedbackDraft, Verdict};
+pub use inference::{InferenceApi, InferenceCall};
 pub use mcp::McpCall;
 pub use payload::{Dialect, Payload};
 pub use protocol::{A2A_VERSION, A2A_VERSION_OLD, Binding};

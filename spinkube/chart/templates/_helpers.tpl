@@ -68,7 +68,7 @@ capabilities: { drop: [ALL] }
 {{- end }}
 
 {{- define "kgents.meshFile" -}}
-{{- $fixed := dict "listen" "0.0.0.0:8420" "admin" "0.0.0.0:8421" "kubernetes" (dict "namespace" .Release.Namespace "domain" .Values.clusterDomain) -}}
+{{- $fixed := dict "listen" "0.0.0.0:8420" "admin" "0.0.0.0:8421" "kubernetes" (dict "namespace" .Release.Namespace "domain" .Values.clusterDomain "proposals" .Values.proposals.namespaces) -}}
 {{- $defaults := dict "public_url" (printf "http://kgents.%s:8420" (include "kgents.domain" .)) -}}
 {{- if .Values.federation.enabled -}}
 {{- $advertise := required "set federation.advertise to the HOST:PORT at which other clusters reach this one" .Values.federation.advertise -}}

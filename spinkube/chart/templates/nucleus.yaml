@@ -38,6 +38,7 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "kgents.metadata" (list . "kgents-admin") | nindent 2 }}
+    app.kubernetes.io/component: admin
 spec:
   # Metrics and resources matter most when the mesh is not ready.
   publishNotReadyAddresses: true

@@ -139,6 +139,35 @@ roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: kgents-
 subjects: [{ kind: ServiceAccount, name: kgents, namespace: {{ $.Release.Namespace }} }]
 {{- end }}
 ---
+# Merges proposals in the namespaces where it is bound.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kgents-proposals
+rules:
+  - apiGroups: [kgents.io]
+    resources: [proposals]
+    verbs: [list]
+  - apiGroups: [kgents.io]
+    resources: [proposals/status]
+    verbs: [patch]
+  - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io]
+    resources: [agentcards, policies, budgets, reflexes, routingexamples]
+    verbs: [get, create, update, delete]
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, update]
+{{- range .Values.proposals.namespaces }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: kgents-proposals
+  namespace: {{ quote . }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: kgents-proposals }
+subjects: [{ kind: ServiceAccount, name: kgents, namespace: {{ $.Release.Namespace }} }]
+{{- end }}
+---
 # Added to the built-in role `view`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -148,7 +177,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io, kgents.io]
-    resources: [agentcards, policies, budgets, reflexes, routingexamples, pheromones]
+    resources: [agentcards, policies, budgets, reflexes, routingexamples, pheromones, proposals]
     verbs: [get, list, watch]
 ---
 # Added to `edit` and `admin`. Budgets are left out, like ResourceQuotas.
@@ -161,7 +190,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io, kgents.io]
-    resources: [agentcards, policies, reflexes, routingexamples, pheromones]
+    resources: [agentcards, policies, reflexes, routingexamples, pheromones, proposals]
     verbs: [create, update, patch, delete, deletecollection]
 ---
 # With the Role kgents-connect, allows `kgents --context`.

@@ -197,16 +197,41 @@ spec:
                 maxLength: 63
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
+              cost:
+                description: Money per window for language models, in the currency
+                  of the providers' `prices`.
+                maximum: 1000000000000
+                minimum: 0
+                nullable: true
+                type: number
+              parent:
+                description: Another budget's account, whose limits bind this one
+                  too.
+                maxLength: 63
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              timeZone:
+                description: The IANA time zone in which days, weeks and months begin;
+                  UTC by default.
+                nullable: true
+                type: string
               tokens:
                 description: 'Tokens per window: 1 to 10^15.'
                 maximum: 1000000000000000
                 minimum: 1
                 type: integer
+              warnOnly:
+                description: If true, exceeding this budget raises an alert, and refuses
+                  nothing.
+                type: boolean
               window:
                 description: When the budget resets.
                 enum:
                 - day
                 - hour
+                - week
+                - month
                 - total
                 type: string
             required:
@@ -1318,6 +1343,26 @@ spec:
                       - for
                       - reason
                       type: object
+                    propose:
+                      description: Proposes a change.
+                      nullable: true
+                      properties:
+                        content:
+                          description: The new text of the resource, the number of
+                            pods, or the image.
+                          type: string
+                        reason:
+                          description: The reason, for reviewers.
+                          type: string
+                        target:
+                          description: '`KIND/NAME`, such as `Budget/research` or
+                            `Scale/planner`.'
+                          type: string
+                      required:
+                      - target
+                      - content
+                      - reason
+                      type: object
                     remember:
                       additionalProperties:
                         description: A literal value, or a string in which `${…}`
@@ -1493,6 +1538,103 @@ spec:
                 type: string
               url:
                 description: 'Of an AgentCard: the endpoint that the mesh calls.'
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+# Source: kgents/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    helm.sh/resource-policy: keep
+  name: proposals.kgents.io
+spec:
+  group: kgents.io
+  names:
+    categories:
+    - kgents
+    kind: Proposal
+    plural: proposals
+    shortNames:
+    - prop
+    singular: proposal
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.target
+      name: Target
+      priority: 0
+      type: string
+    - jsonPath: .status.id
+      name: ID
+      priority: 0
+      type: string
+    - jsonPath: .status.phase
+      name: Phase
+      priority: 0
+      type: string
+    - jsonPath: .status.risk
+      name: Risk
+      priority: 0
+      type: string
+    - jsonPath: .status.message
+      name: Message
+      priority: 1
+      type: string
+    name: v1
+    schema:
+      openAPIV3Schema:
+        description: A change to a resource of this namespace, which the mesh reviews
+          and merges.
+        properties:
+          spec:
+            properties:
+              content:
+                description: The whole new resource; Cedar text, a number of pods
+                  or an image.
+                type: string
+              delete:
+                description: Delete the target.
+                type: boolean
+              proposer:
+                description: The creator's user name, as `kubectl auth whoami` shows
+                  it.
+                type: string
+              reason:
+                description: Why, for reviewers.
+                type: string
+              target:
+                description: KIND/NAME. The kinds are AgentCard, Policy, Budget, Reflex,
+                  RoutingExamples, Scale and Image.
+                type: string
+            required:
+            - target
+            - reason
+            - proposer
+            type: object
+            x-kubernetes-validations:
+            - message: the spec cannot change; create another Proposal
+              rule: self == oldSelf
+          status:
+            properties:
+              id:
+                description: Its ID for `kgents proposals`.
+                type: string
+              message:
+                description: Its last step.
+                type: string
+              phase:
+                description: Its phase.
+                type: string
+              risk:
+                description: low, medium, high or critical.
                 type: string
             type: object
         required:

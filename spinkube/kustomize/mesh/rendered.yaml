@@ -84,7 +84,8 @@ data:
       "admin": "0.0.0.0:8421",
       "kubernetes": {
         "domain": "cluster.local",
-        "namespace": "kgents"
+        "namespace": "kgents",
+        "proposals": []
       },
       "listen": "0.0.0.0:8420",
       "public_url": "http://kgents.kgents.svc.cluster.local:8420",
@@ -223,6 +224,26 @@ rules:
     verbs: [create, patch]
 ---
 # Source: kgents/templates/rbac.yaml
+# Merges proposals in the namespaces where it is bound.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kgents-proposals
+rules:
+  - apiGroups: [kgents.io]
+    resources: [proposals]
+    verbs: [list]
+  - apiGroups: [kgents.io]
+    resources: [proposals/status]
+    verbs: [patch]
+  - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io]
+    resources: [agentcards, policies, budgets, reflexes, routingexamples]
+    verbs: [get, create, update, delete]
+  - apiGroups: [apps]
+    resources: [deployments]
+    verbs: [get, update]
+---
+# Source: kgents/templates/rbac.yaml
 # Added to the built-in role `view`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -232,7 +253,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io, kgents.io]
-    resources: [agentcards, policies, budgets, reflexes, routingexamples, pheromones]
+    resources: [agentcards, policies, budgets, reflexes, routingexamples, pheromones, proposals]
     verbs: [get, list, watch]
 ---
 # Source: kgents/templates/rbac.yaml
@@ -246,7 +267,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [a2a.kgents.io, policy.kgents.io, reflex.kgents.io, routing.kgents.io, kgents.io]
-    resources: [agentcards, policies, reflexes, routingexamples, pheromones]
+    resources: [agentcards, policies, reflexes, routingexamples, pheromones, proposals]
     verbs: [create, update, patch, delete, deletecollection]
 ---
 # Source: kgents/templates/rbac.yaml
@@ -404,6 +425,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kgents
     app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/component: admin
 spec:
   # Metrics and resources matter most when the mesh is not ready.
   publishNotReadyAddresses: true
@@ -513,7 +535,7 @@ spec:
         app.kubernetes.io/component: nucleus
       annotations:
         # The other files are reloaded without a restart.
-        checksum/mesh: cbcd9c22488dcbce3391d742dda318f9fe39228973540d93ff71e94463c2e10e
+        checksum/mesh: 46ba5ad619b0ee002099dc3b2501760ad485f101c5f73652e7bb113a322aa1ea
     spec:
       serviceAccountName: kgents
       enableServiceLinks: false
@@ -575,3 +597,29 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: "10Gi" }
+
+---
+# Source: kgents/templates/proposals.yaml
+# The mesh trusts `spec.proposer` to keep proposers from approving their own changes. This holds in
+# all namespaces, since one may be added to `proposals.namespaces` after it has Proposals.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kgents-proposer
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - { apiGroups: [kgents.io], apiVersions: ["*"], operations: [CREATE], resources: [proposals] }
+  validations:
+    - expression: object.spec.proposer == request.userInfo.username
+      messageExpression: '"spec.proposer must be your user name, " + request.userInfo.username'
+---
+# Source: kgents/templates/proposals.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kgents-proposer
+spec:
+  policyName: kgents-proposer
+  validationActions: [Deny]

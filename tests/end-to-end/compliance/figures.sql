@@ -19,6 +19,8 @@ SELECT to_json({
   declared: count(*) FILTER (sent AND data_class LIKE 'eu-%'),
   in_region: count(*) FILTER (sent AND data_class LIKE 'eu-%' AND to_region LIKE 'eu-%'),
   undeclared: count(*) FILTER (outcome = 'ALLOWED' AND data_class IS NULL),
+  requests: count(*) FILTER (action = 'ERASURE_REQUEST'),
+  completed: count(*) FILTER (action = 'ERASURE_RECEIPT'),
   events: count(*),
   with_trace: count(*) FILTER (length(trace_id) = 32 AND length(span_id) = 16),
   gaps: count(*) FILTER (action = 'GAP'),

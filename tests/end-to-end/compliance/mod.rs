@@ -48,6 +48,10 @@ fn a_large_trail_gives_its_figures_and_duckdb_agrees() {
         found["audit"],
         json!({ "events": 1_247_892, "with_trace": 1_247_892, "gaps": 0 })
     );
+    assert_eq!(
+        found["erasures"],
+        json!({ "requests": 3, "completed": 3, "pending": [] })
+    );
     let anomalies = found["anomalies"].as_array().unwrap();
     let texts: Vec<_> = anomalies
         .iter()
@@ -67,7 +71,7 @@ fn a_large_trail_gives_its_figures_and_duckdb_agrees() {
         Ok(python) => python,
         Err(why) => return println!("skipped: duckdb: {why}"),
     };
-    let script = "import duckdb, sys; print(duckdb.execute(open(sys.argv[1]).read(), {'file': sys.argv[2]}).fetchone()[0])";
+    let script = "import duckdb, sys; duckdb.execute('SET enable_progress_bar = false'); print(duckdb.execute(open(sys.argv[1]).read(), {'file': sys.argv[2]}).fetchone()[0])";
     let ran = Command::new(python)
         .args(["-c", script])
         .arg(folder.join("figures.sql"))
@@ -83,7 +87,7 @@ fn a_large_trail_gives_its_figures_and_duckdb_agrees() {
         .filter(|(name, _)| *name != "anomalies")
     {
         assert_eq!(
-            ["interactions", "residency", "audit"]
+            ["interactions", "residency", "erasures", "audit"]
                 .iter()
                 .find_map(|section| found[section].get(name)),
             Some(value),
@@ -120,6 +124,19 @@ fn a_report_is_recomputed_after_the_trail_has_grown_and_a_changed_figure_is_name
             .ended(1)
             .stderr
             .contains("another key")
+    );
+
+    let mut first_version = signed.clone();
+    first_version["version"] = json!(1);
+    first_version["erasures"] = Value::Null;
+    first_version["proof"]["signature"] = Value::Null;
+    verify(&mesh, &first_version).ended(0);
+    first_version["proof"]["checkpoints"][0]["expired"] = json!(1);
+    assert!(
+        verify(&mesh, &first_version)
+            .ended(1)
+            .stderr
+            .contains("have not expired")
     );
 
     let mut newer = mesh.json(&DECEMBER);

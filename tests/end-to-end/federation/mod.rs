@@ -1,6 +1,7 @@
 //! Clusters as processes, joined into a federation.
 
 mod calls;
+mod compliance;
 mod membership;
 #[cfg(target_os = "linux")]
 mod partition;

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use http::Method;
 use kgents_types::json::clip;
-use kgents_types::{Failure, FailureKind, Payload, PushVerb, Target, is_label};
+use kgents_types::{Failure, FailureKind, InferenceApi, Payload, PushVerb, Target, is_label};
 
 use crate::head::Version;
 use crate::query;
@@ -185,7 +185,25 @@ fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refu
             version: Version::Current,
         })
     };
+    if let Some(api) = InferenceApi::ALL.into_iter().find(|api| api.path() == rest) {
+        let wanted = if api == InferenceApi::Models {
+            Method::GET
+        } else {
+            Method::POST
+        };
+        return route(only(&wanted, method, Endpoint::Infer(api), || {
+            ReplyShape::new(ReplyBinding::OpenAi(api))
+        })?);
+    }
+    let mut allowed = Vec::new();
+    for (operation, id) in crate::admin::at(rest) {
+        if operation.route().method == as_get(method).as_str() {
+            return route(Endpoint::Admin(operation, id));
+        }
+        allowed.push(operation.route().method);
+    }
     match (rest, as_get(method)) {
+        _ if !allowed.is_empty() => Err(not_allowed(method, &allowed.join(", "), rest_shape())),
         ("route", &Method::POST) => route(Endpoint::Ask),
         ("route", _) => Err(not_allowed(method, "POST", rest_shape())),
         ("agents", &Method::GET) => route(Endpoint::ListAgents),

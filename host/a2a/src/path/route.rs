@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use kgents_types::{PushVerb, Target};
+use kgents_types::{AdminOperation, InferenceApi, PushVerb, Target};
 
 use crate::head::Version;
 use crate::reply::{ReplyBinding, ReplyShape};
@@ -87,12 +87,21 @@ pub enum Endpoint<'a> {
     ForgetReflex(Cow<'a, str>),
     /// `GET /v1/openapi.json`.
     OpenApi,
+    /// An operation of that table, with its `{id}`.
+    Admin(AdminOperation, Cow<'a, str>),
+    /// The OpenAI-compatible API.
+    Infer(InferenceApi),
 }
 
 impl Route<'_> {
     /// Whether the body matters to this request.
     #[must_use]
     pub fn needs_body(&self) -> bool {
+        match self.what {
+            Endpoint::Admin(operation, _) => return operation.route().method == "POST",
+            Endpoint::Infer(api) => return api != InferenceApi::Models,
+            _ => {}
+        }
         matches!(
             self.what,
             Endpoint::JsonRpc
@@ -137,7 +146,9 @@ impl Route<'_> {
             | Endpoint::ListTasks
             | Endpoint::Push { .. }
             | Endpoint::ExtendedCard => ReplyShape::new(ReplyBinding::HttpJson),
-            Endpoint::Ask
+            Endpoint::Infer(api) => ReplyShape::new(ReplyBinding::OpenAi(api)),
+            Endpoint::Admin(..)
+            | Endpoint::Ask
             | Endpoint::ListAgents
             | Endpoint::RegisterAgent
             | Endpoint::DescribeAgent

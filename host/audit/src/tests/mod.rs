@@ -72,8 +72,11 @@ fn outcome(number: usize) -> Record {
             policies_checked: vec!["default-allow".into()],
             latency_ms: 47,
             reason: None,
+            shadow: None,
+            audit_required: false,
         },
         routing: Some(Routing {
+            latency_us: None,
             method: "exact".into(),
             confidence: 1.0,
             fallback: false,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, Report};
 use crate::{Entry, Ledger};
 
-/// What the ledger knows of one lease. The tokens that its holder has are `reserved` in the
+/// The ledger's record of one lease. The tokens that its holder has are `reserved` in the
 /// account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
@@ -45,10 +45,18 @@ impl Grant {
         if self.held() == 0 {
             self.account.clone_from(&payer);
         }
-        let account = ledger.account(&self.account, now_ms);
         // After a budget was cut, or the consumer got one of its own, the tokens must come back.
-        let account = account.filter(|account| self.account == payer && !account.is_overdrawn());
-        let reachable = account.map_or(0, |account| account.free().saturating_add(self.held()));
+        let is_usable = self.account == payer
+            && ledger.known(&payer).is_ok()
+            && !ledger.is_overdrawn(&payer, now_ms);
+        let reachable = if is_usable {
+            ledger
+                .available(&payer, now_ms)
+                .tokens
+                .saturating_add(self.held())
+        } else {
+            0
+        };
         let share = reachable / (2 * holders.max(1) as u64);
         let keep = share.max(report.needed).min(reachable);
         let more = keep
@@ -96,6 +104,7 @@ impl Grant {
 
     fn reservation(&self, tokens: u64) -> Reservation {
         Reservation {
+            cost_micros: 0,
             account: self.account.clone(),
             consumer: self.consumer.clone(),
             tokens,

@@ -25,6 +25,7 @@ fn ledger(tokens: u64) -> Ledger {
     let account = MESH_ACCOUNT.to_owned();
     ledger.configure(
         &[Budget {
+            terms: Default::default(),
             account,
             tokens,
             window: Window::Total,
@@ -136,6 +137,7 @@ fn a_cut_budget_recalls_the_lease() {
     let account = MESH_ACCOUNT.to_owned();
     ledger.configure(
         &[Budget {
+            terms: Default::default(),
             account,
             tokens: 100,
             window: Window::Total,

@@ -37,7 +37,7 @@ const FLAGS: [(&str, Flag); 3] = [
     ("is_cross_cluster", |row| row.is_cross_cluster()),
     ("sent", |row| row.event.spec.processing.sent),
 ];
-const TEXTS: [(&str, Text); 22] = [
+const TEXTS: [(&str, Text); 24] = [
     ("event", |row| Some(&row.event.metadata.name)),
     ("trail", |row| Some(row.trail)),
     ("caller", |row| Some(&row.event.spec.agent.name)),
@@ -80,6 +80,12 @@ const TEXTS: [(&str, Text); 22] = [
         row.event.spec.processing.to_cluster.as_deref()
     }),
     ("task", |row| row.event.spec.processing.task.as_deref()),
+    ("subject", |row| {
+        row.event.spec.processing.subject.as_deref()
+    }),
+    ("model", |row| {
+        Some(&row.event.spec.processing.inference.as_ref()?.model)
+    }),
 ];
 
 /// The values that are there, and for each row whether it has one.

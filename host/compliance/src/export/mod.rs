@@ -57,6 +57,28 @@ pub fn write(
     Ok(count)
 }
 
+/// One segment's events as Parquet. Reading starts at `earlier`, so that a call whose two events
+/// lie in two segments counts once.
+///
+/// # Errors
+/// When the trail cannot be read.
+pub fn segment(
+    trails: &Trails,
+    earlier: u64,
+    records: std::ops::Range<u64>,
+) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    let mut table = columns::Table::new(&mut bytes)?;
+    trails.scan_records(earlier..records.end, |row| {
+        match records.contains(&row.index) {
+            true => Ok(table.push(row)?),
+            false => Ok(()),
+        }
+    })?;
+    table.close()?;
+    Ok(bytes)
+}
+
 impl From<parquet::errors::ParquetError> for Error {
     fn from(error: parquet::errors::ParquetError) -> Self {
         Self::Write(error.into())

@@ -70,7 +70,14 @@ pub(super) fn sections(report: &Report) -> [Section; 5] {
                     "Calls without a data class",
                     residency.map(|it| number(it.undeclared)),
                 ),
-                figure("GDPR deletion requests", Some("not recorded".to_owned())),
+                figure(
+                    "GDPR deletion requests",
+                    report.erasures.as_ref().map(|it| match it.pending.len() {
+                        _ if it.requests == 0 => "0".to_owned(),
+                        0 => format!("{} (all completed)", number(it.requests)),
+                        pending => format!("{} ({pending} not completed)", number(it.requests)),
+                    }),
+                ),
             ],
             violations
                 .map(|it| {

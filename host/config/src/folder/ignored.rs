@@ -39,7 +39,7 @@ pub fn files(dir: &Path, mesh: &MeshFile) -> Vec<String> {
     let unread = all.iter().filter(|file| {
         let is_other_yaml = || {
             let text = crate::files::text_of(dir, file).unwrap_or_default();
-            !super::policies::is_read(file, &text)
+            !super::policies::is_read(file, &text) && !crate::policy_tests::is_test_file(file)
         };
         let is_read = has_extension(file, folder::endings(top_folder(file)))
             && !(top_folder(file) == POLICIES && is_other_yaml());

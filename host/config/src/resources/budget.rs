@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Label, Metadata};
 
 /// Tokens that an account may use in a window of time.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(title = "Budget")]
 pub struct Budget {
@@ -36,7 +36,7 @@ pub enum BudgetKind {
 }
 
 /// The account and its limit.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BudgetSpec {
     /// The account; `mesh` is the free pool that others are allocated from.
@@ -47,30 +47,81 @@ pub struct BudgetSpec {
     /// When the budget resets.
     #[serde(default)]
     pub window: Window,
+    /// The IANA time zone in which days, weeks and months begin; UTC by default.
+    #[serde(default, rename = "timeZone", skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// Another budget's account, whose limits bind this one too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<Label>,
+    /// Money per window for language models, in the currency of the providers' `prices`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0, max = 1e12))]
+    pub cost: Option<f64>,
+    /// If true, exceeding this budget raises an alert, and refuses nothing.
+    #[serde(
+        default,
+        rename = "warnOnly",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub warn_only: bool,
 }
 
 /// When a budget resets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Window {
-    /// At midnight, UTC.
+    /// At midnight.
     #[default]
     Day,
     /// At the start of each hour.
     Hour,
+    /// On Mondays.
+    Week,
+    /// On the first of each month.
+    Month,
     /// Never.
     Total,
 }
 
 impl Budget {
+    /// Checks the values that the schema cannot.
+    ///
+    /// # Errors
+    /// The field, and what is wrong with it.
+    pub fn check(&self) -> Result<(), (&'static str, String)> {
+        match &self.spec.time_zone {
+            Some(zone) if !kgents_budget::is_time_zone(zone) => Err((
+                "spec.timeZone",
+                format!("`{zone}` is not a time zone; write it like Europe/Berlin"),
+            )),
+            _ if self.spec.parent.as_ref() == Some(&self.spec.account) => Err((
+                "spec.parent",
+                "an account cannot be its own parent".to_owned(),
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// The budget as the ledger takes it.
     pub fn for_ledger(&self) -> kgents_budget::Budget {
         kgents_budget::Budget {
             account: self.spec.account.get().to_owned(),
             tokens: self.spec.tokens,
+            terms: kgents_budget::Terms {
+                parent: self
+                    .spec
+                    .parent
+                    .as_ref()
+                    .map(|parent| parent.get().to_owned()),
+                time_zone: self.spec.time_zone.clone(),
+                cost_micros: self.spec.cost.map(|cost| (cost * 1e6).round() as u64),
+                warn_only: self.spec.warn_only,
+            },
             window: match self.spec.window {
                 Window::Day => kgents_budget::Window::Day,
                 Window::Hour => kgents_budget::Window::Hour,
+                Window::Week => kgents_budget::Window::Week,
+                Window::Month => kgents_budget::Window::Month,
                 Window::Total => kgents_budget::Window::Total,
             },
         }

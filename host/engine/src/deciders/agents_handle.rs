@@ -1,7 +1,7 @@
 //! Handle of the agents decider, which parses messages to the built-in agents.
 
 use super::Handle;
-use super::agents::{Message, Operation, Outcome, Reply, Unclear};
+use super::agents::{Assessment, Change, Inquiry, Message, Operation, Outcome, Reply, Unclear};
 use super::bindings::agents::{Agents as World, AgentsPre as WorldPre};
 use crate::artifact::{Artifact, Origin};
 use crate::engine::Engine;
@@ -46,6 +46,28 @@ impl Agents {
         self.0
             .pool
             .call(|store, guest| guest.kgents_agents_conversing().call_plan(store, message))
+    }
+
+    /// The question in a message to n-gent or t-gent; `None` if it is unclear.
+    ///
+    /// # Errors
+    /// As [`Self::plan`].
+    pub fn inquire(&self, agent: &str, text: &str) -> Result<Option<Inquiry>, Error> {
+        self.0.pool.call(|store, guest| {
+            guest
+                .kgents_agents_governing()
+                .call_inquire(store, agent, text)
+        })
+    }
+
+    /// The risk of a proposed change.
+    ///
+    /// # Errors
+    /// As [`Self::plan`].
+    pub fn assess(&self, change: &Change) -> Result<Assessment, Error> {
+        self.0
+            .pool
+            .call(|store, guest| guest.kgents_agents_governing().call_assess(store, change))
     }
 
     /// Word what the mesh did.

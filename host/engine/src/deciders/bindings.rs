@@ -44,3 +44,7 @@ pub(crate) mod agents {
         additional_derives: [PartialEq],
     });
 }
+
+pub(crate) mod policy_tools {
+    wasmtime::component::bindgen!({ path: "../../wit/policy", world: "tools" });
+}

@@ -8,6 +8,7 @@ use wasmtime::component::ResourceAny;
 use wasmtime::{Result as Outcome, Store};
 
 use super::bindings::policy::{Policy as World, PolicyPre as WorldPre};
+use super::bindings::policy_tools::{Tools, ToolsPre};
 use super::policy::{Problem, Query, Source, Subject, Verdict};
 use super::policy_remote::{self, RemoteSet};
 use super::remote::{Remote, RemoteClient};
@@ -159,6 +160,56 @@ impl Policy {
         })
         .map_err(|error| failure(&maker.decider, &limits, &error))?;
         Ok(text)
+    }
+}
+
+impl Policy {
+    /// For each name, the ids of the policies with that annotation.
+    ///
+    /// # Errors
+    /// When the decider fails, or is remote.
+    pub fn annotated(
+        &self,
+        sources: &[Source],
+        names: &[String],
+    ) -> Result<Vec<Vec<String>>, Error> {
+        let sources: Vec<_> = sources
+            .iter()
+            .map(|source| (source.name.clone(), source.text.clone()))
+            .collect();
+        self.with_tools(|tools, store| {
+            tools
+                .kgents_policy_tooling()
+                .call_annotated(store, &sources, names)
+        })
+    }
+
+    /// The text in Cedar's standard layout, or why it cannot be parsed.
+    ///
+    /// # Errors
+    /// As [`Self::annotated`].
+    pub fn format(&self, text: &str) -> Result<Result<String, String>, Error> {
+        self.with_tools(|tools, store| tools.kgents_policy_tooling().call_format(store, text))
+    }
+
+    fn with_tools<T>(
+        &self,
+        call: impl FnOnce(&Tools, &mut Store<MemoryLimiter>) -> Outcome<T>,
+    ) -> Result<T, Error> {
+        let maker = match &self.0 {
+            Backing::Warm(maker) => maker,
+            Backing::Remote(client) => return Err(client.failed("`@shadow` and `@audit` need the built-in deciders; remove `deciders` from mesh.yaml".to_owned())),
+        };
+        let (limits, mut result) = (maker.limits(), None);
+        let loaded = Warm::load(&maker.engine, &limits, |store| {
+            let tools =
+                ToolsPre::new(maker.world.instance_pre().clone())?.instantiate(&mut *store)?;
+            result = Some(call(&tools, store)?);
+            Ok(())
+        });
+        let result = loaded
+            .and_then(|_| result.ok_or_else(|| wasmtime::Error::msg("the call gave no result")));
+        result.map_err(|error| failure(&maker.decider, &limits, &error))
     }
 }
 

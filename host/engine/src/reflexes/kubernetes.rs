@@ -8,6 +8,9 @@ use super::manifest::Deed;
 /// The start of the reserved types; the action's YAML key follows. No pheromone type has a colon.
 pub const PREFIX: &str = "kubernetes:";
 
+/// The reserved type of the action `propose`, whose payload is the proposal.
+pub const PROPOSE: &str = "mesh:propose";
+
 /// What a reflex does to an agent's Kubernetes objects.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
@@ -38,6 +41,9 @@ pub enum Operation {
 
 /// The action that an emission of this type stands for; `None` for a pheromone.
 pub fn deed(kind: &str) -> Option<Deed> {
+    if kind == PROPOSE {
+        return Some(Deed::Propose);
+    }
     match kind.strip_prefix(PREFIX)? {
         "event" => Some(Deed::Event),
         "annotate" => Some(Deed::Annotate),

@@ -236,6 +236,8 @@ pub enum Deed {
     Annotate,
     /// Scale Deployments.
     Scale,
+    /// Propose changes.
+    Propose,
 }
 
 /// A component that is no reflex, or a broken one.

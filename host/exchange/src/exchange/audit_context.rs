@@ -1,9 +1,11 @@
 //! Collects what the audit event and the response headers say about one request.
 
+use super::operation_facts::kind;
 use crate::activity::Activity;
 use crate::lineage::Lineage;
 use crate::ports::{PolicyDecision, Random};
 use crate::principal::Principal;
+use crate::spans::{Step, Timings, sink};
 use crate::trace::TraceContext;
 use kgents_audit::{
     Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Intent, Processing, Routing, Trace,
@@ -11,6 +13,7 @@ use kgents_audit::{
 };
 use kgents_types::{Call, Operation, Payload, ReplyHead, Target};
 use std::sync::Arc;
+use std::time::SystemTime;
 use tokio::time::Instant;
 
 /// Name of the caller nobody could identify, in audit events.
@@ -78,6 +81,10 @@ pub struct AuditContext {
     pub context: Option<String>,
     /// Whom the caller wants to be notified of the task that a message begins.
     pub notified: Option<Payload>,
+    /// Set if its spans are exported.
+    pub timings: Option<Timings>,
+    /// The time that the router took, in microseconds.
+    pub routing_us: Option<u64>,
 }
 
 impl AuditContext {
@@ -103,6 +110,12 @@ impl AuditContext {
             Target::Agent(name) if !kgents_types::is_label(name) => NO_NAME,
             Target::Agent(name) => name,
         };
+        let mut trace = TraceContext::new(call.traceparent.as_deref(), trace_random)
+            .propagating(&call.propagated);
+        let is_traced = sink().is_some_and(|sink| {
+            trace.sampled = sink.samples(&trace);
+            trace.sampled
+        });
         Self {
             event: event_name(now_ms, name_random),
             caller_event: None,
@@ -122,8 +135,12 @@ impl AuditContext {
             method: call.operation.name(),
             operation: None,
             input_hash,
-            trace: TraceContext::new(call.traceparent.as_deref(), trace_random)
-                .propagating(&call.propagated),
+            timings: is_traced.then(|| Timings {
+                start: SystemTime::now(),
+                steps: Vec::new(),
+            }),
+            routing_us: None,
+            trace,
             activity: call.operation.streams().then(Activity::default),
             routing: None,
             judgement: None,
@@ -196,6 +213,8 @@ impl AuditContext {
                         .unwrap_or_default(),
                     latency_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(0),
                     reason: reason.map(|reason| with_count(reason, self.left_out)),
+                    shadow: judgement.and_then(|j| j.shadow.as_deref().cloned()),
+                    audit_required: judgement.is_some_and(|j| j.audit_required),
                 },
                 routing: self.routing.clone(),
                 trace: Trace {
@@ -238,7 +257,49 @@ impl AuditContext {
             method: method.to_owned(),
             confidence: crate::ports::rounded(confidence),
             fallback,
+            latency_us: self.routing_us,
         });
+    }
+
+    /// The start of a step, if spans are exported.
+    pub fn start_step(&self) -> Option<SystemTime> {
+        self.timings.as_ref().map(|_| SystemTime::now())
+    }
+
+    /// Ends a step, which becomes a child span.
+    pub fn end_step(&mut self, name: &'static str, start: Option<SystemTime>) {
+        if let Some((timings, start)) = self.timings.as_mut().zip(start) {
+            timings.steps.push(Step {
+                name,
+                start,
+                end: SystemTime::now(),
+            });
+        }
+    }
+
+    /// Notes that the router, which was asked at `asked`, has answered.
+    pub fn end_routing(&mut self, asked: Instant) {
+        let took = asked.elapsed();
+        self.routing_us = u64::try_from(took.as_micros()).ok();
+        self.end_step(
+            "router.resolve",
+            self.start_step().and_then(|now| now.checked_sub(took)),
+        );
+    }
+
+    /// The span that gives log lines the ids. It costs time, so it is on only for traced requests
+    /// and at the debug level.
+    pub(super) fn log_span(&self) -> tracing::Span {
+        let (event, method, trace_id, parent_id) = (
+            &self.event,
+            self.method,
+            &self.trace.trace_id,
+            &self.trace.parent_id,
+        );
+        match self.timings {
+            Some(_) => tracing::info_span!("exchange.run", event, method, trace_id, parent_id),
+            None => tracing::debug_span!("exchange.run", event, method, trace_id, parent_id),
+        }
     }
 
     fn svid(&self) -> &str {
@@ -251,81 +312,5 @@ pub(super) fn with_count(reason: &str, left_out: u64) -> String {
     match left_out {
         0 => reason.to_owned(),
         count => format!("{reason} (and {count} more, not recorded one by one)"),
-    }
-}
-
-/// The closed list of what audit events are about.
-fn kind(operation: &Operation) -> &'static str {
-    match operation {
-        Operation::SendMessage(_) | Operation::StreamMessage(_) => "INVOKE",
-        Operation::GetTask(_) => "GET_TASK",
-        Operation::CancelTask(_) => "CANCEL_TASK",
-        Operation::SubscribeToTask(_) => "SUBSCRIBE",
-        Operation::ListTasks(_) => "LIST_TASKS",
-        Operation::PushConfig(_) => "PUSH_CONFIG",
-        Operation::Notify(_) => "NOTIFY",
-        Operation::ExtendedCard
-        | Operation::Card
-        | Operation::OriginalCard
-        | Operation::CardKeys
-        | Operation::NotificationKeys
-        | Operation::SvidKeys
-        | Operation::OpenApi => "CARD",
-        Operation::Route(_) => "ROUTE",
-        Operation::Mcp(call) if call.acts() => "INVOKE",
-        Operation::Mcp(_) => "DESCRIBE",
-        Operation::ListAgents | Operation::Rights => "LIST",
-        Operation::DescribeAgent => "DESCRIBE",
-        Operation::RegisterAgent(_) => "REGISTER",
-        Operation::RemoveAgent | Operation::ForgetReflex { .. } => "REMOVE",
-        Operation::Emit(_) => "EMIT",
-        Operation::Sense(_) => "SENSE",
-        Operation::GiveFeedback(_) | Operation::ListFeedback | Operation::UndoFeedback { .. } => {
-            "TEACH"
-        }
-        Operation::ListReflexes | Operation::DescribeReflex { .. } => "OBSERVE",
-    }
-}
-
-/// What of an operation is hashed into the trail.
-pub(super) fn input(operation: &Operation) -> &[u8] {
-    match operation {
-        Operation::SendMessage(message) | Operation::StreamMessage(message) => {
-            message.params.as_bytes()
-        }
-        Operation::GetTask(task)
-        | Operation::CancelTask(task)
-        | Operation::SubscribeToTask(task) => task.params.as_bytes(),
-        Operation::ListTasks(list) => list.params.as_bytes(),
-        Operation::PushConfig(push) => push.params.as_bytes(),
-        Operation::Notify(notice) => notice.event.as_bytes(),
-        Operation::Mcp(call) => call.params.as_bytes(),
-        Operation::Route(call) => call.text.as_bytes(),
-        Operation::RegisterAgent(registration) => match &registration.card {
-            Some(card) => card.as_bytes(),
-            None => {
-                let from = registration.url.as_ref().or(registration.mcp.as_ref());
-                from.map_or(&[][..], String::as_bytes)
-            }
-        },
-        Operation::Emit(draft) => draft.payload.as_ref().map_or(&[][..], |p| p.as_bytes()),
-        Operation::GiveFeedback(draft) => draft.text.as_ref().unwrap_or(&draft.decision).as_bytes(),
-        Operation::UndoFeedback { id } => id.as_bytes(),
-        Operation::Card
-        | Operation::ExtendedCard
-        | Operation::OriginalCard
-        | Operation::CardKeys
-        | Operation::NotificationKeys
-        | Operation::SvidKeys
-        | Operation::OpenApi
-        | Operation::ListFeedback
-        | Operation::ListAgents
-        | Operation::DescribeAgent
-        | Operation::RemoveAgent
-        | Operation::Rights
-        | Operation::ListReflexes
-        | Operation::DescribeReflex { .. }
-        | Operation::ForgetReflex { .. }
-        | Operation::Sense(_) => &[],
     }
 }

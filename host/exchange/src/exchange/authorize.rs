@@ -40,7 +40,9 @@ impl Exchange {
         who: &Principal,
         ask: PolicyRequest<'_>,
     ) -> Result<bool, Failure> {
+        let start = case.start_step();
         let mut judged = self.evaluate_all(who, &[ask])?;
+        case.end_step("policy.evaluate", start);
         let judgement = judged.pop().unwrap_or_else(PolicyDecision::none);
         let allowed = judgement.allowed;
         case.judgement = Some(judgement);
@@ -69,7 +71,7 @@ impl Exchange {
         if self.judge(case, who, ask)? {
             Ok(())
         } else {
-            Err(denied(who, action, what))
+            Err(denied(who, action, what, case.judgement.as_ref()))
         }
     }
 
@@ -86,7 +88,9 @@ impl Exchange {
             PolicyRequest::new(Action::List, Resource::Agent(agent)),
             PolicyRequest::new(action, Resource::Agent(agent)),
         ];
+        let start = case.start_step();
         let mut answers = self.evaluate_all(who, &asks)?.into_iter();
+        case.end_step("policy.evaluate", start);
         let list = answers.next().unwrap_or_else(PolicyDecision::none);
         let wanted = answers.next().unwrap_or_else(PolicyDecision::none);
         if !list.allowed {
@@ -99,15 +103,26 @@ impl Exchange {
         if allowed {
             Ok(())
         } else {
-            Err(denied(who, action, &agent.name))
+            Err(denied(who, action, &agent.name, case.judgement.as_ref()))
         }
     }
 }
 
 /// The answer to who may not.
-pub fn denied(who: &Principal, action: Action, what: &str) -> Failure {
+pub fn denied(
+    who: &Principal,
+    action: Action,
+    what: &str,
+    decision: Option<&PolicyDecision>,
+) -> Failure {
     let message = format!("`{}` may not {} `{what}`", who.name(), action.name());
     let failure = Failure::new(FailureKind::Denied, message);
+    if let Some(decision) = decision.filter(|decision| decision.is_forbidden()) {
+        return failure.hint(format!(
+            "the policy `{}` forbids it, and no `permit` overrides a `forbid`",
+            decision.policy
+        ));
+    }
     match action {
         Action::List | Action::Route | Action::Invoke => failure.hint(
             "add a policy in policies/ that permits it; kgents agents add --allow writes one",

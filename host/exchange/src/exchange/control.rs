@@ -3,14 +3,14 @@
 //! like any other.
 
 use super::interaction::Interaction;
-use super::{Done, Exchange};
+use super::{Done, Exchange, Reply};
 use crate::ports::Route;
 use crate::principal::Principal;
 use crate::trace::TraceContext;
 use futures_util::future::BoxFuture;
 use kgents_a2a::Address;
 use kgents_directory::Agent;
-use kgents_types::{Call, Failure, Message, Payload};
+use kgents_types::{Call, Failure, InferenceCall, Message, Payload};
 use std::sync::Arc;
 
 /// A caller's request for push notifications about a task.
@@ -34,6 +34,18 @@ pub struct ChangeCounts {
     pub pheromones: u64,
 }
 
+/// Calls language models.
+pub trait Inference: Send + Sync {
+    /// Authorizes, reserves, forwards and settles. It owns the interaction, since it must learn the
+    /// usage even after the caller has left.
+    fn serve(
+        self: Arc<Self>,
+        it: Interaction,
+        who: Principal,
+        call: InferenceCall,
+    ) -> BoxFuture<'static, Reply>;
+}
+
 /// Serves cards, the REST API, built-in agents and push notifications.
 pub trait ControlPlane: Send + Sync {
     /// The document that `call` asks for, if anyone may read it without authentication.
@@ -42,9 +54,19 @@ pub trait ControlPlane: Send + Sync {
     /// The owner of the task whose webhook has this secret, if there is one.
     fn webhook_owner(&self, secret: &str) -> Option<Principal>;
 
-    /// Whether every call goes to [`Self::perform`], as in a sidecar that cannot run a reflex.
-    fn performs_all(&self) -> bool {
+    /// Whether every call of `who` goes to [`Self::perform`], as in a sidecar that cannot run a reflex.
+    fn performs_all(&self, _who: &Principal) -> bool {
         false
+    }
+
+    /// The keys of data subjects.
+    fn subjects(&self) -> Option<&kgents_audit::subjects::Subjects> {
+        None
+    }
+
+    /// The providers of language models. Without them, their calls go to [`Self::perform`].
+    fn inference(&self) -> Option<Arc<dyn Inference>> {
+        None
     }
 
     /// Performs an operation that is not simply forwarded to an agent: an admin operation, or

@@ -1,15 +1,21 @@
-//! What requests and cards declare about their data, and where it is sent.
+//! Records the data class, purpose and subject that requests and cards declare.
 
 use super::Exchange;
+use super::audit_context::AuditContext;
+use super::operation_facts::input;
 use crate::principal::Principal;
 use kgents_audit::Processing;
 use kgents_directory::Agent;
-use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, is_label};
+use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, SUBJECT_HEADER, is_label};
 
 const PURPOSE_HEADER: &str = "x-kgents-purpose";
 /// The labels of a card that stand in for the headers in audit events.
 const DATA_CLASS_LABEL: &str = "kgents.io/data-class";
 const PURPOSE_LABEL: &str = "kgents.io/purpose";
+/// The label of a card whose agent serves one person.
+pub const SUBJECT_LABEL: &str = "kgents.io/subject";
+/// Long enough for an e-mail address or a SPIFFE ID.
+pub const SUBJECT_BYTES_MAX: usize = 320;
 
 fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
     call.headers
@@ -18,7 +24,7 @@ fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
         .map(|(_, value)| value.as_str())
 }
 
-/// The caller with the data class that its request declares.
+/// The caller with the data class and subject that its request declares.
 pub(super) fn with_data_class(who: Principal, call: &Call) -> Result<Principal, Failure> {
     let is_invalid = |name: &&str| header(call, name).is_some_and(|value| !is_label(value));
     if let Some(name) = [DATA_CLASS_HEADER, PURPOSE_HEADER]
@@ -31,6 +37,21 @@ pub(super) fn with_data_class(who: Principal, call: &Call) -> Result<Principal, 
         )
         .hint("use lower-case letters, digits and `-`, for example `eu-personal`"));
     }
+    let who = match header(call, SUBJECT_HEADER) {
+        // Repeated headers arrive joined by commas.
+        Some(subject)
+            if (1..=SUBJECT_BYTES_MAX).contains(&subject.len()) && !subject.contains(',') =>
+        {
+            who.about(subject)
+        }
+        Some(_) => {
+            let message = format!(
+                "`{SUBJECT_HEADER}` must be one ID of 1 to {SUBJECT_BYTES_MAX} bytes, without commas"
+            );
+            return Err(Failure::new(FailureKind::InvalidParams, message));
+        }
+        None => who,
+    };
     Ok(header(call, DATA_CLASS_HEADER)
         .into_iter()
         .fold(who, Principal::declaring))
@@ -64,7 +85,34 @@ impl Exchange {
             to_cluster: agent.is_remote().then(|| agent.cluster.to_string()),
             sent: true,
             tokens: None,
-            task: processing.task.take(),
+            ..std::mem::take(processing)
         };
+    }
+
+    /// Puts the event under its subject's key. A sidecar has no such keys, and records nothing
+    /// of the request.
+    pub(super) async fn note_subject(
+        &self,
+        case: &mut AuditContext,
+        subject: &str,
+        call: &Call,
+    ) -> Result<(), Failure> {
+        case.input_hash = self.audit.input_hash(&[]);
+        if let Some(subjects) = self.control.subjects().cloned() {
+            let subject = subject.to_owned();
+            let key = super::blocking(move || {
+                subjects.get_or_create(&subject).map_err(|error| {
+                    tracing::error!(%error, "cannot open the key of a data subject");
+                    Failure::new(
+                        FailureKind::Unavailable,
+                        "cannot open the key of the data subject",
+                    )
+                })
+            });
+            let key = key.await?;
+            case.processing.subject = Some(key.pseudonym());
+            case.input_hash = key.input_hash(input(&call.operation));
+        }
+        Ok(())
     }
 }

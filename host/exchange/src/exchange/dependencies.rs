@@ -42,10 +42,6 @@ pub struct Reply {
 }
 
 /// An answer at once, or event by event.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "one per call, and most calls use the large variant"
-)]
 pub enum ReplyBody {
     /// At once.
     Once(Result<Payload, Failure>),

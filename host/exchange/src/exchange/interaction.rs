@@ -6,9 +6,11 @@ use super::audit_context::AuditContext;
 use crate::metrics::Interaction as Labels;
 use crate::ownership::TaskOwner;
 use crate::ports::{Effects, LogPosition};
-use kgents_audit::DecisionOutcome;
+use crate::spans::{Finished, sink};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
 use kgents_types::{Failure, FailureKind, ResultMetadata};
 use std::ops::{Deref, DerefMut};
+use std::time::SystemTime;
 use tracing::Span;
 
 /// Why a call has no other outcome: nobody waits for it any more.
@@ -34,6 +36,8 @@ pub struct Interaction {
     dialled: bool,
     /// The span of the call, open until it is known how that went.
     invoke: Span,
+    /// The event of a traced interaction, and when it was appended.
+    traced: Option<Box<(AgentAuditEvent, SystemTime)>>,
     open: bool,
 }
 
@@ -51,8 +55,19 @@ impl Interaction {
             has_context: false,
             dialled: false,
             invoke: Span::none(),
+            traced: None,
             open: true,
         }
+    }
+
+    /// Its exchange.
+    pub const fn exchange(&self) -> &Exchange {
+        &self.exchange
+    }
+
+    /// Sets the tokens that it is charged.
+    pub const fn used(&mut self, tokens: u64) {
+        self.tokens = Some(tokens);
     }
 
     /// An agent is called from here on.
@@ -148,6 +163,12 @@ impl Interaction {
     pub fn recorded(&mut self) {
         self.open = false;
         self.count(DecisionOutcome::Allowed);
+        self.traced = self.start_step().map(|now| {
+            Box::new((
+                self.outcome(&self.exchange.cluster, DecisionOutcome::Allowed, None),
+                now,
+            ))
+        });
     }
 
     /// Resolves when the record cannot be lost any more.
@@ -184,6 +205,7 @@ impl Interaction {
         self.count(outcome);
         self.case.processing.tokens = self.tokens;
         let event = self.case.outcome(&self.exchange.cluster, outcome, reason);
+        self.traced = self.start_step().map(|now| Box::new((event.clone(), now)));
         let effects = Effects {
             used: self.tokens.unwrap_or(self.untold),
             task: self.task.take(),
@@ -206,23 +228,38 @@ impl Interaction {
         };
         metrics.interactions.get_or_create(&labels).inc();
         let elapsed = self.case.started.elapsed();
-        metrics.duration.observe(elapsed.as_secs_f64());
+        let exemplar = self
+            .timings
+            .as_ref()
+            .map(|_| [("trace_id", self.trace.trace_id.clone())]);
+        metrics
+            .duration
+            .observe(elapsed.as_secs_f64(), exemplar, None);
     }
 }
 
 impl Drop for Interaction {
     fn drop(&mut self) {
-        if !self.open {
-            return;
+        if self.open {
+            self.count_as_used();
+            let reason = if std::thread::panicking() {
+                FailureKind::Internal.code()
+            } else {
+                CANCELLED
+            };
+            // Nobody waits for this to be durable. The next group takes it along.
+            let _ = self.close(DecisionOutcome::Failed, Some(reason));
         }
-        self.count_as_used();
-        let reason = if std::thread::panicking() {
-            FailureKind::Internal.code()
-        } else {
-            CANCELLED
-        };
-        // Nobody waits for this to be durable. The next group takes it along.
-        let _ = self.close(DecisionOutcome::Failed, Some(reason));
+        if let Some((event, appended)) = self.traced.take().map(|traced| *traced) {
+            self.end_step("audit.commit", Some(appended));
+            if let Some((sink, timings)) = sink().zip(self.case.timings.take()) {
+                sink.record(Finished {
+                    event,
+                    parent_id: self.case.trace.parent_id.take(),
+                    timings,
+                });
+            }
+        }
     }
 }
 

@@ -98,7 +98,9 @@ impl Exchange {
             event: &it.event,
             without: None,
         };
+        let asked = tokio::time::Instant::now();
         let routed = Arc::clone(&self.router).route(who, &asking).await?;
+        it.end_routing(asked);
         self.decided(it, who, &message.text, &routed);
         it.deprecated.clone_from(&routed.instead_of);
         if let Some(context) = message.context_id.as_deref()
@@ -166,7 +168,7 @@ impl Exchange {
                 break;
             }
         }
-        self.intended(reserved?).await
+        self.intended(it, reserved?).await
     }
 
     fn try_reserve(
@@ -188,12 +190,21 @@ impl Exchange {
     /// Says in the trail what is about to be done, when nothing is spent on it.
     pub async fn intend(&self, it: &Interaction) -> Result<(), Failure> {
         let place = self.audit.intend(it.intent(), None)?;
-        self.intended(place).await
+        self.intended(it, place).await
     }
 
-    async fn intended(&self, place: crate::ports::LogPosition) -> Result<(), Failure> {
+    /// Waits until the intent at `place` is durable, if that is required.
+    pub async fn intended(
+        &self,
+        it: &Interaction,
+        place: crate::ports::LogPosition,
+    ) -> Result<(), Failure> {
+        let is_required = it
+            .judgement
+            .as_ref()
+            .is_some_and(|decision| decision.audit_required);
         // A log that has just failed would leave calls without a trace.
-        if self.strict || self.audit.is_failing() {
+        if self.strict || is_required || self.audit.is_failing() {
             self.audit.durable(place).await?;
         }
         Ok(())
@@ -247,6 +258,14 @@ impl Exchange {
             result.success = tracing::field::Empty,
             result.tokens = tracing::field::Empty,
         );
+        if let Some(subject) = agent
+            .card
+            .labels
+            .get(super::SUBJECT_LABEL)
+            .filter(|_| who.subject().is_none())
+        {
+            self.note_subject(it, subject, call).await?;
+        }
         self.note_sent(&mut it.processing, who, agent);
         it.dial(span.clone());
         if matches!(call.operation, Operation::SendMessage(_)) && !agent.card.is_server() {

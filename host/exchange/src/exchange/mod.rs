@@ -19,11 +19,13 @@ mod control;
 mod declared;
 mod dependencies;
 mod detached_calls;
+mod events;
 mod interaction;
 mod list;
 mod mcp;
 mod message;
 mod notice;
+mod operation_facts;
 mod reauthorize;
 mod request_rules;
 mod request_state;
@@ -35,25 +37,26 @@ mod unauthenticated_limit;
 
 pub use audit_context::AuditContext;
 pub use authorize::denied;
-pub use control::{ChangeCounts, ControlPlane, PushRequest};
+pub use control::{ChangeCounts, ControlPlane, Inference, PushRequest};
+pub use declared::{SUBJECT_BYTES_MAX, SUBJECT_LABEL};
 pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody};
+pub use events::EventStream;
 pub use interaction::Interaction;
 pub use notice::Notice;
 pub use request_rules::rule;
 pub use shutdown::blocking;
-pub use stream::EventStream;
 
 use crate::activity::until_idle;
 use crate::lineage::Lineage;
 use crate::metrics::Refused;
 use crate::ports::Action;
 use crate::principal::Principal;
-use audit_context::input;
 use detached_calls::DetachedCalls;
 use futures_util::FutureExt;
 use futures_util::stream::BoxStream;
 use kgents_a2a::Address;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead};
+use operation_facts::input;
 use reauthorize::StreamAuthorization;
 use shutdown::{Stop, stopping};
 use std::panic::AssertUnwindSafe;
@@ -156,7 +159,7 @@ impl Exchange {
                 let origin = (Lineage::default(), peer.and_then(|peer| peer.event));
                 let mut reply = self.interact(who, &call, origin, &base_url).await;
                 if let ReplyBody::Events(events) = &mut reply.body {
-                    events.standing = standing.map(Box::new);
+                    events.reauthorize(standing);
                 }
                 reply
             }
@@ -196,18 +199,32 @@ impl Exchange {
         base_url: &Address,
     ) -> Reply {
         let input_hash = self.audit.input_hash(input(&call.operation));
-        let (who, now_ms) = (Some(who), self.clock.now_ms());
-        let mut case = AuditContext::open(call, who, input_hash, now_ms, self.random.as_ref());
-        (case.lineage, case.caller_event) = (lineage, caller_event);
-        let span = tracing::debug_span!(
-            "exchange.run",
-            event = case.event,
-            method = case.method,
-            trace_id = case.trace.trace_id,
-            parent_id = case.trace.parent_id,
+        let now_ms = self.clock.now_ms();
+        let mut case = AuditContext::open(
+            call,
+            Some(who.clone()),
+            input_hash,
+            now_ms,
+            self.random.as_ref(),
         );
-        let interaction = Interaction::begin(self, case);
-        self.with_deadline(interaction, call, base_url)
+        (case.lineage, case.caller_event) = (lineage, caller_event);
+        let span = case.log_span();
+        let mut it = Interaction::begin(self, case);
+        if let Some(subject) = who.subject()
+            && let Err(failure) = self.note_subject(&mut it, subject, call).await
+        {
+            let recorded = it.fail(&failure);
+            return self.answered(&it, recorded, Err(failure)).await;
+        }
+        if let Operation::Infer(asked) = &call.operation
+            && let Some(inference) = self.control.inference()
+        {
+            return inference
+                .serve(it, who, asked.clone())
+                .instrument(span)
+                .await;
+        }
+        self.with_deadline(it, call, base_url)
             .instrument(span)
             .await
     }
@@ -250,8 +267,11 @@ impl Exchange {
         match performed.unwrap_or_else(|_| Err(bug())) {
             Ok(Done::Events(events)) => {
                 let head = it.head(&self.cluster);
-                let events =
-                    EventStream::new(it, events, StreamOptions::of(call, self.limits.idle));
+                let events = EventStream::relayed(stream::Relay::new(
+                    it,
+                    events,
+                    StreamOptions::of(call, self.limits.idle),
+                ));
                 let body = ReplyBody::Events(events);
                 Reply { head, body }
             }
@@ -276,7 +296,7 @@ impl Exchange {
     }
 
     /// Lets an answer go once its outcome cannot be lost.
-    async fn answered(
+    pub async fn answered(
         &self,
         interaction: &Interaction,
         recorded: Result<crate::ports::LogPosition, Failure>,
@@ -305,7 +325,7 @@ impl Exchange {
             agent.card.check_tenant(tenant)?;
         }
         match &call.operation {
-            _ if self.control.performs_all() => {
+            _ if self.control.performs_all(&who) => {
                 self.control.perform(self, it, &who, call, base_url).await
             }
             Operation::SendMessage(message) | Operation::StreamMessage(message)
@@ -352,7 +372,10 @@ impl Reply {
 
 /// What is finished once it is begun, whoever goes away: half a registration
 /// with the outcome "cancelled" would be a trail that lies.
-const fn changes_the_mesh(call: &Call) -> bool {
+fn changes_the_mesh(call: &Call) -> bool {
+    if let Operation::Admin(admin) = &call.operation {
+        return admin.operation.route().method != "GET";
+    }
     matches!(
         call.operation,
         Operation::RegisterAgent(_)

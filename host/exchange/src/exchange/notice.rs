@@ -62,6 +62,8 @@ impl Exchange {
                 policies_checked: Vec::new(),
                 latency_ms: 0,
                 reason: notice.reason.map(str::to_owned),
+                shadow: None,
+                audit_required: false,
             },
             routing: None,
             trace: Trace { trace_id, span_id },

@@ -169,6 +169,8 @@ fn refusal(it: &mut Interaction, refused: &RuleDenial) -> Failure {
 fn by_reflex(reflex: &str) -> PolicyDecision {
     let policy: Arc<str> = format!("reflex:{reflex}").into();
     PolicyDecision {
+        audit_required: false,
+        shadow: None,
         allowed: false,
         checked: Arc::new([Arc::clone(&policy)]),
         policy,

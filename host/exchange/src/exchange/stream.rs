@@ -55,6 +55,12 @@ impl StreamOptions {
                 begins: McpCall::begun,
                 task: None,
             },
+            Operation::Infer(_) => Self {
+                idle,
+                ends: |event, _| kgents_types::InferenceCall::is_end(event),
+                begins: |_| None,
+                task: None,
+            },
             Operation::SubscribeToTask(asked) => Self {
                 idle,
                 ends: |_, facts| facts.terminal,
@@ -71,9 +77,9 @@ impl StreamOptions {
     }
 }
 
-/// Events on their way to the caller. Dropping it cancels the call, which is
-/// recorded as failed, unless the task waits for somebody.
-pub struct EventStream {
+/// An agent's events. Dropping it cancels the call, which is recorded as failed, unless the task
+/// waits for somebody.
+pub(super) struct Relay {
     /// Boxed, since an answer at once should not be as large as this.
     interaction: Box<Interaction>,
     events: BoxStream<'static, Result<Payload, Failure>>,
@@ -96,7 +102,7 @@ pub struct EventStream {
     pub(super) standing: Option<Box<StreamAuthorization>>,
 }
 
-impl EventStream {
+impl Relay {
     pub(super) fn new(
         interaction: Interaction,
         events: BoxStream<'static, Result<Payload, Failure>>,
@@ -285,7 +291,7 @@ impl EventStream {
     }
 }
 
-impl Drop for EventStream {
+impl Drop for Relay {
     fn drop(&mut self) {
         // Who goes to get the credentials, or to answer, has heard all there was.
         if (self.waits || self.after_message) && self.interaction.is_open() {

@@ -120,6 +120,13 @@ pub struct Reservation {
     pub consumer: String,
     /// How many.
     pub tokens: u64,
+    /// Their price at most, in millionths of the currency.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub cost_micros: u64,
+}
+
+fn is_zero(value: &u64) -> bool {
+    *value == 0
 }
 
 /// What an interaction changes beside the log; applied with its outcome, and

@@ -62,9 +62,61 @@ pub enum Action {
     Annotate,
     /// As a reflex: scale an agent's Deployment.
     Scale,
+    /// Read the audit trail.
+    Audit,
+    /// Erase a data subject.
+    Erase,
+    /// Place or release a legal hold.
+    Hold,
+    /// Ask about the rights of another principal.
+    Explain,
+    /// Use a language model.
+    Infer,
+    /// Propose a change.
+    Propose,
+    /// Approve or reject another's proposal.
+    Approve,
 }
 
 impl Action {
+    /// All of them.
+    pub const ALL: &[Self] = &[
+        Self::List,
+        Self::Route,
+        Self::Ask,
+        Self::Invoke,
+        Self::ReadTask,
+        Self::CancelTask,
+        Self::Register,
+        Self::Remove,
+        Self::Export,
+        Self::Import,
+        Self::Balance,
+        Self::Allocate,
+        Self::Settle,
+        Self::TopConsumers,
+        Self::Emit,
+        Self::Sense,
+        Self::Teach,
+        Self::Overrule,
+        Self::Observe,
+        Self::Lead,
+        Self::Screen,
+        Self::Limit,
+        Self::Mark,
+        Self::Report,
+        Self::RecordEvent,
+        Self::Annotate,
+        Self::Scale,
+        Self::Audit,
+        Self::Erase,
+        Self::Hold,
+        Self::Explain,
+        Self::Infer,
+        Self::Propose,
+        Self::Approve,
+    ];
+
     /// Its name in policies.
     pub const fn name(self) -> &'static str {
         match self {
@@ -95,6 +147,13 @@ impl Action {
             Self::RecordEvent => "record-event",
             Self::Annotate => "annotate",
             Self::Scale => "scale",
+            Self::Audit => "audit",
+            Self::Erase => "erase",
+            Self::Hold => "hold",
+            Self::Explain => "explain",
+            Self::Infer => "infer",
+            Self::Propose => "propose",
+            Self::Approve => "approve",
         }
     }
 }
@@ -123,7 +182,7 @@ pub struct PolicyRequest<'a> {
     pub resource: Resource<'a>,
     /// How many tokens, for actions on accounts.
     pub tokens: Option<u64>,
-    /// Whom a pheromone is meant for.
+    /// A pheromone's target, a proposal's, or the model of `infer`.
     pub target: Option<&'a str>,
     /// How strong a pheromone is meant to be, 0 to 100.
     pub intensity_percent: Option<u8>,
@@ -141,6 +200,14 @@ impl<'a> PolicyRequest<'a> {
             target: None,
             intensity_percent: None,
             replicas: None,
+        }
+    }
+
+    /// An action on the mesh that concerns this model or proposal target.
+    pub fn concerning(action: Action, target: &'a str) -> Self {
+        Self {
+            target: Some(target),
+            ..Self::new(action, Resource::Mesh)
         }
     }
 
@@ -165,6 +232,10 @@ pub struct PolicyDecision {
     pub policy: Arc<str>,
     /// All policies considered.
     pub checked: Arc<[Arc<str>]>,
+    /// Whether one of them has `@audit`, so that the intent must be durable first.
+    pub audit_required: bool,
+    /// The decision with the `@shadow` policies in force, if it differs.
+    pub shadow: Option<Arc<kgents_audit::Shadow>>,
 }
 
 impl PolicyDecision {
@@ -174,7 +245,14 @@ impl PolicyDecision {
             allowed: false,
             policy: "default-deny".into(),
             checked: Arc::new([]),
+            audit_required: false,
+            shadow: None,
         }
+    }
+
+    /// Whether a `forbid` matched.
+    pub fn is_forbidden(&self) -> bool {
+        !self.allowed && !matches!(&*self.policy, "default-deny" | "policy-error")
     }
 }
 

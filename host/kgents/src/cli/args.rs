@@ -73,6 +73,9 @@ pub struct DemoArgs {
     /// Show a federation of this many clusters, with a partition
     #[arg(long, value_name = "N", conflicts_with_all = ["agent", "sidecars", "listen"], value_parser = clap::value_parser!(u8).range(3..=8))]
     pub clusters: Option<u8>,
+    /// Keep three clusters running with traffic, for `kgents ui` and `kgents terrarium`
+    #[arg(long, conflicts_with_all = ["agent", "sidecars", "listen", "clusters"])]
+    pub live: bool,
 }
 
 /// `kgents agents …`
@@ -140,6 +143,12 @@ pub struct AskArgs {
     /// The class of the data in the request, for policies
     #[arg(long, value_name = "CLASS")]
     pub data_class: Option<Label>,
+    /// Have this model fill in the arguments, if the question goes to an MCP tool that needs them
+    #[arg(long, value_name = "MODEL")]
+    pub model: Option<String>,
+    /// With --model: run a tool that is not read-only without asking
+    #[arg(long, requires = "model")]
+    pub yes: bool,
 }
 
 /// `kgents call`

@@ -29,6 +29,15 @@ pub enum AuditCommand {
         after_help = "Examples:\n  kgents audit export events.parquet\n  kgents audit export - --format ocsf --start 2025-12-01"
     )]
     Export(super::compliance::ExportArgs),
+    /// Copy a running mesh's trail to DIR/audit, for use with --data or --trail
+    #[command(after_help = "Examples:\n  kgents audit copy eu-trail --cluster eu")]
+    Copy {
+        /// A new folder
+        dir: PathBuf,
+        /// Copy the trail of this other cluster
+        #[arg(long, value_name = "NAME")]
+        cluster: Option<crate::config::values::Label>,
+    },
     /// Prove that the trail includes an event
     #[command(
         after_help = "Examples:\n  kgents audit prove evt-2025-12-11-143052-b7d9f0a1c2 --output json > proof.json"

@@ -28,6 +28,28 @@ pub enum ComplianceCommand {
         #[command(flatten)]
         trails: TrailArgs,
     },
+    /// Erase a data subject on all clusters; exits with 5 until each has done it
+    #[command(after_help = "Examples:\n  kgents compliance erase --subject customer-1842")]
+    Erase {
+        /// The value of `x-kgents-subject`, or a caller's SPIFFE ID
+        #[arg(long, value_name = "ID")]
+        subject: String,
+    },
+    /// Place or release a legal hold, which suspends retention; without NAME, list them
+    #[command(
+        after_help = "Examples:\n  kgents compliance hold case-17 --reason \"pending litigation\"\n  kgents compliance hold case-17 --release"
+    )]
+    Hold {
+        /// The hold's name
+        #[arg(requires = "change")]
+        name: Option<Label>,
+        /// Place it, for this reason
+        #[arg(long, group = "change", requires = "name")]
+        reason: Option<String>,
+        /// Release it
+        #[arg(long, group = "change", requires = "name")]
+        release: bool,
+    },
 }
 
 /// The trails besides the data folder's.
@@ -36,6 +58,9 @@ pub struct TrailArgs {
     /// Also read this copy of another cluster's audit/ folder; may be repeated
     #[arg(long, value_name = "DIR")]
     pub trail: Vec<PathBuf>,
+    /// Also fetch and read the trails of the other clusters; the mesh must run
+    #[arg(long, conflicts_with = "trail")]
+    pub all_clusters: bool,
 }
 
 /// `kgents compliance report`
@@ -99,6 +124,9 @@ pub struct FilterArgs {
     /// The W3C trace ID
     #[arg(long, value_name = "ID")]
     pub trace: Option<String>,
+    /// The data subject, unless it was erased
+    #[arg(long, value_name = "ID")]
+    pub subject: Option<String>,
     /// Further trails.
     #[command(flatten)]
     pub trails: TrailArgs,

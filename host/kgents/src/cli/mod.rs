@@ -8,6 +8,7 @@ mod card;
 mod cluster;
 mod compliance;
 mod federation;
+mod governance;
 mod reflex;
 mod router;
 mod sidecar;
@@ -25,6 +26,7 @@ pub use card::*;
 pub use cluster::*;
 pub use compliance::*;
 pub use federation::FederationCommand;
+pub use governance::*;
 pub use reflex::*;
 pub use router::*;
 pub use sidecar::*;
@@ -218,12 +220,35 @@ pub enum Command {
         after_help = "Examples:\n  kgents audit verify && kgents audit tail -n 20"
     )]
     Audit(AuditCommand),
-    /// Make and check signed reports from the audit trail
+    /// Make and check signed reports, erase data subjects, and place legal holds
     #[command(
         subcommand,
         after_help = "Examples:\n  kgents compliance report --start 2025-12-01 --end 2025-12-11"
     )]
     Compliance(ComplianceCommand),
+    /// Show agent health, routing, tokens, proposals, cross-cluster traffic and alerts
+    #[command(
+        after_help = "Examples:\n  kgents status\n  kgents status --all-clusters --output json"
+    )]
+    Status(StatusArgs),
+    /// Watch and operate the mesh in a terminal UI
+    #[command(after_help = "Examples:\n  kgents terrarium")]
+    Terrarium(StatusArgs),
+    /// Open the web console, logged in
+    #[command(after_help = "Examples:\n  kgents ui")]
+    Ui(UiArgs),
+    /// Show the use of budgets
+    #[command(subcommand, after_help = "Examples:\n  kgents budget list")]
+    Budget(BudgetCommand),
+    /// Check, format, test, explain and replay policies
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents policy explain --as eve invoke planner"
+    )]
+    Policy(PolicyCommand),
+    /// Propose, review and approve changes to the mesh
+    #[command(subcommand, after_help = "Examples:\n  kgents proposals list")]
+    Proposals(ProposalsCommand),
     /// Print a bearer token (JWT-SVID) for the mesh
     ///
     /// Only the token is written to stdout. Its subject is the local operator unless you pass

@@ -41,6 +41,19 @@ pub enum RouterCommand {
         after_help = "Examples:\n  kgents router lint\n  kgents router lint --cards agents.jsonl --strict"
     )]
     Lint(LintArgs),
+    /// Have a language model draft examples for agents that have few
+    ///
+    /// Prints RoutingExamples resources to review and save in routing/. Changes nothing.
+    #[command(
+        after_help = "Examples:\n  kgents router suggest --model gpt-4o-mini\n  kgents router suggest planner --model gpt-4o-mini"
+    )]
+    Suggest {
+        /// The agent [default: each one with fewer than three examples on its card]
+        agent: Option<Label>,
+        /// The model, as `providers` in mesh.yaml serves it
+        #[arg(long)]
+        model: String,
+    },
     /// Show the version and metrics of the running mesh's routing model
     ///
     /// The metrics come from cross-validation during the last full training run. Also lists the

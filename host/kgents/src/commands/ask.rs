@@ -29,14 +29,46 @@ pub async fn ask(args: &AskArgs, context: &Context) -> Result<Exit, Failure> {
         id: new_id(),
         stream: args.stream,
     };
-    deliver(
-        context.mesh()?.declaring(args.data_class.as_ref()),
-        None,
-        &message,
-        !args.no_wait,
-        context,
-    )
-    .await
+    let mesh = context.mesh()?.declaring(args.data_class.as_ref());
+    if let Some(model) = &args.model {
+        return match mesh
+            .send(
+                None,
+                &Message {
+                    stream: false,
+                    ..message.clone()
+                },
+            )
+            .await
+        {
+            Err(Error::Refused(refusal)) if refusal.tool.is_some() => {
+                let tool = refusal.tool.unwrap_or_default();
+                let (server, data) =
+                    super::tool_arguments::fill(&mesh, (model, &text), &tool, args.yes, context)
+                        .await?;
+                deliver(
+                    mesh,
+                    Some(&server),
+                    &Message {
+                        data: Some(&data),
+                        ..message
+                    },
+                    !args.no_wait,
+                    context,
+                )
+                .await
+            }
+            answer => {
+                conclude(
+                    answer.map_err(|error| with_candidates(error, &text))?,
+                    !args.no_wait,
+                    context,
+                )
+                .await
+            }
+        };
+    }
+    deliver(mesh, None, &message, !args.no_wait, context).await
 }
 
 pub async fn call(args: &CallArgs, context: &Context) -> Result<Exit, Failure> {
@@ -75,7 +107,15 @@ async fn deliver(
         let stream = mesh.stream(agent, message).await.map_err(failed)?;
         return show_stream(stream, waits, context).await;
     }
-    let mut answer = mesh.send(agent, message).await.map_err(failed)?;
+    conclude(
+        mesh.send(agent, message).await.map_err(failed)?,
+        waits,
+        context,
+    )
+    .await
+}
+
+async fn conclude(mut answer: Answer, waits: bool, context: &Context) -> Result<Exit, Failure> {
     let first = said(&answer.result);
     if let Some(id) = first
         .task

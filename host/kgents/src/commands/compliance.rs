@@ -1,4 +1,4 @@
-//! `kgents compliance`: makes and checks reports. Needs no running mesh.
+//! `kgents compliance`: reports, erasure and legal holds.
 
 use std::path::Path;
 
@@ -15,17 +15,21 @@ use crate::exit::{Exit, Failure};
 /// A report is larger only with millions of anomalies.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-pub fn run(command: ComplianceCommand, context: &Context) -> Result<Exit, Failure> {
+pub async fn run(command: ComplianceCommand, context: &Context) -> Result<Exit, Failure> {
     match command {
-        ComplianceCommand::Report(args) => report(args, context),
+        ComplianceCommand::Report(args) => report(args, context).await,
         ComplianceCommand::Verify { file, key, trails } => {
-            verify((&file, key.as_deref()), &trails, context)
+            verify((&file, key.as_deref()), &trails, context).await
+        }
+        ComplianceCommand::Erase { subject } => return erase(&subject, context).await,
+        ComplianceCommand::Hold { name, reason, .. } => {
+            hold(name.as_ref().map(|name| name.get()), reason, context).await
         }
     }
     .map(|()| Exit::Done)
 }
 
-fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
+async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
     let settings = Settings {
         start: args.start,
         end: args.end,
@@ -33,16 +37,33 @@ fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
         residency: args.residency.get().to_owned(),
     };
     settings.period().map_err(failure)?;
-    let mut report =
-        Report::compute(&trails(&args.trails.trail, None, context)?, settings).map_err(failure)?;
-    if !report
-        .sign(&context.data_dir.join("identity"))
-        .map_err(failure)?
-    {
-        context
-            .output
-            .note("the report is not signed, since the data folder does not have the trail's key");
-    }
+    let report =
+        if context.remote.is_some() && !args.trails.all_clusters && args.trails.trail.is_empty() {
+            let query = [
+                ("start", &settings.start),
+                ("end", &settings.end),
+                ("tz", &settings.time_zone),
+                ("residency", &settings.residency),
+            ]
+            .map(|(name, value)| (name, Some(value.as_str())));
+            context
+                .mesh()?
+                .patient()
+                .get(&super::with_query("/v1/compliance/report", &query))
+                .await?
+        } else {
+            let (trails, _copies) = trails(Some(&args.trails), None, context).await?;
+            let mut report = Report::compute(&trails, settings).map_err(failure)?;
+            if !report
+                .sign(&context.data_dir.join("identity"))
+                .map_err(failure)?
+            {
+                context.output.note(
+                    "the report is not signed, since the data folder does not have the trail's key",
+                );
+            }
+            report
+        };
     match args.format {
         Some(ReportFormat::Html) => context.output.write(&render::html(&report)),
         Some(ReportFormat::Markdown) => context.output.write(&render::markdown(&report)),
@@ -52,7 +73,7 @@ fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-fn verify(
+async fn verify(
     (file, key): (&Path, Option<&Path>),
     more: &TrailArgs,
     context: &Context,
@@ -76,10 +97,19 @@ fn verify(
                 "the checkpoint includes the event",
             )
         }
-        Err(_) => (
-            verify_report(&given, &trails(&more.trail, key.as_ref(), context)?).map_err(failure)?,
-            "every figure follows from the trail",
-        ),
+        Err(_) => {
+            let (trails, _copies) = trails(Some(more), key.as_ref(), context).await?;
+            let signer = verify_report(&given, &trails).map_err(failure)?;
+            if key.is_some() && signer.is_none() {
+                return Err(Failure::new(
+                    Exit::Failed,
+                    "UNPROVEN",
+                    "the report is not signed, so nothing vouches for the records that it covers",
+                )
+                .hint("compute the report from the trail yourself, or get a signed one"));
+            }
+            (signer, "every figure follows from the trail")
+        }
     };
     context
         .output
@@ -90,6 +120,116 @@ fn verify(
             );
             format!("{} {said}\n{signed}", style.green("ok"))
         });
+    Ok(())
+}
+
+fn items<'a>(value: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> {
+    value
+        .get(name)
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+}
+
+fn field(value: &Value, name: &str) -> String {
+    value
+        .get(name)
+        .map(|field| {
+            crate::output::one_line(
+                &field
+                    .as_str()
+                    .map_or_else(|| field.to_string(), str::to_owned),
+            )
+        })
+        .unwrap_or_default()
+}
+
+async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
+    let result: Value = context
+        .mesh()?
+        .patient()
+        .post(
+            "/v1/compliance/erasures",
+            json!({ "subject": subject }).to_string().into(),
+        )
+        .await?;
+    let is_complete = result.get("receipt").is_some_and(Value::is_string);
+    context.output.show(&result, |style| {
+        let line = |one: &Value| match one.get("done") {
+            Some(_) => format!(
+                "{}     {}: keys destroyed: {}, events unlinked: {}, feedback deleted: {}",
+                style.green("ok"),
+                field(one, "cluster"),
+                field(one, "keys"),
+                field(one, "events"),
+                field(one, "feedback")
+            ),
+            None => format!(
+                "{} {}: {}",
+                style.red("failed"),
+                field(one, "cluster"),
+                field(one, "error")
+            ),
+        };
+        let end = match is_complete {
+            true => format!(
+                "receipt {} for the request {}",
+                field(&result, "receipt"),
+                field(&result, "request")
+            ),
+            false => format!(
+                "the request {} stays open; run this command again to finish it",
+                field(&result, "request")
+            ),
+        };
+        items(&result, "clusters")
+            .map(line)
+            .chain([end])
+            .collect::<Vec<_>>()
+            .join("\n")
+    });
+    Ok(if is_complete {
+        Exit::Done
+    } else {
+        Exit::Unavailable
+    })
+}
+
+async fn hold(
+    name: Option<&str>,
+    reason: Option<String>,
+    context: &Context,
+) -> Result<(), Failure> {
+    const PATH: &str = "/v1/compliance/holds";
+    let mesh = context.mesh()?;
+    let holds: Value = match (name, reason) {
+        (None, _) => mesh.get(PATH).await?,
+        (Some(name), None) => mesh.delete(&format!("{PATH}/{name}")).await?,
+        (Some(name), Some(reason)) => {
+            mesh.post(
+                PATH,
+                json!({ "name": name, "reason": reason }).to_string().into(),
+            )
+            .await?
+        }
+    };
+    let rows: Vec<Vec<String>> = items(&holds, "holds")
+        .map(|hold| {
+            ["name", "since", "by", "reason"]
+                .map(|name| field(hold, name))
+                .into()
+        })
+        .collect();
+    context.output.show(&holds, |style| match rows.is_empty() {
+        true => "no legal holds".to_owned(),
+        false => crate::output::table(
+            style,
+            context.output.columns,
+            &["HOLD", "SINCE", "BY", "REASON"],
+            &rows,
+            |_, _, cell| cell.to_owned(),
+        ),
+    });
     Ok(())
 }
 

@@ -7,6 +7,7 @@ mod allow;
 pub mod app;
 mod ask;
 mod audit;
+mod budget;
 mod card;
 mod check;
 mod compliance;
@@ -16,9 +17,15 @@ mod federation;
 mod identity;
 mod init;
 mod inject;
+mod language_model;
 mod mcp;
 mod model;
 mod pheromones;
+mod policy;
+mod proposals;
+mod status;
+mod tool_arguments;
+mod ui;
 
 mod progress;
 mod reflex;
@@ -76,18 +83,26 @@ pub enum Reach {
 
 /// What a command does with a remote mesh.
 pub const fn reach(command: &Command) -> Reach {
-    use crate::cli::{ReflexCommand as Reflex, RouterCommand as Router};
+    use crate::cli::{PolicyCommand as Policy, ReflexCommand as Reflex, RouterCommand as Router};
     match command {
         Command::Federation(crate::cli::FederationCommand::Status) => Reach::Remote,
-        Command::Audit(_)
-        | Command::Compliance(_)
+        Command::Audit(crate::cli::AuditCommand::Tail(_) | crate::cli::AuditCommand::Verify(_))
         | Command::Federation(_)
         | Command::Identity(_)
         | Command::Router(Router::Replay(_) | Router::Forget(_))
         | Command::Reflex(Reflex::Replay(_)) => Reach::DataFolder,
         Command::Router(Router::Eval(_) | Router::Fit(_))
+        | Command::Policy(Policy::Check(_) | Policy::Fmt { .. } | Policy::Test(_))
         | Command::Card(crate::cli::CardCommand::Sign(_)) => Reach::Nothing,
         Command::Agents(_)
+        | Command::Audit(_)
+        | Command::Compliance(_)
+        | Command::Status(_)
+        | Command::Terrarium(_)
+        | Command::Ui(_)
+        | Command::Budget(_)
+        | Command::Policy(_)
+        | Command::Proposals(_)
         | Command::Card(_)
         | Command::Route(_)
         | Command::Router(_)
@@ -140,7 +155,13 @@ pub async fn run(
         Command::Sidecars(command) => sidecars::list(&command, context).await,
         Command::Identity(command) => identity::run(command, context),
         Command::Federation(command) => federation::run(command, context).await,
-        Command::Compliance(command) => compliance::run(command, context),
+        Command::Compliance(command) => compliance::run(command, context).await,
+        Command::Status(args) => status::show(&args, context).await,
+        Command::Terrarium(args) => status::terrarium(&args, context).await,
+        Command::Ui(args) => ui::run(&args, context).await,
+        Command::Budget(command) => budget::run(command, context).await,
+        Command::Policy(command) => policy::run(command, context).await,
+        Command::Proposals(command) => proposals::run(command, context).await,
         Command::Inject(args) => inject::run(&args, context, target).await,
         Command::Token(args) => token::run(&args, context),
         Command::Pheromones(command) => pheromones::run(command, context).await,
@@ -151,6 +172,32 @@ pub async fn run(
         Command::Schema(args) => schema::schema(&args, context),
         Command::Completions(args) => schema::completions(&args, context),
     }
+}
+
+/// A text file that an argument names, in any encoding that an editor saves.
+fn read_text(file: &Path, context: &Context) -> Result<String, Failure> {
+    crate::config::files::text_of(&context.environment.current_dir, file).map_err(|mistakes| {
+        Failure::new(
+            Exit::Usage,
+            "USAGE",
+            Problems::Mistakes(mistakes).to_string(),
+        )
+    })
+}
+
+/// A path with these query parameters, encoded.
+fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
+    let present = parameters
+        .iter()
+        .filter_map(|(name, value)| Some((*name, (*value)?)));
+    let url = reqwest::Url::parse_with_params("http://mesh", present);
+    format!(
+        "{path}?{}",
+        url.as_ref()
+            .ok()
+            .and_then(reqwest::Url::query)
+            .unwrap_or_default()
+    )
 }
 
 /// A mesh folder's problems as a command's failure.

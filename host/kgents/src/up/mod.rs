@@ -6,7 +6,9 @@ mod cards;
 mod deciders;
 mod encoder;
 pub mod federation;
+mod front;
 mod gateway_only;
+mod governance;
 mod kubernetes;
 mod listener;
 pub mod logs;
@@ -32,12 +34,13 @@ pub use problems::{Problem, Subject};
 pub use reflexes::in_force;
 
 use crate::cli::UpArgs;
-use crate::config::run::{LOCK_FILE, RUN_FILE, Run};
+use crate::config::run::{LOCK_FILE, RUN_FILE};
 use crate::config::{Config, paths};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use admin::Admin;
 use anyhow::Context as _;
+use front::{announce, describe, handler};
 use gateway_only::GatewayEnv;
 use kgents_exchange::exchange::Exchange;
 use kgents_federation::Federation;
@@ -49,7 +52,6 @@ use kgents_sidecar_api::Sidecars;
 use prometheus_client::registry::Registry as Metrics;
 use reflexes::ReflexLoader;
 use std::fs::{File, TryLockError};
-use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -176,6 +178,11 @@ async fn serve_until_stopped(
             let told = Failure::new(Exit::Failed, "FEDERATION", failure.message);
             failure.hint.into_iter().fold(told, Failure::hint)
         })?;
+    let governance = governance::start(&config, &nucleus, &rules, federation.clone()).await?;
+    governance.register(&mut metrics);
+    let telemetry =
+        kgents_telemetry::Telemetry::start("kgents", config.mesh.cluster.get(), &mut metrics)
+            .map_err(anyhow::Error::msg)?;
     nucleus.trainer.begin();
     let listen = listener.local_addr()?;
     let run = describe(&config, listen, admin.local_addr()?, gateway_only);
@@ -225,7 +232,12 @@ async fn serve_until_stopped(
                 cluster.tend(&mesh_key).await;
             }
         };
-        tokio::join!(tending.tend(), sidecars.tend(), in_cluster);
+        tokio::join!(
+            tending.tend(),
+            sidecars.tend(),
+            governance.tend(),
+            in_cluster
+        );
     });
     let fetch = tokio::spawn(watch::fetch(Arc::clone(&nucleus), config.cards));
     run.write(&data_dir)
@@ -265,7 +277,7 @@ async fn serve_until_stopped(
     nucleus.exchange.cut_off();
     tend.abort();
     fetch.abort();
-    nucleus.close().await;
+    tokio::join!(nucleus.close(), telemetry.flush());
     Ok(())
 }
 
@@ -292,69 +304,6 @@ fn open_error(error: nucleus::Error) -> anyhow::Error {
     error.into()
 }
 
-/// What other commands are told.
-fn describe(config: &Config, listen: SocketAddr, admin: SocketAddr, gateway_only: bool) -> Run {
-    Run {
-        listen: format!("http://{listen}"),
-        admin: format!("http://{admin}"),
-        pid: std::process::id(),
-        mesh_dir: config.mesh_dir.clone(),
-        trust_domain: config.mesh.trust_domain.get().to_owned(),
-        cluster: config.mesh.cluster.get().to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        gateway_only,
-    }
-}
-
-fn handler(config: &Config, run: &Run, nucleus: &Nucleus, sidecars: &Arc<Sidecars>) -> HttpHandler {
-    let public_url = config.mesh.public_url.as_ref();
-    HttpHandler {
-        exchange: nucleus.exchange.clone(),
-        policies: Arc::clone(&nucleus.policies),
-        body_max: usize::try_from(config.mesh.limits.body).unwrap_or(usize::MAX),
-        public_url: public_url.map(|url| url.get().to_owned()),
-        oauth: config
-            .mesh
-            .oauth
-            .as_ref()
-            .map(|oauth| kgents_server::http_handler::OAuth {
-                issuer: oauth.issuer.get().to_owned(),
-                scopes: oauth.scopes.clone(),
-            }),
-        mcp: kgents_mcp::Endpoint {
-            guard: mcp_guard(&config.mesh),
-            ..kgents_mcp::Endpoint::default()
-        },
-        listen_url: run.listen.clone(),
-        gateway_only: run.gateway_only,
-        sidecars: Some(Arc::clone(sidecars) as _),
-        agent: None,
-    }
-}
-
-/// Says where the mesh listens, and how to talk to it.
-fn announce(run: &Run, output: Output, invocation: &str, routing: &str) {
-    output.show_next(run, |style| {
-        let mut text = format!(
-            "kgents {} listens on {}\n  metrics   {}/metrics\n",
-            run.version,
-            style.bold(&run.listen),
-            run.admin
-        );
-        if let Some(dir) = &run.mesh_dir {
-            text.push_str(&format!("  folder    {} (watched)\n", dir.display()));
-        }
-        text.push_str(&format!("  routing   {routing}\ntry:\n"));
-        text.push_str(&format!(
-            "  curl -s {}/v1/route -H \"Authorization: Bearer $({invocation} token)\" \
-             -H 'Content-Type: application/json' -d '{{\"text\": \"how many tokens are left?\"}}'\n",
-            run.listen
-        ));
-        text.push_str("Ctrl-C stops it.");
-        text
-    });
-}
-
 /// Resolves when the process is told to stop: Ctrl-C, or SIGTERM.
 pub async fn shutdown_signal() {
     #[cfg(unix)]
@@ -371,19 +320,4 @@ pub async fn shutdown_signal() {
     }
     #[cfg(not(unix))]
     let _ = tokio::signal::ctrl_c().await;
-}
-
-/// Who may come near: by the names that lead here, and from which pages.
-fn mcp_guard(mesh: &crate::config::MeshFile) -> kgents_mcp::OriginCheck {
-    let public_url = mesh.public_url.as_ref();
-    let host = public_url.and_then(|url| url.get().parse::<http::Uri>().ok());
-    let host = host.as_ref().and_then(http::Uri::host);
-    let origins = mesh.origins.iter().map(|origin| origin.get());
-    kgents_mcp::OriginCheck {
-        hosts: host.map(str::to_ascii_lowercase).into_iter().collect(),
-        origins: origins
-            .map(|origin| origin.trim_end_matches('/').to_owned())
-            .collect(),
-        is_local: mesh.listen.get().ip().is_loopback(),
-    }
 }

@@ -264,6 +264,21 @@ impl ReflexLoader {
         })
     }
 
+    /// Compiles a specification and runs its examples, without deploying it.
+    ///
+    /// # Errors
+    /// Its problems.
+    pub fn try_out(&self, text: &str) -> Result<(), String> {
+        let file = RuleFile {
+            path: PathBuf::new(),
+            is_component: false,
+            read: Ok(Vec::new()),
+        };
+        self.compile(&file, text.as_bytes())
+            .map(drop)
+            .map_err(|failure| failure.problems.join("; "))
+    }
+
     /// The component that a file is, or becomes.
     fn compile(&self, file: &RuleFile, bytes: &[u8]) -> Result<Vec<u8>, LoadFailure> {
         if file.is_component {

@@ -159,7 +159,7 @@ async fn reload_rules(
 }
 
 /// In a cluster, budgets and examples are merged with the resources.
-fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile, cluster: Option<&Cluster>) {
+pub fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile, cluster: Option<&Cluster>) {
     declare_pheromones(dir, nucleus);
     match folder::read_policies(dir) {
         Ok(files) => match nucleus.policies.reload(&sources(&files)) {

@@ -213,6 +213,32 @@ impl Feedback {
         Ok(gone)
     }
 
+    /// Deletes the feedback and recent questions of `author`, and those of these audit events.
+    /// Returns how much feedback that was. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` when the store fails.
+    pub fn erase(&self, author: &str, events: &HashSet<String>) -> Result<usize, Failure> {
+        {
+            let RecentDecisions { decisions, order } = &mut *self.decisions.lock();
+            decisions.retain(|event, decided| decided.caller != author && !events.contains(event));
+            order.retain(|event| decisions.contains_key(event));
+        }
+        let is_meant = |one: &Given| {
+            one.who == author || events.contains(&one.id) || events.contains(&one.decision)
+        };
+        let mut given = self.given.lock();
+        let changes: Vec<_> = given
+            .values()
+            .filter(|one| is_meant(one))
+            .map(|one| (one.id.as_str(), None))
+            .collect();
+        self.store.change_feedback(&changes).map_err(unavailable)?;
+        let count = changes.len();
+        given.retain(|_, one| !is_meant(one));
+        Ok(count)
+    }
+
     /// All that holds, oldest first.
     pub fn all(&self) -> Vec<Given> {
         let mut all: Vec<Given> = self.given.lock().values().cloned().collect();

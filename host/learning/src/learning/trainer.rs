@@ -233,6 +233,22 @@ impl Trainer {
         Ok(gone)
     }
 
+    /// See [`Feedback::erase`]. The model is trained again. Blocks.
+    ///
+    /// # Errors
+    /// See there.
+    pub fn erase(
+        &self,
+        author: &str,
+        events: &std::collections::HashSet<String>,
+    ) -> Result<usize, Failure> {
+        let taught = self.shared.taught.lock();
+        self.shared
+            .feedback
+            .erase(author, events)
+            .inspect(|_| self.shared.changed(&taught))
+    }
+
     /// All feedback, oldest first.
     pub fn feedback(&self) -> Vec<Given> {
         self.shared.feedback.all()

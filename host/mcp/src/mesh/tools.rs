@@ -1,6 +1,8 @@
 //! The mesh's own tools. Their input schemas are generated from the argument types.
 
-use kgents_types::{FailureKind, Operation, Payload, PheromoneDraft, RouteCall, Target};
+use kgents_types::{
+    AdminCall, AdminOperation, FailureKind, Operation, Payload, PheromoneDraft, RouteCall, Target,
+};
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -82,6 +84,26 @@ struct Route {
     explain: bool,
 }
 
+/// Read the audit trail.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Audit {
+    /// "what happened to task ID?" or "what did agent NAME do today?"
+    question: String,
+}
+
+/// Propose a change.
+#[derive(Deserialize, serde::Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Propose {
+    /// KIND/NAME. The kinds are AgentCard, Policy, Budget, Reflex, RoutingExamples, Scale and Image.
+    target: String,
+    /// The whole new resource in YAML, Cedar text for a Policy, the number of pods, or the image.
+    content: String,
+    /// Why, for reviewers.
+    reason: String,
+}
+
 /// A tool of ours.
 struct Tool {
     name: &'static str,
@@ -94,7 +116,7 @@ struct Tool {
     is_for: fn(&Rights) -> bool,
 }
 
-const TOOLS: [Tool; 5] = [
+const TOOLS: [Tool; 7] = [
     Tool {
         name: "kgents_call",
         title: "Ask the mesh or an agent",
@@ -138,6 +160,22 @@ const TOOLS: [Tool; 5] = [
         schema: schema::<EmitPheromone>,
         reads: false,
         is_for: |rights| rights.may("emit"),
+    },
+    Tool {
+        name: "kgents_audit",
+        title: "Read the audit trail",
+        description: "Lists the audit events of a task, or of a caller today.",
+        schema: schema::<Audit>,
+        reads: true,
+        is_for: |rights| rights.invoked("n-gent"),
+    },
+    Tool {
+        name: "kgents_propose",
+        title: "Propose a change",
+        description: "Proposes a change to the mesh. A low risk merges by itself; others wait for approval.",
+        schema: schema::<Propose>,
+        reads: false,
+        is_for: |rights| rights.may("propose"),
     },
 ];
 
@@ -255,6 +293,27 @@ fn own(name: &str, ask: &Ask) -> Result<(Target, Operation), Fault> {
         "kgents_allocate" => {
             let Allocate { account, tokens } = arguments(ask)?;
             budget(json!({ "operation": "allocate", "account": account, "tokens": tokens }))
+        }
+        "kgents_audit" => {
+            let Audit { question: message } = arguments(ask)?;
+            let wanted = CallAgent {
+                message,
+                agent: None,
+                data: None,
+                task_id: None,
+                context_id: None,
+            };
+            (
+                Target::Agent("n-gent".to_owned()),
+                a2a_content::send_message(wanted.into()),
+            )
+        }
+        "kgents_propose" => {
+            let body = Payload::of(&arguments::<Propose>(ask)?);
+            (
+                Target::Mesh,
+                Operation::Admin(AdminCall::new(AdminOperation::CreateProposal, Some(body))),
+            )
         }
         "kgents_emit_pheromone" => {
             let draft = draft(arguments(ask)?)?;

@@ -26,6 +26,9 @@ impl Admin {
             event: &event,
             message,
         };
+        if matches!(agent, "n-gent" | "t-gent") {
+            return self.inquire(it, who, agent, to).await.map(Done::Once);
+        }
         let asked = self.services.own.plan(agent, message)?;
         let Some(operation) = asked.operation() else {
             return Ok(Done::Once(asked.unclear(to)));
@@ -34,7 +37,12 @@ impl Admin {
             let action = ask.action;
             it.operation = Some(format!("{} {}", action.name(), subject(operation)));
             if !self.judge(it, who, ask)? {
-                return Err(denied(who, action, subject(operation)));
+                return Err(denied(
+                    who,
+                    action,
+                    subject(operation),
+                    it.judgement.as_ref(),
+                ));
             }
         }
         if let Operation::Find(text) = operation {
@@ -57,7 +65,7 @@ impl Admin {
             Performed::Told(told) => Ok(Done::Once(self.services.own.phrase(&told, to)?)),
             Performed::Changed(told, changed) => {
                 it.recorded();
-                self.services.own.keep(changed).await?;
+                self.services.own.keep(*changed).await?;
                 let said = self.services.own.phrase(&told, to).map_err(|failure| {
                     failure.hint("the operation succeeded and was recorded; do not repeat it")
                 })?;

@@ -5,6 +5,7 @@
 mod builtin;
 mod extended;
 mod feedback;
+mod governance;
 mod kubernetes;
 pub mod openapi;
 mod operation;
@@ -16,6 +17,7 @@ mod rights;
 mod views;
 mod watch;
 
+pub use governance::Governance;
 pub use kubernetes::{ClusterAction, ClusterActions};
 pub use primary::Primary;
 pub(crate) use views::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
@@ -23,8 +25,9 @@ pub(crate) use views::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 use crate::builtin_agents::BuiltinAgents;
 use futures_util::future::BoxFuture;
 use kgents_a2a::Address;
+use kgents_audit::subjects::Subjects;
 use kgents_exchange::exchange::{
-    ChangeCounts, ControlPlane, Done, Exchange, Interaction, PushRequest,
+    ChangeCounts, ControlPlane, Done, Exchange, Inference, Interaction, PushRequest,
 };
 use kgents_exchange::ports::{Identity, Route};
 use kgents_exchange::principal::Principal;
@@ -66,6 +69,12 @@ pub struct Services {
     pub cluster: Arc<OnceLock<Box<dyn ClusterActions>>>,
     /// Set where the mesh is a replica of another cluster.
     pub primary: Arc<OnceLock<Arc<dyn Primary>>>,
+    /// The keys of data subjects.
+    pub subjects: Subjects,
+    /// Set once the mesh has started.
+    pub governance: Arc<OnceLock<Arc<dyn Governance>>>,
+    /// Likewise.
+    pub inference: Arc<OnceLock<Arc<dyn Inference>>>,
 }
 
 /// The services together with the exchange that authorizes and audits their operations.
@@ -101,6 +110,14 @@ impl ControlPlane for Services {
 
     fn webhook_owner(&self, secret: &str) -> Option<Principal> {
         self.push.webhook_owner(secret).map(|(who, _)| who)
+    }
+
+    fn subjects(&self) -> Option<&Subjects> {
+        Some(&self.subjects)
+    }
+
+    fn inference(&self) -> Option<Arc<dyn Inference>> {
+        self.inference.get().cloned()
     }
 
     fn perform<'a>(

@@ -18,7 +18,8 @@ use kgents_exchange::ports::RouteRequest;
 use kgents_exchange::ports::{Action, PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::{Principal, PrincipalKind};
 use kgents_types::{
-    Call, Failure, FailureKind, Operation, Payload, PheromoneDraft, RouteCall, SenseFilter, Target,
+    AdminCall, AdminOperation, Call, Failure, FailureKind, Operation, Payload, PheromoneDraft,
+    RouteCall, SenseFilter, Target,
 };
 use std::sync::Arc;
 
@@ -76,6 +77,7 @@ impl Admin {
             Operation::ListFeedback => self.list_feedback(it, who)?,
             Operation::UndoFeedback { id } => self.undo_feedback(it, who, id).await?,
             Operation::ExtendedCard => self.extended_card(it, who, call, base_url).await?,
+            Operation::Admin(call) => self.governance()?.perform(it, who, call).await?,
             Operation::Rights => self.rights(it, who)?,
             Operation::ListReflexes => self.observe(it, who, None)?,
             Operation::DescribeReflex { name } => self.observe(it, who, Some(name))?,
@@ -93,6 +95,7 @@ impl Admin {
             | Operation::SubscribeToTask(_)
             | Operation::ListTasks(_)
             | Operation::Mcp(_)
+            | Operation::Infer(_)
             | Operation::CardKeys
             | Operation::NotificationKeys
             | Operation::SvidKeys
@@ -107,6 +110,11 @@ impl Admin {
         who: &Principal,
         draft: &PheromoneDraft,
     ) -> Result<Payload, Failure> {
+        if who.kind() == PrincipalKind::Reflex && draft.kind == kubernetes::PROPOSE {
+            let call = AdminCall::new(AdminOperation::CreateProposal, draft.payload.clone());
+            it.kind = call.operation.route().kind;
+            return self.governance()?.perform(it, who, &call).await;
+        }
         let payload = draft.payload.as_ref().map(|payload| &**payload.as_bytes());
         if who.kind() == PrincipalKind::Reflex
             && let Some(operation) =
@@ -227,9 +235,11 @@ impl Admin {
             event: &it.event,
             without: None,
         };
+        let began = tokio::time::Instant::now();
         let routed = Arc::clone(&self.services.routing)
             .resolve(who, &asking)
             .await?;
+        it.end_routing(began);
         self.decided(it, who, &asked.text, &Route::from(routed.clone()));
         // Where nobody was found, what let the caller ask is what decided.
         if let Some(agent) = &routed.decision.agent {

@@ -56,9 +56,21 @@ impl Admin {
             let names = ledger.accounts().map(|(name, _)| name.to_owned());
             names.take(ACCOUNTS_MAX).collect()
         });
-        let mut asks: Vec<PolicyRequest<'_>> = [Action::Ask, Action::Observe, Action::Teach]
-            .map(|action| PolicyRequest::new(action, Resource::Mesh))
-            .into();
+        let mut asks: Vec<PolicyRequest<'_>> =
+            [Action::Ask, Action::Observe, Action::Teach, Action::Audit]
+                .map(|action| PolicyRequest::new(action, Resource::Mesh))
+                .into();
+        for target in [
+            "AgentCard/*",
+            "Budget/*",
+            "Image/*",
+            "Policy/*",
+            "Reflex/*",
+            "RoutingExamples/*",
+            "Scale/*",
+        ] {
+            asks.push(PolicyRequest::concerning(Action::Propose, target));
+        }
         for account in &accounts {
             asks.push(PolicyRequest::new(
                 Action::Balance,

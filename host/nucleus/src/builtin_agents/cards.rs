@@ -21,6 +21,16 @@ pub fn cards() -> Result<Vec<(String, Card)>, Failure> {
             &library()[..],
         ),
         ("echo", "Echo agent: says back what it is told", &echo()[..]),
+        (
+            "n-gent",
+            "Narrative agent: answers from the audit trail",
+            &narrative()[..],
+        ),
+        (
+            "t-gent",
+            "Policy agent: explains authorization decisions",
+            &policy()[..],
+        ),
     ];
     described
         .into_iter()
@@ -117,6 +127,32 @@ fn echo() -> [Skill; 1] {
         "Says back what it is told; for testing a connection",
         &["test", "connectivity"],
         &["echo hello", "repeat after me: good morning"],
+    )]
+}
+
+fn narrative() -> [Skill; 1] {
+    [skill(
+        "trail",
+        "Read the audit trail",
+        "Lists the audit events of a task or a caller",
+        &["audit"],
+        &[
+            "what happened to task 7f3a?",
+            "what did agent planner do today?",
+        ],
+    )]
+}
+
+fn policy() -> [Skill; 1] {
+    [skill(
+        "explain",
+        "Explain a permission",
+        "Gives the deciding policy for an action",
+        &["policy"],
+        &[
+            "may user eve call planner, and why?",
+            "may agent planner invoke booking?",
+        ],
     )]
 }
 

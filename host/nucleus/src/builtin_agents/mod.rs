@@ -57,7 +57,7 @@ pub enum Performed {
     Told(Outcome),
     /// Something to tell, and a change of the ledger that is recorded and to be
     /// kept.
-    Changed(Outcome, Changed),
+    Changed(Outcome, Box<Changed>),
 }
 
 impl Plan {
@@ -261,7 +261,7 @@ impl BuiltinAgents {
                     Some(account) => done((figures(&amount.account, account), amount.tokens)),
                     None => Outcome::NoAccount(amount.account.clone()),
                 };
-                return Ok(Performed::Changed(outcome, changed));
+                return Ok(Performed::Changed(outcome, Box::new(changed)));
             }
             Err(Unchanged::Lost(failure)) => return Err(failure),
             Err(Unchanged::Refused(refused)) => refused,
@@ -273,7 +273,7 @@ impl BuiltinAgents {
                 asked,
                 available,
             } => Outcome::Insufficient((account, asked, available)),
-            ledger::Error::OtherWindow { .. } => {
+            ledger::Error::CostLimit { .. } | ledger::Error::OtherWindow { .. } => {
                 return Err(Failure::new(FailureKind::Refused, refused.to_string())
                     .hint("set the same `window` for both in budgets/"));
             }
@@ -340,7 +340,7 @@ fn figures(name: &str, account: &ledger::Account) -> Account {
 
 /// An A2A message of one of the mesh's own agents, as a SendMessageResponse
 /// and as the one event of a stream.
-fn say(to: Address<'_>, text: &str, data: serde_json::Value) -> Payload {
+pub(crate) fn say(to: Address<'_>, text: &str, data: serde_json::Value) -> Payload {
     let mut message = serde_json::json!({
         "messageId": to.event,
         "role": "ROLE_AGENT",
@@ -352,7 +352,7 @@ fn say(to: Address<'_>, text: &str, data: serde_json::Value) -> Payload {
     Payload::of(&serde_json::json!({ "message": message }))
 }
 
-fn failed(error: &kgents_engine::Error) -> Failure {
+pub(crate) fn failed(error: &kgents_engine::Error) -> Failure {
     tracing::error!(code = error.code(), %error, "the agents decider failed");
     Failure::new(
         FailureKind::Unavailable,

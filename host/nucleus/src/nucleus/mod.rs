@@ -251,6 +251,9 @@ impl Nucleus {
             push: Arc::new(push),
             cluster: Arc::default(),
             primary: Arc::default(),
+            subjects: kgents_audit::subjects::Subjects::of(&settings.data_dir),
+            governance: Arc::default(),
+            inference: Arc::default(),
         };
         let exchange = Exchange::new(Parts {
             identity: Arc::clone(&services.identity),

@@ -59,6 +59,7 @@ struct Bench {
 
 fn budgets(tokens: u64) -> [Budget; 1] {
     [Budget {
+        terms: Default::default(),
         account: MESH_ACCOUNT.into(),
         tokens,
         window: Window::Day,
@@ -121,6 +122,8 @@ fn event(name: &str) -> AgentAuditEvent {
                 policies_checked: Vec::new(),
                 latency_ms: 0,
                 reason: None,
+                shadow: None,
+                audit_required: false,
             },
             routing: None,
             trace: Trace {
@@ -152,6 +155,7 @@ fn owner(task: &str) -> TaskOwner {
 
 fn reservation(tokens: u64, account: &str) -> Reservation {
     Reservation {
+        cost_micros: 0,
         account: account.into(),
         consumer: "ada".into(),
         tokens,

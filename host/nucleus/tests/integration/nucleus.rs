@@ -62,6 +62,7 @@ fn start(dir: &Path) -> Nucleus {
             text: OPERATOR.into(),
         }],
         budgets: vec![Budget {
+            terms: Default::default(),
             account: MESH_ACCOUNT.into(),
             tokens: 1_000,
             window: Window::Total,

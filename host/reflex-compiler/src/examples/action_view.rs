@@ -96,6 +96,7 @@ impl From<&Action> for Seen {
                 let mut names = ["event", "annotate", "scale"].into_iter();
                 let (seen, prefix) = match names.find(|name| Some(*name) == action) {
                     Some(name) => (Self::of(name).with("agent", emission.target.as_deref()), ""),
+                    None if emission.kind == kubernetes::PROPOSE => (Self::of("propose"), ""),
                     None => {
                         let seen = Self::of("emit")
                             .with("type", Some(&*emission.kind))

@@ -155,6 +155,7 @@ fn seen(expected: Expected) -> Option<Seen> {
         ("event", expected.event),
         ("annotate", expected.annotate),
         ("scale", expected.scale),
+        ("propose", expected.propose),
     ] {
         if let Some(fields) = fields {
             let with = |seen: Seen, (name, fact): (String, Fact)| seen.with(name, Some(fact));

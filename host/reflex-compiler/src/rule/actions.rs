@@ -44,7 +44,7 @@ impl Reader<'_> {
             let mut wrong = |message: String, hint: &str| {
                 self.say(Mistake::at(part.node, &*part.path, message).hint(hint));
             };
-            if alone && matches!(name, "emit" | "call") {
+            if alone && matches!(name, "emit" | "call" | "propose") {
                 let message = format!(
                     "`{name}` affects other agents, which this rule's `io_pattern` does not allow"
                 );
@@ -170,13 +170,13 @@ impl Values<'_, '_> {
                     by: by.unwrap_or_else(|| of_literal(Literal::Uint(1))),
                 }
             }
-            "event" | "annotate" | "scale" => self.kubernetes(name)?,
+            "event" | "annotate" | "scale" | "propose" => self.reserved_emission(name)?,
             _ => return None,
         })
     }
 
     /// A Kubernetes action, as the emission that carries it.
-    fn kubernetes(&mut self, name: &str) -> Option<Action> {
+    fn reserved_emission(&mut self, name: &str) -> Option<Action> {
         let fields = [
             ("reason", ExpectedType::Text),
             ("text", ExpectedType::Text),
@@ -184,16 +184,21 @@ impl Values<'_, '_> {
             ("key", ExpectedType::Text),
             ("value", ExpectedType::Text),
             ("replicas", ExpectedType::Exactly(Type::Uint)),
+            ("target", ExpectedType::Text),
+            ("content", ExpectedType::Text),
         ];
-        let agent = self.name("agent");
+        let agent = (name != "propose").then(|| self.name("agent"));
         let payload = fields
             .iter()
             .filter_map(|(field, want)| Some(((*field).to_owned(), self.may(field, want)?)))
             .collect();
-        let kind = format!("{}{name}", kubernetes::PREFIX);
+        let (kind, target) = match agent {
+            Some(agent) => (format!("{}{name}", kubernetes::PREFIX), Some(agent?)),
+            None => (kubernetes::PROPOSE.to_owned(), None),
+        };
         Some(Action::Emit {
             kind: of_literal(Literal::String(kind)),
-            target: Some(agent?),
+            target,
             intensity: None,
             half_life: None,
             ttl: None,

@@ -49,6 +49,9 @@ pub struct Action {
     /// Scales an agent's Deployment.
     #[serde(default)]
     pub scale: Option<Scale>,
+    /// Proposes a change.
+    #[serde(default)]
+    pub propose: Option<Propose>,
 }
 
 /// A literal value, or a string in which `${…}` is CEL.
@@ -264,4 +267,16 @@ pub struct Scale {
     pub agent: String,
     /// The number of pods.
     pub replicas: Whole,
+}
+
+/// A proposal, as `kgents proposals create` makes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Propose {
+    /// `KIND/NAME`, such as `Budget/research` or `Scale/planner`.
+    pub target: String,
+    /// The new text of the resource, the number of pods, or the image.
+    pub content: String,
+    /// The reason, for reviewers.
+    pub reason: String,
 }

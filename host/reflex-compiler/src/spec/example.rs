@@ -193,6 +193,8 @@ pub struct Expected {
     pub annotate: Option<BTreeMap<String, Fact>>,
     #[serde(default)]
     pub scale: Option<BTreeMap<String, Fact>>,
+    #[serde(default)]
+    pub propose: Option<BTreeMap<String, Fact>>,
 }
 
 /// The fields to check on an `emit` action.

@@ -49,17 +49,17 @@ impl Record for HealthRecord {
 pub(super) fn keep(
     keeping: &HistoryConfig,
     event: &str,
-    who: &str,
+    who: &kgents_exchange::principal::Principal,
     request: &Request,
     words: impl FnOnce() -> Words,
 ) {
     let kept = RequestRecord {
         event: event.to_owned(),
-        who: who.to_owned(),
+        who: who.svid().to_owned(),
         request: request.clone(),
         words: None,
     };
-    let words = keeping.has_text.then(words);
+    let words = (keeping.has_text && who.subject().is_none()).then(words);
     keeping.history.note(move |book| write(book, kept, words));
 }
 

@@ -97,9 +97,7 @@ impl Interceptor for Reflexes {
         }
         let request = without_words(seen.call, caller, target);
         if let Some(keeping) = &self.keeping {
-            history_record::keep(keeping, seen.event, seen.who.svid(), &request, || {
-                words(seen.call)
-            });
+            history_record::keep(keeping, seen.event, seen.who, &request, || words(seen.call));
         }
         self.consult(&fitting, seen, request)
     }

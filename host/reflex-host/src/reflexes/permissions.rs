@@ -80,6 +80,8 @@ impl Reflexes {
                     ..PolicyRequest::new(*action, Resource::Agent(agent))
                 })
             }),
+            // The target is known only when it fires.
+            (Action::Propose, _) => true,
             (Action::Report, _) => on_mesh(*action),
             (Action::Screen | Action::Limit, _) => on_mesh(*action) || on_an_agent(*action),
             _ => on_an_agent(*action),
@@ -103,6 +105,7 @@ const fn action(deed: Deed) -> Action {
         Deed::Log | Deed::Count => Action::Report,
         Deed::Event => Action::RecordEvent,
         Deed::Annotate => Action::Annotate,
+        Deed::Propose => Action::Propose,
         Deed::Scale => Action::Scale,
     }
 }

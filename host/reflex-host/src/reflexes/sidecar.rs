@@ -37,9 +37,13 @@ impl Reflexes {
     pub fn fits_sidecar(manifest: &Manifest) -> bool {
         manifest.may.iter().all(|deed| match deed {
             Deed::Route | Deed::Allow | Deed::Deny | Deed::Limit | Deed::Log | Deed::Count => true,
-            Deed::Emit | Deed::Call | Deed::Mark | Deed::Event | Deed::Annotate | Deed::Scale => {
-                false
-            }
+            Deed::Emit
+            | Deed::Call
+            | Deed::Mark
+            | Deed::Event
+            | Deed::Annotate
+            | Deed::Scale
+            | Deed::Propose => false,
         })
     }
 

@@ -55,7 +55,6 @@ pub struct Registry {
     embedder: Embedder,
     cluster: Arc<str>,
     trust: Arc<Trust>,
-    own: Vec<Arc<Agent>>,
     changing: Mutex<()>,
     waiting: backfill::Backlog,
     /// Told after each change.
@@ -103,7 +102,11 @@ impl Registry {
             })
             .collect::<Vec<_>>();
         let (revision, rows) = store.cards()?;
-        let mut agents: Vec<Arc<Agent>> = own.clone();
+        // Earlier versions let cards take the names of the newer built-in agents.
+        let mut agents: Vec<Arc<Agent>> = own
+            .into_iter()
+            .filter(|agent| !rows.iter().any(|(name, _)| *name == agent.name))
+            .collect();
         for (name, bytes) in rows {
             match read(&bytes) {
                 Ok((card, source, at)) => {
@@ -134,7 +137,6 @@ impl Registry {
             embedder,
             cluster,
             trust,
-            own,
             changing: Mutex::new(()),
             waiting,
             listeners: Mutex::default(),
@@ -312,7 +314,11 @@ impl Registry {
     /// # Errors
     /// As [`Registry::remove`], wherever the agent comes from.
     pub fn withdraw(&self, name: &str) -> Result<u64, Failure> {
-        if self.own.iter().any(|agent| agent.name == name) {
+        if self
+            .directory()
+            .agent(name)
+            .is_some_and(|agent| agent.is_builtin())
+        {
             let message = format!("`{name}` is a built-in agent and cannot be removed");
             return Err(Failure::new(FailureKind::Refused, message));
         }

@@ -5,7 +5,7 @@ use super::{Routing, RoutingState};
 use crate::model::TrainedModel;
 use kgents_classifier::RANKED_MAX;
 use kgents_directory::successor;
-use kgents_directory::{Agent, BUILTIN_AGENTS, Directory, Via};
+use kgents_directory::{Agent, Directory, Via};
 use kgents_engine::deciders::router::{Candidate, Found, Ranked};
 use kgents_search::Hit;
 use kgents_types::Failure;
@@ -54,7 +54,9 @@ impl Routing {
         let is_anothers = best.is_some_and(|best| {
             best.is_taught
                 && best.confidence >= state.asked.accept
-                && !BUILTIN_AGENTS.contains(&best.agent.as_str())
+                && !directory
+                    .agent(&best.agent)
+                    .is_some_and(|agent| agent.is_builtin())
                 && !found
                     .iter()
                     .any(|(agent, _)| is_same_responder(directory, &agent.name, &best.agent))

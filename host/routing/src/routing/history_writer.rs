@@ -82,7 +82,10 @@ impl Routing {
         match self.kept(&mut state, event.clone(), led) {
             Ok(Some(mut kept)) => {
                 let keeping = self.keeping.as_ref();
-                if keeping.is_some_and(|keeping| keeping.has_text) {
+                // A data subject's text would outlive its erasure under the caller's key.
+                if keeping.is_some_and(|keeping| keeping.has_text)
+                    && state.asked.who.subject().is_none()
+                {
                     kept.text = book.seal(&kept.who, &state.asked.text);
                 }
                 book.write(Some(question), &kept);

@@ -1,6 +1,8 @@
 //! The HTTP handler: decodes a request, runs it through the exchange and encodes the response.
 //! The rules it shares with the Spin gateway are in `kgents_a2a::ingress`.
 
+mod body;
+pub mod console;
 mod gateways;
 mod grpc;
 mod mcp;
@@ -11,14 +13,15 @@ pub use gateways::{answer_lines, respond_in_lines};
 use crate::heartbeat::beating;
 use crate::serve::serve_with;
 use crate::tls::{Connection, Tls};
-use Unread::{Broken, TooLong};
-use bytes::{Bytes, BytesMut};
+use body::Unread::{Broken, TooLong};
+use body::{drain, within};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Either, Full, StreamBody};
+use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use kgents_a2a::ingress::{self, UnaryReply};
 use kgents_a2a::reply::EVENT_STREAM;
@@ -68,6 +71,8 @@ pub struct HttpHandler {
     pub sidecars: Option<Arc<dyn peers::Routes>>,
     /// In a sidecar: the agent that requests to `/` are for.
     pub agent: Option<String>,
+    /// The files of the web console.
+    pub console: Option<console::Files>,
 }
 
 /// Picks the handler of a request, which it may change.
@@ -99,6 +104,12 @@ impl HttpHandler {
             && request.uri().path().starts_with(peers::SIDECAR_PREFIX)
         {
             return Arc::clone(routes).answer(self, request).await;
+        }
+        if let Some(page) = self
+            .console
+            .and_then(|files| console::answer(files, &request))
+        {
+            return page;
         }
         match request.uri().path() {
             ingress::HEALTH_PATH => return text(StatusCode::OK, "ok\n"),
@@ -255,50 +266,6 @@ pub(super) fn elsewhere() -> Failure {
         "this mesh has no public listener; it serves only /v1/exchange and /mcp, for gateways";
     Failure::new(FailureKind::UnknownMethod, message)
         .hint("it was started with `kgents up --gateway-only`; call its gateway instead")
-}
-
-/// Why a body was not read.
-enum Unread {
-    TooLong,
-    Broken,
-}
-
-/// The whole body, if it has at most `max` bytes. A body of one frame is not
-/// copied.
-async fn within(body: &mut Incoming, max: usize) -> Result<Bytes, Unread> {
-    let mut first = Bytes::new();
-    let mut whole = BytesMut::new();
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(|_| Broken)?.into_data() else {
-            continue;
-        };
-        if first.len() + whole.len() + data.len() > max {
-            return Err(TooLong);
-        }
-        if first.is_empty() && whole.is_empty() {
-            first = data;
-        } else {
-            whole.extend_from_slice(&std::mem::take(&mut first));
-            whole.extend_from_slice(&data);
-        }
-    }
-    Ok(if whole.is_empty() {
-        first
-    } else {
-        whole.freeze()
-    })
-}
-
-/// Reads on and throws away.
-async fn drain(body: &mut Incoming) {
-    let mut left = ingress::DRAIN_BYTES_MAX;
-    while let Some(Ok(frame)) = body.frame().await {
-        let bytes = frame.data_ref().map_or(0, Bytes::len);
-        left = match left.checked_sub(bytes) {
-            Some(left) => left,
-            None => return,
-        };
-    }
 }
 
 /// Puts an answer into the words of the binding that asked.

@@ -8,6 +8,7 @@
 //! The log therefore has the changes in order, and a snapshot taken under the lock reflects
 //! exactly the records up to the newest one.
 
+mod failures;
 mod sidecars;
 mod state;
 
@@ -15,8 +16,8 @@ pub use sidecars::Shipped;
 
 use crate::store::{self, LedgerAt, Store};
 use crate::tasks::Tasks;
+use failures::{exhausted, unavailable};
 use futures_util::future::BoxFuture;
-use kgents_a2a::reply::RETRY_AFTER_FACT;
 use kgents_audit::{AgentAuditEvent, Intent, Log, Outcome, Record};
 use kgents_budget as ledger;
 use kgents_budget::{Account, Budget, Entry, Ledger};
@@ -156,6 +157,11 @@ impl Journal {
         read(&self.state.lock().ledger)
     }
 
+    /// The number of records that a restart does not need to replay.
+    pub fn checkpointed(&self) -> u64 {
+        self.brought.load(Ordering::Relaxed)
+    }
+
     /// Applies the budgets anew, when their files changed.
     pub fn configure(&self, budgets: &[Budget]) {
         let now_ms = self.clock.now_ms();
@@ -170,7 +176,9 @@ impl Journal {
     pub fn change(&self, asked: Entry, event: AgentAuditEvent) -> Result<Changed, Unchanged> {
         let at_ms = self.clock.now_ms();
         let name = match &asked {
-            Entry::Allocate { account, .. } | Entry::Charge { account, .. } => account.clone(),
+            Entry::Allocate { account, .. }
+            | Entry::Spend { account, .. }
+            | Entry::Charge { account, .. } => account.clone(),
             Entry::Reserve(reserved) | Entry::Settle { reserved, .. } => reserved.account.clone(),
         };
         let mut state = self.state.lock();
@@ -315,13 +323,19 @@ impl Audit for Journal {
         let mut state = self.state.lock();
         // What is done stays done also when the log cannot take the record: the
         // tokens are used, the task is there. The intent tells of it.
-        let settled = state.settle(&event.metadata.name, used, at_ms);
+        let cost = event
+            .spec
+            .processing
+            .inference
+            .as_ref()
+            .and_then(|call| call.cost_micros);
+        let ledger = state.settle(&event.metadata.name, (used, cost.unwrap_or(0)), at_ms);
         for owner in task.iter().chain(&conversations) {
             self.tasks.remember(owner);
         }
         let carried = RecordEffects {
             at_ms,
-            ledger: settled.into_iter().collect(),
+            ledger,
             task,
             conversations,
             sidecar: None,
@@ -349,45 +363,10 @@ impl ports::Budget for Journal {
         let consumer = who.entity().to_owned();
         let account = self.ledger(|ledger| ledger.payer(&consumer).to_owned());
         Reservation {
+            cost_micros: 0,
             account,
             consumer,
             tokens,
         }
     }
-}
-
-fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> Failure {
-    let failure = Failure::new(FailureKind::BudgetExhausted, error.to_string())
-        .hint("ask b-gent for the balance, or raise the budget in budgets/");
-    match error {
-        ledger::Error::Insufficient {
-            account,
-            available,
-            asked,
-        } => {
-            let failure = failure.fact("available", available.to_string());
-            let seconds = ledger.retry_after_seconds(account, *asked, now_ms);
-            failure.fact(RETRY_AFTER_FACT, seconds.to_string())
-        }
-        ledger::Error::NoAccount { .. } | ledger::Error::OtherWindow { .. } => failure,
-    }
-}
-
-fn unavailable(error: &kgents_audit::Error) -> Failure {
-    let code = error.code();
-    let cause = error as &dyn std::error::Error;
-    tracing::error!(code, error = cause, "failed to write to the audit log");
-    let hint = match error {
-        kgents_audit::Error::Displaced(_) => {
-            "its folder was removed or replaced: restore it, or restart the mesh; requests are \
-             refused until they can be audited"
-        }
-        _ => {
-            "free up space on the disk of the data folder; requests are refused until they can \
-             be audited"
-        }
-    };
-    Failure::new(FailureKind::Unavailable, "cannot write to the audit log")
-        .hint(hint)
-        .fact("cause", error.code())
 }

@@ -65,16 +65,27 @@ impl JournalState {
         Ok(place)
     }
 
-    /// Settles what is set aside for an interaction, if anything is.
-    pub fn settle(&mut self, event: &str, used: u64, at_ms: u64) -> Option<Entry> {
-        let reserved = self.open.remove(event)?;
-        self.ledger
+    /// Settles what is set aside for an interaction, if anything is, on its tokens and cost.
+    pub fn settle(&mut self, event: &str, (used, micros): (u64, u64), at_ms: u64) -> Vec<Entry> {
+        let Some(reserved) = self.open.remove(event) else {
+            return Vec::new();
+        };
+        let spend = (micros > 0).then(|| Entry::Spend {
+            account: reserved.account.clone(),
+            micros,
+        });
+        let settled = self
+            .ledger
             .apply(Entry::Settle { reserved, used }, at_ms)
             .inspect_err(|error| {
                 let code = error.code();
                 tracing::error!(code, %error, event, "failed to settle a reservation");
             })
-            .ok()
+            .ok();
+        settled
+            .into_iter()
+            .chain(spend.inspect(|spend| self.ledger.replay(spend, at_ms)))
+            .collect()
     }
 
     /// Counts what is still set aside as spent: whoever set it aside is gone.
@@ -85,6 +96,13 @@ impl JournalState {
                 event,
                 tokens,
                 "charging the reservation of an interrupted call as spent"
+            );
+            self.ledger.replay(
+                &Entry::Spend {
+                    account: reservation.account.clone(),
+                    micros: reservation.cost_micros,
+                },
+                now_ms,
             );
             let entry = Entry::Settle {
                 reserved: reservation,
@@ -130,7 +148,9 @@ impl JournalState {
                 } => {
                     // The intent may be lost while its outcome is not: what was
                     // never set aside here is not given back here.
-                    settled.tokens = reserved.as_ref().map_or(0, |reserved| reserved.tokens);
+                    (settled.tokens, settled.cost_micros) = reserved
+                        .as_ref()
+                        .map_or((0, 0), |reserved| (reserved.tokens, reserved.cost_micros));
                     let entry = Entry::Settle {
                         reserved: settled,
                         used,

@@ -1,6 +1,7 @@
 //! `kgents audit`: reads and verifies the audit trail in the data folder. Needs no running
 //! mesh.
 
+mod copy;
 pub mod query;
 mod trail;
 mod witnesses;
@@ -46,9 +47,23 @@ pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failu
     match command {
         AuditCommand::Tail(args) => tail(&args, context).await,
         AuditCommand::Verify(args) => verify(&args, context).await,
-        AuditCommand::Search(args) => query::search(&args, context),
-        AuditCommand::Export(args) => query::export(&args, context),
-        AuditCommand::Prove { event } => query::prove(&event, context),
+        AuditCommand::Search(args) => query::search(&args, context).await,
+        AuditCommand::Export(args) => query::export(&args, context).await,
+        AuditCommand::Copy { dir, cluster } => {
+            let copied = copy::trail(
+                cluster.as_ref().map(|name| name.get()),
+                &context.environment.current_dir.join(dir),
+                context,
+            )
+            .await?;
+            context
+                .output
+                .show(&serde_json::json!({ "dir": copied }), |_| {
+                    format!("copied the trail to {}", copied.display())
+                });
+            Ok(Exit::Done)
+        }
+        AuditCommand::Prove { event } => query::prove(&event, context).await,
     }
 }
 

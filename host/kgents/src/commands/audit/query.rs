@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufWriter;
-use std::path::PathBuf;
 
 use kgents_audit::VerifierKey;
 use kgents_compliance::export::{self, Format};
@@ -11,33 +10,49 @@ use kgents_compliance::proof::Inclusion;
 use kgents_compliance::{Error, Filter, Period, Trails};
 use serde_json::json;
 
-use super::{Entry, line};
-use crate::cli::{ExportArgs, ExportFormat, FilterArgs, SearchArgs};
+use tempfile::TempDir;
+
+use super::{Entry, copy, line};
+use crate::cli::{ExportArgs, ExportFormat, FilterArgs, SearchArgs, TrailArgs};
 use crate::client::chain;
 use crate::clock;
 use crate::commands::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
-/// The data folder's trail and these others, verified.
-pub fn trails(
-    more: &[PathBuf],
+/// The mesh's trail and the others that were asked for, verified; with the folder that holds the
+/// copies of remote ones.
+pub async fn trails(
+    more: Option<&TrailArgs>,
     key: Option<&VerifierKey>,
     context: &Context,
-) -> Result<Trails, Failure> {
-    let more = more
+) -> Result<(Trails, Option<TempDir>), Failure> {
+    let of_all = more.is_some_and(|more| more.all_clusters);
+    let copies = (of_all || context.remote.is_some())
+        .then(tempfile::tempdir)
+        .transpose()
+        .map_err(|error| failure(error.into()))?;
+    let mut dirs = vec![match copies.as_ref().filter(|_| context.remote.is_some()) {
+        Some(copies) => copy::trail(None, copies.path(), context).await?,
+        None => super::dir(&context.data_dir),
+    }];
+    if let Some(copies) = copies.as_ref().filter(|_| of_all) {
+        dirs.extend(copy::other_clusters(copies.path(), context).await?);
+    }
+    let given = more
         .iter()
+        .flat_map(|more| &more.trail)
         .map(|dir| context.environment.current_dir.join(dir));
-    let more = more.map(|dir| {
+    dirs.extend(given.map(|dir| {
         Some(super::dir(&dir))
             .filter(|inner| inner.is_dir())
             .unwrap_or(dir)
-    });
-    let dirs = [super::dir(&context.data_dir)]
+    }));
+    let dirs = dirs
         .into_iter()
-        .chain(more)
-        .map(super::require_trail);
-    Trails::open(&dirs.collect::<Result<Vec<_>, _>>()?, key).map_err(failure)
+        .map(super::require_trail)
+        .collect::<Result<Vec<_>, _>>()?;
+    Ok((Trails::open(&dirs, key).map_err(failure)?, copies))
 }
 
 pub fn failure(error: Error) -> Failure {
@@ -57,8 +72,29 @@ pub fn failure(error: Error) -> Failure {
     }
 }
 
-fn filter(args: &FilterArgs) -> Result<Filter, Failure> {
+fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
+    if args.subject.is_some()
+        && (context.remote.is_some() || args.trails.all_clusters || !args.trails.trail.is_empty())
+    {
+        return Err(Failure::new(
+            Exit::Usage,
+            "USAGE",
+            "--subject needs the subject's key, which is only in each cluster's data folder",
+        )
+        .hint("run it there, or use GET /v1/audit/events?subject=ID"));
+    }
+    let key = args
+        .subject
+        .as_ref()
+        .map(|subject| kgents_audit::subjects::Subjects::of(&context.data_dir).get(subject.trim()))
+        .transpose()
+        .map_err(super::failure)?;
+    if matches!(key, Some(None)) {
+        context.output.note("this data folder has no key of that subject: it is unknown or erased, or the folder is a copy");
+    }
     Ok(Filter {
+        subject: key.map(|key| key.map(|key| key.pseudonym()).unwrap_or_default()),
+        actions: Vec::new(),
         period: Period::parse(args.start.as_deref(), args.end.as_deref(), &args.tz)
             .map_err(failure)?,
         caller: args.caller.clone(),
@@ -72,9 +108,11 @@ fn filter(args: &FilterArgs) -> Result<Filter, Failure> {
     })
 }
 
-pub(super) fn search(args: &SearchArgs, context: &Context) -> Result<Exit, Failure> {
-    let (filter, mut latest, mut matches) = (filter(&args.filter)?, BTreeMap::new(), 0_usize);
-    let scanned = trails(&args.filter.trails.trail, None, context)?.scan(|row| {
+pub(super) async fn search(args: &SearchArgs, context: &Context) -> Result<Exit, Failure> {
+    let (filter, mut latest, mut matches) =
+        (filter(&args.filter, context)?, BTreeMap::new(), 0_usize);
+    let (trails, _copies) = trails(Some(&args.filter.trails), None, context).await?;
+    let scanned = trails.scan(|row| {
         if filter.matches(row) {
             matches += 1;
             latest.insert(
@@ -102,7 +140,7 @@ pub(super) fn search(args: &SearchArgs, context: &Context) -> Result<Exit, Failu
     Ok(Exit::Done)
 }
 
-pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<Exit, Failure> {
+pub(super) async fn export(args: &ExportArgs, context: &Context) -> Result<Exit, Failure> {
     let format = match args.format {
         Some(ExportFormat::Parquet) => Format::Parquet,
         Some(ExportFormat::Ocsf) => Format::Ocsf,
@@ -115,8 +153,8 @@ pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<Exit, Failu
         }
         Some(ExportFormat::Jsonl) | None => Format::JsonLines,
     };
-    let filter = filter(&args.filter)?;
-    let trails = trails(&args.filter.trails.trail, None, context)?;
+    let filter = filter(&args.filter, context)?;
+    let (trails, _copies) = trails(Some(&args.filter.trails), None, context).await?;
     if args.file.as_os_str() == "-" {
         return export::write(&trails, &filter, format, BufWriter::new(std::io::stdout()))
             .map(|_| Exit::Done)
@@ -144,8 +182,9 @@ pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<Exit, Failu
     Ok(Exit::Done)
 }
 
-pub(super) fn prove(event: &str, context: &Context) -> Result<Exit, Failure> {
-    let proof = Inclusion::prove(&trails(&[], None, context)?, event).map_err(failure)?;
+pub(super) async fn prove(event: &str, context: &Context) -> Result<Exit, Failure> {
+    let (trails, _copies) = trails(None, None, context).await?;
+    let proof = Inclusion::prove(&trails, event).map_err(failure)?;
     context.output.show(&proof, |style| {
         let hint =
             style.dim("`--output json` writes the whole proof, for `kgents compliance verify`");

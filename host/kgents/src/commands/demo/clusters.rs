@@ -23,10 +23,10 @@ const POLICY: &str = "@id(\"share\")\npermit (principal, action in [Action::\"ex
 const QUESTION: &str = "Who handles GDPR compliance?";
 const REQUEST: &str = "Do we need consent under the GDPR?";
 
-struct Cluster {
+pub(super) struct Cluster {
     name: &'static str,
     mesh: MeshProcess,
-    folder: Folder,
+    pub folder: Folder,
 }
 
 /// Runs the demo.
@@ -145,7 +145,7 @@ pub async fn run(
 }
 
 impl Cluster {
-    async fn start(
+    pub async fn start(
         name: &'static str,
         folder: Folder,
         operator: &str,

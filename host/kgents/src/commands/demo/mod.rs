@@ -7,6 +7,7 @@ mod authorization;
 mod clusters;
 mod commands;
 mod folder;
+mod live;
 mod process;
 mod reporter;
 mod requests;
@@ -82,6 +83,14 @@ pub async fn run(args: &DemoArgs, context: &Context) -> Result<Exit, Failure> {
     })?;
     let (mut reporter, mut facts) = (Reporter::new(context.output), RunInfo::default());
     let operator = context.environment.operator();
+    if args.live {
+        let result = tokio::select! {
+            biased;
+            () = shutdown_signal() => Ok(Exit::Done),
+            result = live::run(&folder, &operator, context) => result,
+        };
+        return result;
+    }
     let result = match args.clusters {
         None => one_mesh(args, context, &folder, (&mut reporter, &mut facts)).await,
         Some(count) => tokio::select! {

@@ -202,7 +202,15 @@ async fn list(reporter: &mut Reporter, callers: &Callers) {
                 reporter.columns().map(|columns| columns.saturating_sub(4)),
                 reporter.style(),
             ));
-            let wanted = BTreeSet::from(["b-gent", "calc", "echo", "l-gent", "text-stats"]);
+            let wanted = BTreeSet::from([
+                "b-gent",
+                "calc",
+                "echo",
+                "l-gent",
+                "n-gent",
+                "t-gent",
+                "text-stats",
+            ]);
             let names: BTreeSet<&str> = listing
                 .get("agents")
                 .and_then(Value::as_array)

@@ -7,6 +7,7 @@ mod fit;
 mod lint;
 mod model;
 mod replay;
+mod suggest;
 mod teach;
 
 use std::collections::HashSet;
@@ -43,6 +44,9 @@ pub async fn run(command: RouterCommand, context: &Context) -> Result<Exit, Fail
         RouterCommand::Eval(args) => eval::run(&args, context).await,
         RouterCommand::Fit(args) => fit::run(&args, context).await,
         RouterCommand::Lint(args) => lint::run(&args, context).await,
+        RouterCommand::Suggest { agent, model } => {
+            suggest::run(agent.as_ref().map(|it| it.get()), &model, context).await
+        }
         RouterCommand::Model => model::run(context).await,
         RouterCommand::Feedback(args) => feedback::run(&args, context).await,
         RouterCommand::Teach(args) => teach::run(&args, context).await,

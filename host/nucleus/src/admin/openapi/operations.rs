@@ -12,7 +12,7 @@ use kgents_types::FailureKind::{
     self, Denied, Internal, InvalidParams, Malformed, MediaType, Refused, TimedOut, TooLarge,
     Unauthenticated, Unavailable, UnknownAgent, UnknownMethod, Unreachable,
 };
-use kgents_types::{FeedbackDraft, PheromoneDraft, Registration};
+use kgents_types::{AdminOperation, FeedbackDraft, InferenceApi, PheromoneDraft, Registration};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
@@ -70,7 +70,15 @@ pub(super) enum Access {
 
 /// All of them, in the order of docs/api.md.
 pub(super) fn all() -> impl Iterator<Item = Operation> {
-    let groups = [cards(), agents(), signals(), reflexes(), processes()];
+    let groups = [
+        cards(),
+        agents(),
+        signals(),
+        reflexes(),
+        governance(),
+        inference(),
+        processes(),
+    ];
     groups.into_iter().flatten()
 }
 
@@ -191,6 +199,63 @@ fn reflexes() -> Vec<Operation> {
             .by("The reflex's name; the reflex may already have been removed")
             .answers(typed::<ForgottenReflex>())
             .fails(&[InvalidParams, Denied]),
+    ]
+}
+
+fn governance() -> Vec<Operation> {
+    let operation = |operation: &AdminOperation| {
+        let route = operation.route();
+        let described = Body::External("See the manual");
+        let base = match route.method {
+            "POST" => post(route.path, route.name).takes(Body::External("See the manual")),
+            "DELETE" => delete(route.path, route.name),
+            _ => get(route.path, route.name),
+        };
+        let query = route
+            .query
+            .iter()
+            .map(|name| json!({ "name": name, "in": "query", "schema": { "type": "string" } }));
+        base.is(route.summary)
+            .by(if route.path.contains('{') {
+                "Its name"
+            } else {
+                ""
+            })
+            .filtered(query.collect())
+            .answers(described)
+            .fails(&[Denied, Refused])
+    };
+    AdminOperation::ALL.iter().map(operation).collect()
+}
+
+fn inference() -> Vec<Operation> {
+    let body = || Body::External("As in the OpenAI API, whose form errors have too");
+    let call = |path, api: InferenceApi, summary| {
+        post(path, api.name())
+            .is(summary)
+            .takes(body())
+            .answers(body())
+            .fails(&[Denied, FailureKind::BudgetExhausted, Unreachable])
+    };
+    vec![
+        call(
+            "/v1/chat/completions",
+            InferenceApi::Chat,
+            "Create a chat completion",
+        ),
+        call(
+            "/v1/responses",
+            InferenceApi::Responses,
+            "Create a model response",
+        ),
+        call(
+            "/v1/embeddings",
+            InferenceApi::Embeddings,
+            "Create embeddings",
+        ),
+        get("/v1/models", InferenceApi::Models.name())
+            .is("List the models that the caller may use")
+            .answers(body()),
     ]
 }
 

@@ -34,6 +34,8 @@ fn is_described(what: &Endpoint<'_>) -> bool {
         | Endpoint::UndoFeedback(_)
         | Endpoint::ListReflexes
         | Endpoint::DescribeReflex(_)
+        | Endpoint::Admin(..)
+        | Endpoint::Infer(_)
         | Endpoint::ForgetReflex(_) => true,
         // A2A describes them.
         Endpoint::JsonRpc

@@ -94,6 +94,8 @@ impl Policy for FakePolicy {
             let allowed = !forbidden.contains(&rule);
             let policy: Arc<str> = if allowed { "all" } else { "forbidden" }.into();
             PolicyDecision {
+                audit_required: false,
+                shadow: None,
                 allowed,
                 checked: [policy.clone()].into(),
                 policy,

@@ -210,6 +210,9 @@ impl World {
         let services = Services {
             cluster: Arc::default(),
             primary: Arc::default(),
+            subjects: kgents_audit::subjects::Subjects::of(dir.path()),
+            governance: Arc::default(),
+            inference: Arc::default(),
             identity: identity.clone(),
             cards: cards(&dir, &agent),
             routing: routing(&evidence, &policy, &trainer),
@@ -346,6 +349,7 @@ fn push(
 
 fn budgets() -> [Budget; 1] {
     [Budget {
+        terms: Default::default(),
         account: MESH_ACCOUNT.into(),
         tokens: BUDGET,
         window: Window::Day,

@@ -81,6 +81,8 @@ fn standalone_policy_requests<'a>(
     asks: &mut Vec<PolicyRequest<'a>>,
 ) -> Result<(), Refusal> {
     match action {
+        // The exchange authorizes it, by its target.
+        Action::Emit(emission) if emission.kind == kubernetes::PROPOSE => {}
         Action::Emit(emission) => {
             let target = emission.target.as_deref();
             let payload = emission.payload.as_deref().unwrap_or_default();

@@ -158,6 +158,8 @@ impl TaskStore {
             "contextId": self.context(agent, params),
             "role": "ROLE_AGENT",
             "parts": [{"text": work.answer}, {"data": work.data}],
+            // These agents use no model, so they report their words.
+            "metadata": {"usage": {"totalTokens": work.answer.split_whitespace().count()}},
         })
     }
 

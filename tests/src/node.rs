@@ -4,26 +4,22 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use kgents_tests::root;
+use anyhow::{Result, anyhow};
 
-use crate::process;
-
-/// Packages come from a registry that has bad moments.
-const INSTALLING: Duration = Duration::from_secs(300);
+use crate::process::run;
+use crate::{root, target};
 
 /// Tests run side by side; who comes second finds them installed.
 static INSTALLER: Mutex<()> = Mutex::new(());
 
-/// The folder with what `package.json` pins, made once and kept.
+/// The folder with what `tests/SUITE/package.json` pins, made once and kept.
 ///
 /// # Errors
 /// When npm is missing, or fails.
-pub fn installed(work: &Path) -> Result<PathBuf> {
-    let wanted = fs::read_to_string(root().join("tests/conformance/package.json"))?;
-    let folder = work.join("node");
+pub fn installed(suite: &str) -> Result<PathBuf> {
+    let wanted = fs::read_to_string(root().join("tests").join(suite).join("package.json"))?;
+    let folder = target().join("node").join(suite);
     let there = folder.join("package.json");
     let ready = folder.join("ready");
     let _installing = INSTALLER.lock().unwrap_or_else(PoisonError::into_inner);
@@ -35,15 +31,13 @@ pub fn installed(work: &Path) -> Result<PathBuf> {
     fs::create_dir_all(&folder)?;
     fs::write(there, wanted)?;
     let mut npm = Command::new("npm");
-    npm.args(["install", "--no-audit", "--no-fund", "--silent"])
-        .current_dir(&folder);
-    let log = work.join("npm.log");
-    let status = process::run(&mut npm, &log, INSTALLING)?;
-    ensure!(
-        status.success(),
-        "npm install failed: {}",
-        process::tail(&log)
-    );
+    npm.args([
+        "install",
+        "--no-audit",
+        "--no-fund",
+        "--fetch-timeout=60000",
+    ]);
+    run(npm.current_dir(&folder)).map_err(|why| anyhow!("npm install failed: {why}"))?;
     fs::write(ready, "")?;
     Ok(folder)
 }

@@ -1,0 +1,46 @@
+//! Reads annotations, and formats policy text.
+
+use cedar_policy_formatter::{Config, policies_str_to_pretty};
+
+use crate::limits::outline;
+use crate::load::load;
+use crate::problem::Source;
+use crate::schema::Vocabulary;
+
+/// The layout of `cedar format`.
+const LAYOUT: Config = Config {
+    line_width: 80,
+    indent_width: 2,
+};
+
+/// For each name, the ids of the policies with that annotation; none if the sources are invalid.
+#[must_use]
+pub fn annotated(sources: &[Source], names: &[String]) -> Vec<Vec<String>> {
+    let policies = Vocabulary::read()
+        .ok()
+        .and_then(|vocabulary| load(&vocabulary, sources).ok())
+        .unwrap_or_default();
+    let ids = |name: &String| {
+        policies
+            .iter()
+            .filter(|policy| policy.annotation(name).is_some())
+            .map(|policy| policy.id().to_string())
+            .collect()
+    };
+    names.iter().map(ids).collect()
+}
+
+/// The text in the standard layout, with its comments.
+///
+/// # Errors
+/// When it cannot be parsed, or is beyond the limits.
+pub fn format(text: String) -> Result<String, String> {
+    let source = Source {
+        name: String::new(),
+        text,
+    };
+    if let Some(problem) = outline(&source).problems.into_iter().next() {
+        return Err(problem.message);
+    }
+    policies_str_to_pretty(&source.text, &LAYOUT).map_err(|error| error.to_string())
+}

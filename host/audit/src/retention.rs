@@ -1,0 +1,86 @@
+//! Expires the oldest records, in whole segments. Headers, leaf hashes and heads stay, so proofs
+//! for the rest still hold. A signed note says where the trail now begins: without it, anyone who
+//! can write the folder could pass a deletion off as retention.
+
+use std::io::ErrorKind;
+
+use crate::disk::{Disk, read_all};
+use crate::error::{Damage, Error, Failure};
+use crate::event::read_timestamp;
+use crate::note::{Head, NoteSigner, VerifierKey, split_first};
+use crate::segment::{Part, file_name};
+
+/// The note's file, in the trail's folder.
+pub const FILE: &str = "retention";
+/// Its first line. No checkpoint can have it, since an origin has no spaces.
+const PURPOSE: &str = "kgents retention v1\n";
+
+/// The place of a segment in the trail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Segment {
+    /// The number in its files' names.
+    pub number: u64,
+    /// The index of its first record.
+    pub first: u64,
+    /// The index after its last; `None` while it is written to.
+    pub end: Option<u64>,
+}
+
+/// The index of the first record that has not expired. With a `key`, the note is verified.
+///
+/// # Errors
+/// When the note is unreadable or invalid.
+pub fn first_kept(disk: &dyn Disk, key: Option<&VerifierKey>) -> Result<u64, Error> {
+    let note = match disk.open(FILE).and_then(|file| read_all(&*file, 0)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
+        read => read.map_err(|error| Failure::new("read", FILE, error))?,
+    };
+    let text = key.map_or_else(
+        || std::str::from_utf8(&note).ok(),
+        |key| key.open(&note).ok(),
+    );
+    let index = text.and_then(|text| text.strip_prefix(PURPOSE)?.lines().next()?.parse().ok());
+    index.ok_or_else(|| invalid("the retention note is not signed by the trail's key"))
+}
+
+pub(crate) fn invalid(why: &str) -> Error {
+    Damage {
+        index: 0,
+        event: None,
+        file: FILE.to_owned(),
+        offset: 0,
+        why: why.to_owned(),
+    }
+    .into()
+}
+
+/// When a segment's last head was signed, in milliseconds since the epoch.
+pub(crate) fn signed_ms(
+    disk: &dyn Disk,
+    number: u64,
+    key: &VerifierKey,
+) -> Result<Option<u64>, Error> {
+    let name = file_name(number, Part::Heads);
+    let bytes = disk
+        .open(&name)
+        .and_then(|file| read_all(&*file, 0))
+        .map_err(|error| Failure::new("read", &name, error))?;
+    let last = std::iter::successors(split_first(&bytes), |(_, rest)| split_first(rest)).last();
+    Ok(last.and_then(|(note, _)| {
+        read_timestamp(&key.open(note).and_then(Head::parse).ok()?.signed_at?)
+    }))
+}
+
+/// Writes the note that the trail begins at `index`.
+pub(crate) fn write_note(disk: &dyn Disk, index: u64, signer: &NoteSigner) -> Result<(), Error> {
+    let temporary = format!("{FILE}.new");
+    // It may be absent, and creating it fails if it is not.
+    let _ = disk.remove(&temporary);
+    let written = disk.create(&temporary).and_then(|mut file| {
+        file.append(&signer.sign(&format!("{PURPOSE}{index}\n")))?;
+        file.sync()?;
+        disk.rename(&temporary, FILE)?;
+        disk.sync_dir()
+    });
+    Ok(written.map_err(|error| Failure::new("write", FILE, error))?)
+}

@@ -1,0 +1,120 @@
+//! One policy set, with its annotations.
+
+use kgents_engine::deciders::policy::{Source, Verdict};
+use kgents_engine::{LoadError, Policy, PolicySet};
+use kgents_exchange::ports::PolicyDecision;
+use sha2::{Digest, Sha256};
+use std::collections::HashSet;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+/// The name of the source that has the decider enforce `@shadow` policies.
+const SHADOW: &str = "@shadow";
+
+pub(crate) struct LoadedSet {
+    /// Of its files, whatever order they were read in.
+    pub digest: [u8; 32],
+    pub set: PolicySet,
+    /// The same with its `@shadow` policies in force, if it has any.
+    pub shadow: Option<PolicySet>,
+    pub ids: Vec<Arc<str>>,
+    /// The ids of the policies with `@audit`.
+    audited: HashSet<Arc<str>>,
+    /// The start of its ids.
+    pub prefix: String,
+    pub sources: Vec<Source>,
+}
+
+impl LoadedSet {
+    pub fn load(
+        decider: &Policy,
+        prefix: &str,
+        sources: &[Source],
+        instances_max: NonZeroUsize,
+    ) -> Result<Self, LoadError> {
+        let set = decider.load_limited(sources, instances_max)?;
+        let prefixed = |id: &String| Arc::from(format!("{prefix}{id}"));
+        let names = ["shadow", "audit"].map(str::to_owned);
+        // Reading annotations parses everything again, so it is skipped where the text has none.
+        let mut after_at = sources
+            .iter()
+            .flat_map(|source| source.text.split('@').skip(1));
+        let may_have =
+            after_at.any(|rest| names.iter().any(|name| rest.trim_start().starts_with(name)));
+        let mut found = if may_have {
+            decider.annotated(sources, &names)?
+        } else {
+            Vec::new()
+        };
+        let (audited, shadowed) = (
+            found.pop().unwrap_or_default(),
+            found.pop().unwrap_or_default(),
+        );
+        let with_shadows = || {
+            [
+                sources,
+                &[Source {
+                    name: SHADOW.to_owned(),
+                    text: String::new(),
+                }],
+            ]
+            .concat()
+        };
+        let shadow = (!shadowed.is_empty())
+            .then(|| decider.load_limited(&with_shadows(), NonZeroUsize::MIN));
+        Ok(Self {
+            digest: digest(sources),
+            ids: set.ids().iter().map(prefixed).collect(),
+            audited: audited.iter().map(prefixed).collect(),
+            set,
+            shadow: shadow.transpose()?,
+            prefix: prefix.to_owned(),
+            sources: sources.to_vec(),
+        })
+    }
+
+    pub fn judgement(&self, verdict: Verdict) -> PolicyDecision {
+        for error in &verdict.errors {
+            tracing::warn!(
+                policy = verdict.policy,
+                error,
+                "a policy failed to evaluate, so the request is denied"
+            );
+        }
+        let known = self
+            .ids
+            .iter()
+            .find(|id| id.strip_prefix(&self.prefix) == Some(&verdict.policy));
+        let is_audited = |index: &u32| {
+            self.ids
+                .get(*index as usize)
+                .is_some_and(|id| self.audited.contains(id))
+        };
+        PolicyDecision {
+            audit_required: !self.audited.is_empty() && verdict.checked.iter().any(is_audited),
+            shadow: None,
+            allowed: verdict.allowed,
+            policy: known.cloned().unwrap_or_else(|| verdict.policy.into()),
+            checked: verdict
+                .checked
+                .iter()
+                .filter_map(|index| self.ids.get(*index as usize).cloned())
+                .collect(),
+        }
+    }
+}
+
+/// What the files say, each with its name: answers name policies by it.
+fn digest(sources: &[Source]) -> [u8; 32] {
+    let mut files: Vec<(&str, &str)> = sources
+        .iter()
+        .map(|source| (source.name.as_str(), source.text.as_str()))
+        .collect();
+    files.sort_unstable();
+    let mut digest = Sha256::new();
+    for text in files.into_iter().flat_map(|(name, text)| [name, text]) {
+        digest.update((text.len() as u64).to_le_bytes());
+        digest.update(text);
+    }
+    digest.finalize().into()
+}

@@ -1,0 +1,52 @@
+//! Counts erasure requests, and matches them with their receipts.
+
+use std::collections::HashSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::trails::Row;
+
+/// The action type of a request. It is durable before anything is destroyed.
+pub const REQUEST: &str = "ERASURE_REQUEST";
+/// The action type of one cluster's completion. Its `operation` is the request's name.
+pub const DONE: &str = "ERASURE_DONE";
+/// The action type of the receipt, once all clusters are done. Its `operation` is the same.
+pub const RECEIPT: &str = "ERASURE_RECEIPT";
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Erasures {
+    pub requests: u64,
+    pub completed: u64,
+    /// The requests without a receipt.
+    pub pending: Vec<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct Tracker {
+    requests: Vec<String>,
+    receipts: HashSet<String>,
+}
+
+impl Tracker {
+    /// A receipt counts even if it came after the period.
+    pub fn add(&mut self, row: &Row<'_>, is_in_period: bool) {
+        let (metadata, action) = (&row.event.metadata, &row.event.spec.action);
+        match action.kind.as_str() {
+            // A sidecar writes its own events, and could make these up.
+            _ if metadata.recorded_by.is_some() => {}
+            REQUEST if is_in_period => self.requests.push(metadata.name.clone()),
+            RECEIPT => self.receipts.extend(action.operation.clone()),
+            _ => {}
+        }
+    }
+
+    pub fn finish(mut self) -> Erasures {
+        let requests = self.requests.len() as u64;
+        self.requests.retain(|name| !self.receipts.contains(name));
+        Erasures {
+            requests,
+            completed: requests - self.requests.len() as u64,
+            pending: self.requests,
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Finds today's anomalies while the trail grows, by the rules of the report, in UTC.
+
+use std::collections::HashSet;
+
+use jiff::Timestamp;
+use jiff::civil::Date;
+
+use crate::anomalies::{Anomaly, Detector};
+use crate::period::Period;
+use crate::trails::Row;
+
+/// A detector that reports each anomaly once.
+pub struct LiveDetector {
+    detector: Detector,
+    period: Period,
+    first_day: Date,
+    /// The callers with events since the last look.
+    active: HashSet<String>,
+    reported: HashSet<(String, String, Option<String>)>,
+}
+
+impl LiveDetector {
+    /// One that has seen nothing. It needs the whole trail, for the baselines.
+    pub fn new(now: Timestamp) -> Self {
+        Self {
+            detector: Detector::default(),
+            period: Period::from_day_of(now),
+            first_day: Date::MAX,
+            active: HashSet::new(),
+            reported: HashSet::new(),
+        }
+    }
+
+    /// Takes in the next event.
+    pub fn add(&mut self, row: &Row<'_>) {
+        let day = self.period.day_of(row.time);
+        self.first_day = self.first_day.min(day);
+        if row.is_interaction {
+            self.detector.add(row, day, &self.period);
+            if !self.active.contains(row.caller()) {
+                self.active.insert(row.caller().to_owned());
+            }
+        }
+    }
+
+    /// The anomalies of the day that were not returned before.
+    pub fn take_new(&mut self, now: Timestamp) -> Vec<Anomaly> {
+        if self.period.day_of(now) > self.period.start {
+            self.period = Period::from_day_of(now);
+            self.detector.forget_before(self.period.start);
+            self.reported.clear();
+        }
+        let mut found = self.detector.of_callers(
+            std::mem::take(&mut self.active).iter(),
+            &self.period,
+            self.first_day,
+        );
+        found.retain(|one| {
+            self.reported
+                .insert((one.kind.clone(), one.caller.clone(), one.target.clone()))
+        });
+        found
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads budgets/.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use kgents_budget::DEPTH_MAX;
+use kgents_config_yaml::Mistake;
+
+use crate::files::{FileError, each, placed};
+use crate::layout::{BUDGETS, endings};
+use crate::read::{parse_node, resources};
+use crate::resources::{Budget, Label};
+
+/// Reads budgets/*.yaml.
+///
+/// # Errors
+/// Every mistake in every file; two budgets for one account are one.
+pub fn read_budgets(dir: &Path) -> Result<Vec<Budget>, Vec<FileError>> {
+    let mut accounts: BTreeMap<String, PathBuf> = BTreeMap::new();
+    let mut read = |file: &Path, node| {
+        let budget = parse_node::<Budget>(node)?;
+        budget
+            .check()
+            .map_err(|(field, message)| vec![Mistake::whole(field, message)])?;
+        let account = budget.spec.account.get().to_owned();
+        match accounts.insert(account.clone(), file.to_owned()) {
+            Some(first) => {
+                let message = format!("`{account}` already has a budget in {}", first.display());
+                Err(vec![Mistake::whole("spec.account", message)])
+            }
+            None => Ok(budget),
+        }
+    };
+    let files = each(dir, BUDGETS, endings(BUDGETS), |file, text| {
+        resources(&text, "Budget", |node| read(file, node))
+    });
+    let budgets = files?.concat();
+    let parents: BTreeMap<&str, Option<&str>> = budgets
+        .iter()
+        .map(|one| {
+            (
+                one.spec.account.get(),
+                one.spec.parent.as_ref().map(Label::get),
+            )
+        })
+        .collect();
+    for (account, file) in &accounts {
+        let mut chain = std::iter::successors(Some(account.as_str()), |name| *parents.get(name)?);
+        let message = match parents.get(account.as_str()).copied().flatten() {
+            Some(parent) if !parents.contains_key(parent) => {
+                format!("no budget has the account `{parent}`; add one")
+            }
+            _ if chain.nth(DEPTH_MAX).is_some() => {
+                format!("the parents form a cycle, or more than {DEPTH_MAX} levels")
+            }
+            _ => continue,
+        };
+        return Err(placed(file, vec![Mistake::whole("spec.parent", message)]));
+    }
+    Ok(budgets)
+}

@@ -1,0 +1,106 @@
+//! Reads the tests of policies, `policies/*.test.yaml`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::files::{FileError, each};
+use crate::layout::POLICIES;
+use crate::read::parse;
+
+/// A request to the policies.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Question {
+    /// `user:NAME`, `agent:NAME`, `reflex:NAME`, a SPIFFE ID or `anonymous`. A bare name is an
+    /// agent if one has it, else a user.
+    #[serde(rename = "as")]
+    pub principal: String,
+    /// An action of the Cedar schema.
+    pub action: String,
+    /// The agent, account, pheromone type, model or proposal target; none for the mesh.
+    #[serde(default)]
+    pub resource: String,
+    /// The principal's groups, such as `oauth.admins`.
+    #[serde(default)]
+    pub groups: Vec<String>,
+    /// Labels that the agent is taken to have.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// The request's data class.
+    #[serde(default)]
+    pub data_class: Option<String>,
+    /// The tokens of `allocate` and `settle`, the percent of `emit`, or the replicas of `scale`.
+    #[serde(default)]
+    pub amount: Option<u64>,
+}
+
+/// A request, and the decision that it must get.
+#[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Case {
+    /// Its name in results.
+    pub name: String,
+    /// The request.
+    pub request: Question,
+    /// The decision.
+    pub expect: Expected,
+    /// The deciding policy's id, if that matters.
+    #[serde(default)]
+    pub by: Option<String>,
+}
+
+/// A decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Expected {
+    /// Permitted.
+    Allow,
+    /// Refused.
+    Deny,
+}
+
+/// Tests of policies.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct TestFile {
+    /// The cases.
+    tests: Vec<Case>,
+}
+
+/// Whether a file's name marks it as tests.
+pub fn is_test_file(file: &Path) -> bool {
+    file.file_stem().is_some_and(|stem| {
+        stem.to_string_lossy()
+            .to_ascii_lowercase()
+            .ends_with(".test")
+    })
+}
+
+/// The number of cases in a file's text; 0 if it is invalid.
+pub fn count(text: &str) -> usize {
+    parse::<TestFile>(text).map_or(0, |file| file.tests.len())
+}
+
+/// All cases of a mesh folder, each with its file.
+///
+/// # Errors
+/// Every mistake in every file.
+pub fn read(dir: &Path) -> Result<Vec<(PathBuf, Case)>, Vec<FileError>> {
+    let cases = each(
+        dir,
+        POLICIES,
+        &["yaml", "yml"],
+        |file, text| match is_test_file(file) {
+            true => Ok(parse::<TestFile>(&text)?
+                .tests
+                .into_iter()
+                .map(|case| (file.to_owned(), case))
+                .collect()),
+            false => Ok(Vec::new()),
+        },
+    );
+    cases.map(|all| all.concat())
+}

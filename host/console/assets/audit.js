@@ -1,0 +1,58 @@
+// Searches the audit trail, and draws the events of one trace on a time line.
+import { html } from "./vendor/preact.js";
+import { useApi } from "./api.js";
+import { badge, bar, card, link, loaded, notice, submitted, table, utc } from "./widgets.js";
+
+/** @import { Json } from "./api.js" */
+
+const CALLS = "INVOKE,INFER,ROUTE";
+
+/** @param {{query: Record<string, string>}} props */
+export function Audit({ query }) {
+  const { all, ...filter } = query;
+  const found = useApi(`audit/events?${new URLSearchParams({ ...(all || filter.trace ? {} : { action: CALLS }), ...filter })}`);
+  const search = submitted((fields) => {
+    location.assign(link("audit", fields));
+    found.reload();
+  });
+  return html`
+    <form class="row" key=${JSON.stringify(query)} onSubmit=${search}>
+      ${["caller", "target", "task", "trace"].map((name) => html`<input name=${name} size="10" aria-label=${name} placeholder=${name} defaultValue=${query[name]} />`)}
+      <select name="outcome" aria-label="outcome">
+        ${["", "allowed", "denied", "failed"].map((name) => html`<option value=${name} selected=${name === query.outcome}>${name || "any outcome"}</option>`)}
+      </select>
+      ${["start", "end"].map((name) => html`<label>${name} <input type="date" name=${name} defaultValue=${query[name]} /></label>`)}
+      <label><input type="checkbox" name="all" defaultChecked=${Boolean(all)} /> not only calls</label>
+      <button class="primary">Search</button>
+    </form>
+    ${loaded(found, ({ events, complete }) => html`
+      ${notice(!complete && "Older events were not searched in time. Use `kgents audit search`.", "warn")}
+      ${filter.trace && events.length > 0 && waterfall(events)}
+      ${list(events, Boolean(filter.trace))}`)}`;
+}
+
+/** @param {Json[]} events @param {boolean} withDetails */
+function list(events, withDetails) {
+  const rows = [...events].reverse().map(({ spec }) => [
+    utc(spec.timestamp), spec.agent.name, spec.action.type, spec.action.target, spec.routing?.method,
+    html`${badge(spec.decision.outcome.toLowerCase())} <span class="dim">${spec.decision.reason}</span>`, spec.decision.policy,
+    spec.trace?.trace_id && html`<a href=${link("audit", { trace: spec.trace.trace_id })}><code>${spec.trace.trace_id.slice(0, 8)}…</code></a>`,
+  ]);
+  return card(`Latest events: ${events.length}`,
+    table(["UTC", "Caller", "Action", "Target", "Routed by", "Outcome", "Policy", "Trace"], rows, "No event matches."),
+    withDetails && html`<details><summary>JSON</summary><pre>${JSON.stringify(events, null, 2)}</pre></details>`);
+}
+
+/** @param {Json[]} events */
+function waterfall(events) {
+  const spans = events.flatMap(({ spec }) => {
+    const [start, isAllowed] = [Date.parse(spec.timestamp), spec.decision.outcome === "ALLOWED"];
+    const whole = { name: `${spec.agent.name} → ${spec.action.target}`, start, ms: spec.decision.latency_ms, tone: isAllowed ? "accent" : "bad" };
+    const micros = spec.routing?.latency_us;
+    return micros === undefined ? [whole] : [whole, { name: `↳ routing (${spec.routing.method})`, start, ms: micros / 1000, tone: "dim" }];
+  }).sort((a, b) => a.start - b.start);
+  const length = Math.max(...spans.map((span) => span.start + span.ms - spans[0].start), 1);
+  return card("Trace, as this cluster recorded it", table(["Call", "Time", `0 to ${length.toFixed(0)} ms`], spans.map((span) => [
+    span.name, `${span.ms} ms`, bar([[(span.start - spans[0].start) / length, "gap"], [Math.max(span.ms / length, 0.005), span.tone]], "timeline"),
+  ]), ""));
+}

@@ -1,0 +1,54 @@
+// The compliance report of a period.
+import { html } from "./vendor/preact.js";
+import { useApi } from "./api.js";
+import { Chart, NO_DATA, card, facts, headline, link, loaded, notice, number, submitted, table, utc } from "./widgets.js";
+
+/** @import { Json } from "./api.js" */
+
+const DAY_MS = 86_400_000;
+
+/** @param {{query: Record<string, string>}} props */
+export function Compliance({ query }) {
+  const day = (/** @type {number} */ ago) => utc(Date.now() - ago * DAY_MS).slice(0, 10);
+  const report = useApi(query.start ? `compliance/report?${new URLSearchParams(query)}` : null);
+  const compute = submitted((fields) => {
+    location.assign(link("compliance", fields));
+    report.reload();
+  });
+  return html`
+    <form class="row" onSubmit=${compute}>
+      <label>From <input type="date" name="start" defaultValue=${query.start ?? day(6)} required /></label>
+      <label>to <input type="date" name="end" defaultValue=${query.end ?? day(0)} required /></label>
+      <button class="primary">Compute</button>
+    </form>
+    ${query.start ? loaded(report, sections) : html`<p class="dim">Verifies this cluster's audit trail and counts its events. Dates are in UTC.</p>`}`;
+}
+
+/** @param {Json} report */
+function download(report) {
+  const href = URL.createObjectURL(new Blob([JSON.stringify(report)], { type: "application/json" }));
+  Object.assign(document.createElement("a"), { href, download: "compliance-report.json" }).click();
+  URL.revokeObjectURL(href);
+}
+
+/** @param {Json} report */
+function sections(report) {
+  const { interactions, residency, erasures, audit, anomalies, proof } = report;
+  const days = Object.entries(interactions?.by_day ?? {});
+  return html`
+    ${notice(report.warnings.join("\n"), "warn")}
+    <div class="grid">
+      ${card("Agent interactions", headline(number(interactions?.total), "in total"),
+        facts([["Cross-cluster", number(interactions?.cross_cluster)], ["Policy denials", number(interactions?.denials)], ["Throttled", number(interactions?.throttled)]]))}
+      ${card("Data residency", headline(number(residency?.declared), "calls with EU data"),
+        facts([["Processed in the EU", number(residency?.in_region)], ["Elsewhere", number(residency?.elsewhere)], ["Region unknown", number(residency?.unknown_region)],
+          ["Erasure requests", number(erasures?.requests)], ["Erasures completed", number(erasures?.completed)]]))}
+      ${card("Audit trail", headline(number(audit?.events), "events"),
+        facts([["With a trace", number(audit?.with_trace)], ["Gaps", number(audit?.gaps)], ["Signed checkpoints", number(proof.checkpoints.length)]]),
+        html`<p><button onClick=${() => download(report)}>Download for <code>kgents compliance verify</code></button></p>`)}
+    </div>
+    ${days.length > 1 && card("Interactions a day", html`<${Chart} label="Interactions" seconds=${days.map(([date]) => Date.parse(date) / 1000)} values=${days.map(([, count]) => count)} />`)}
+    ${residency?.violations.length > 0 && card("Residency violations",
+      table(["Event", "Data class", "Target", "Region"], residency.violations.map((/** @type {Json} */ one) => [one.event, one.data_class, one.target, one.region]), ""))}
+    ${card("Anomalies", table(["Date", "Anomaly", "Events"], (anomalies ?? []).map((/** @type {Json} */ one) => [one.date, one.text, one.events.join(" ")]), anomalies ? "None." : NO_DATA))}`;
+}

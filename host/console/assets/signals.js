@@ -1,0 +1,22 @@
+// Reflexes, and the pheromones that they sense.
+import { html } from "./vendor/preact.js";
+import { useApi } from "./api.js";
+import { badge, bar, card, link, loaded, number, shortName, table } from "./widgets.js";
+
+/** @import { Json } from "./api.js" */
+
+/** @param {{query: Record<string, string>}} props */
+export function Signals({ query }) {
+  const reflexes = useApi("reflexes", 3000);
+  const chosen = useApi(query.name ? `reflexes/${encodeURIComponent(query.name)}` : null, 3000);
+  const pheromones = useApi("pheromones?limit=100", 2000);
+  return html`
+    ${card("Reflexes", loaded(reflexes, (data) => table(["Reflex", "State", "Trigger", "Runs", "Fired", "Faults"], data.reflexes.map((/** @type {Json} */ one) => [
+      html`<a href=${link("signals", { name: one.name })}>${one.name}</a>`, badge(one.state), Object.keys(one.trigger)[0], number(one.runs), number(one.fired), number(one.faults),
+    ]), "None. Add one to the mesh folder's reflexes/.")))}
+    ${query.name && card(query.name, loaded(chosen, (one) => html`<p>${one.description}</p>
+      ${table(["Time", "Result", "Actions"], one.lately.map((/** @type {Json} */ run) => [run.at, run.came, run.why ?? run.did.join("; ")]), "It has not run.")}`))}
+    ${card("Strongest pheromones", loaded(pheromones, (data) => table(["Type", "Target", "Source", "Intensity", "", "Half-life"], data.pheromones.map((/** @type {Json} */ one) => [
+      one.type, one.target, shortName(one.source), one.intensity.toFixed(2), bar([[one.intensity, one.type === "WARNING" ? "bad" : "accent"]]), `${one.halfLifeMinutes} min`,
+    ]), "None.")))}`;
+}

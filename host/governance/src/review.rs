@@ -1,0 +1,210 @@
+//! The world of proposals: checks that every target shares, the risk, and the audit trail.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use kgents_engine::deciders::agents::Change;
+use kgents_exchange::principal::Principal;
+use kgents_proposals::{
+    Check, Kind, Phase, Proposal, Review, Risk, Target, Term, World, WriteError,
+};
+use kgents_types::Failure;
+
+use crate::cluster::Cluster;
+use crate::folder;
+use crate::mesh::Mesh;
+
+pub(crate) struct Reviewer {
+    pub mesh: Arc<Mesh>,
+    /// In Kubernetes, where all targets are resources.
+    pub cluster: Option<Arc<Cluster>>,
+}
+
+impl Reviewer {
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Mesh) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let mesh = Arc::clone(&self.mesh);
+        tokio::task::spawn_blocking(move || work(&mesh))
+            .await
+            .map_err(|error| error.to_string())
+    }
+}
+
+impl World for Reviewer {
+    fn review<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Review> {
+        Box::pin(async move {
+            let copy = proposal.clone();
+            let reviewed = match &self.cluster {
+                Some(cluster) => cluster.review(proposal).await,
+                None => self
+                    .blocking(move |mesh| folder::review(mesh, &copy))
+                    .await
+                    .flatten(),
+            };
+            reviewed.unwrap_or_else(|detail| Review {
+                before: None,
+                after: None,
+                checks: vec![Check {
+                    name: "target".to_owned(),
+                    passed: false,
+                    detail,
+                }],
+            })
+        })
+    }
+
+    fn assess(&self, proposal: &Proposal, lines: u32, others_ms: Vec<u64>) -> Result<Risk, String> {
+        let (kind, is_deleted) = (proposal.target.kind, proposal.after.is_none());
+        let card = proposal
+            .content
+            .as_deref()
+            .filter(|_| kind == Kind::AgentCard)
+            .and_then(|text| crate::checks::card(text).ok());
+        let change_type = match kind {
+            Kind::AgentCard if is_deleted => "AGENT_DELETE",
+            Kind::AgentCard if card.as_ref().is_some_and(|card| card.program.is_some()) => {
+                "RISK_OVERRIDE"
+            }
+            Kind::AgentCard
+                if card
+                    .as_ref()
+                    .is_some_and(|card| !card.credentials.is_empty()) =>
+            {
+                "CONFIG_SECRET"
+            }
+            Kind::AgentCard if proposal.before.is_none() => "AGENT_DEPLOY",
+            Kind::AgentCard | Kind::Image => "AGENT_UPGRADE",
+            Kind::Policy => "POLICY_UPDATE",
+            Kind::Reflex if is_deleted => "CODE_DELETE",
+            Kind::Reflex => "CODE_FEATURE",
+            Kind::Budget => "CONFIG_UPDATE",
+            Kind::RoutingExamples => "CODE_PATCH",
+            // With no pods, the agent is gone.
+            Kind::Scale if proposal.after.as_deref().map(str::trim) == Some("0") => "AGENT_DELETE",
+            Kind::Scale => "AGENT_SCALE",
+        };
+        // Policies, budgets, reflexes and a card's labels can benefit anyone. The rest benefits the agent that it names.
+        let proposer = Principal::parse(&proposal.proposer, self.mesh.trust_domain())
+            .map_err(|error| error.to_string())?;
+        let own = proposer.name().split('.').next().unwrap_or_default();
+        let widens = !matches!(kind, Kind::RoutingExamples | Kind::Scale | Kind::Image)
+            || own == proposal.target.name
+            || proposal
+                .before
+                .iter()
+                .flat_map(|text| {
+                    text.split(|letter: char| !letter.is_alphanumeric() && letter != '-')
+                })
+                .any(|word| word == own);
+        let [before, after] = [&proposal.before, &proposal.after].map(|text| {
+            text.as_deref()
+                .map_or(0, |text| folder::test_count(kind, text))
+        });
+        let change = Change {
+            change_type: change_type.to_owned(),
+            lines,
+            files: 1 + u32::from(proposal.tests.is_some()),
+            tests: after - before,
+            others_ms,
+            widens,
+        };
+        let found = self
+            .mesh
+            .nucleus
+            .admin
+            .services
+            .own
+            .agents
+            .assess(&change)
+            .map_err(|error| error.to_string())?;
+        let terms = found
+            .terms
+            .into_iter()
+            .map(|term| Term {
+                name: term.name,
+                value: term.value,
+                reason: term.reason,
+            })
+            .collect();
+        Ok(Risk {
+            score: found.risk,
+            level: found.level,
+            terms,
+            widens_rights: widens,
+            approvals: found.approvals,
+            needs_person: found.needs_person,
+        })
+    }
+
+    fn write<'a>(
+        &'a self,
+        target: &'a Target,
+        from: Option<&'a str>,
+        to: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), WriteError>> {
+        Box::pin(async move {
+            if let Some(cluster) = &self.cluster {
+                return cluster.write(target, from, to).await;
+            }
+            let (target, from, to) = (
+                target.clone(),
+                from.map(str::to_owned),
+                to.map(str::to_owned),
+            );
+            self.blocking(move |mesh| folder::write(mesh, &target, from.as_deref(), to.as_deref()))
+                .await
+                .map_err(WriteError::Failed)?
+        })
+    }
+
+    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            if let Some(cluster) = &self.cluster {
+                return cluster.verify(proposal).await;
+            }
+            let target = proposal.target.clone();
+            self.blocking(move |mesh| folder::verify(mesh, &target))
+                .await??;
+            match (proposal.target.kind, &proposal.after) {
+                (Kind::AgentCard, Some(_)) => {
+                    crate::checks::until_healthy(&self.mesh, &proposal.target.name).await
+                }
+                _ => Ok(()),
+            }
+        })
+    }
+
+    fn record<'a>(
+        &'a self,
+        proposal: &'a Proposal,
+        by: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<String, Failure>> {
+        Box::pin(async move {
+            let is_approval =
+                by.is_some() && matches!(proposal.phase, Phase::Reviewing | Phase::Approved);
+            let operation = format!(
+                "{} {:?}{}",
+                proposal.id,
+                proposal.phase,
+                if is_approval {
+                    " after an approval"
+                } else {
+                    ""
+                }
+            );
+            self.mesh
+                .record(
+                    ("Proposal", "PROPOSAL"),
+                    by,
+                    (&proposal.target.to_string(), &operation),
+                )
+                .await
+        })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.mesh.now_ms()
+    }
+}

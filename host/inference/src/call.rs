@@ -1,0 +1,319 @@
+//! Calls providers in turn, relays the response, and settles the reservation.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_a2a::sse::Decoder;
+use kgents_exchange::exchange::{EventStream, Interaction, Reply, ReplyBody, bug};
+use kgents_types::json::clip;
+use kgents_types::{Failure, FailureKind, InferenceCall, Payload};
+use reqwest::Response;
+use serde_json::Value;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use crate::client::Client;
+use crate::provider::Provider;
+use crate::request::{Bound, Request};
+use crate::usage::{self, Usage};
+
+/// A whole response, or one event.
+const BODY_BYTES_MAX: usize = 64 << 20;
+/// Events that wait for a slow caller, before the provider has to wait too.
+const EVENTS_MAX: usize = 64;
+/// How long a failed provider is tried last, unless it names a time; and the longest.
+const REST: Duration = Duration::from_secs(5);
+const REST_MAX: Duration = Duration::from_secs(300);
+
+/// An admitted call.
+pub(crate) struct Call {
+    pub request: Request,
+    pub providers: Vec<Provider>,
+    pub bound: Bound,
+}
+
+/// Records the outcome, and gives the reply once that is durable.
+pub(crate) async fn finish(it: &mut Interaction, result: Result<Payload, Failure>) -> Reply {
+    let recorded = match &result {
+        Ok(_) => it.succeed(),
+        Err(failure) => it.fail(failure),
+    };
+    it.exchange().answered(it, recorded, result).await
+}
+
+impl Call {
+    pub async fn run(
+        self,
+        client: Arc<Client>,
+        mut it: Interaction,
+        reply: oneshot::Sender<Reply>,
+    ) {
+        let (provider, response, deadline) = match self.connect(&client, &mut it).await {
+            Ok(connected) => connected,
+            Err(failure) => return drop(reply.send(finish(&mut it, Err(failure)).await)),
+        };
+        if !self.request.stream {
+            let body = timeout_at(deadline, read(response))
+                .await
+                .unwrap_or_else(|_| Err(late(provider)));
+            let result = body.and_then(|body| {
+                let value: Value =
+                    serde_json::from_slice(&body).map_err(|_| invalid("is not JSON"))?;
+                self.charge(&mut it, provider, usage::of(&value));
+                Ok(Payload::trusted(without_key(provider, &value, body)))
+            });
+            return drop(reply.send(finish(&mut it, result).await));
+        }
+        let (events, mut received) = mpsc::channel(EVENTS_MAX);
+        let stream = futures_util::stream::poll_fn(move |context| received.poll_recv(context));
+        let _ = reply.send(Reply {
+            head: it.head(&it.exchange().cluster),
+            body: ReplyBody::Events(EventStream::detached(stream.boxed())),
+        });
+        let mut used = None;
+        let ended = timeout_at(
+            deadline,
+            self.relay((provider, response), &events, &mut used),
+        )
+        .await
+        .unwrap_or_else(|_| Err(late(provider)));
+        // A running total of a stream that broke off may be too low.
+        self.charge(&mut it, provider, used.filter(|_| ended.is_ok()));
+        let last = ended.as_ref().ok().cloned().flatten();
+        let ReplyBody::Once(end) = finish(&mut it, ended.map(|_| InferenceCall::end()))
+            .await
+            .body
+        else {
+            return;
+        };
+        drop(it);
+        for event in last
+            .filter(|_| end.is_ok())
+            .map(Ok)
+            .into_iter()
+            .chain([end])
+        {
+            let _ = events.send(event).await;
+        }
+    }
+
+    /// The first provider that accepts the request. The next is tried only if one cannot have
+    /// generated anything.
+    async fn connect(
+        &self,
+        client: &Client,
+        it: &mut Interaction,
+    ) -> Result<(&Provider, Response, Instant), Failure> {
+        let mut last = bug();
+        for provider in &self.providers {
+            // From here on, an end without usage costs the whole reservation.
+            self.charge(it, provider, None);
+            let (deadline, start) = (Instant::now() + provider.timeout, it.start_step());
+            let sent = timeout_at(deadline, self.send(client, provider, it))
+                .await
+                .map_err(|_| late(provider))?;
+            it.end_step("provider.request", start);
+            let (failure, rest) = match sent? {
+                Ok(response) => return Ok((provider, response, deadline)),
+                Err(refusal) => refusal,
+            };
+            self.charge(it, provider, Some((0, 0)));
+            let Some(rest) = rest else {
+                return Err(failure);
+            };
+            tracing::warn!(
+                provider = provider.name,
+                reason = failure.kind.code(),
+                "a provider did not take a call"
+            );
+            client
+                .resting
+                .lock()
+                .insert(provider.name.clone(), Instant::now() + rest.min(REST_MAX));
+            last = failure;
+        }
+        Err(last)
+    }
+
+    /// The response; or the provider's refusal, with how long to prefer others. The outer failure
+    /// leaves it unknown whether the provider worked.
+    async fn send(
+        &self,
+        client: &Client,
+        provider: &Provider,
+        it: &Interaction,
+    ) -> Result<Result<Response, (Failure, Option<Duration>)>, Failure> {
+        let name = &provider.name;
+        let unreachable = |why: &str| {
+            Failure::new(
+                FailureKind::Unreachable,
+                format!("the provider `{name}` {why}"),
+            )
+        };
+        let (request, key) = match client.request(provider, self.request.api) {
+            Ok(built) => built,
+            Err(failure) => return Ok(Err((failure, Some(REST)))),
+        };
+        let request = request
+            .header("content-type", "application/json")
+            .header("traceparent", it.trace.traceparent());
+        let response = match request
+            .body(self.request.body(provider, self.bound))
+            .send()
+            .await
+        {
+            Ok(response) if response.status().is_success() => return Ok(Ok(response)),
+            Ok(response) => response,
+            Err(error) if error.is_connect() || error.is_builder() => {
+                return Ok(Err((unreachable("cannot be reached"), Some(REST))));
+            }
+            Err(_) => return Err(unreachable("closed the connection")),
+        };
+        let wait = response
+            .headers()
+            .get("retry-after")
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+        let rest = Some(wait.map_or(REST, Duration::from_secs));
+        Ok(Err(match response.status().as_u16() {
+            429 => (
+                Failure::new(
+                    FailureKind::RateLimited,
+                    format!("the provider `{name}` is rate-limited"),
+                )
+                .fact(RETRY_AFTER_FACT, wait.unwrap_or(1).to_string()),
+                rest,
+            ),
+            // Its message can quote the key.
+            401 | 403 => (
+                unreachable("refused the mesh's key").hint("check its `key_file`"),
+                rest,
+            ),
+            status @ (400 | 404 | 413 | 422) => {
+                let said: Option<Value> = read(response)
+                    .await
+                    .ok()
+                    .and_then(|body| serde_json::from_slice(&body).ok());
+                let said = said
+                    .as_ref()
+                    .and_then(|said| {
+                        said.pointer("/error/message")
+                            .or_else(|| said.get("error"))?
+                            .as_str()
+                    })
+                    .unwrap_or("no reason given");
+                let said = key
+                    .filter(|key| !key.is_empty())
+                    .map_or_else(|| said.to_owned(), |key| said.replace(&key, "***"));
+                (
+                    Failure::new(
+                        FailureKind::InvalidParams,
+                        format!(
+                            "the provider `{name}` answered {status}: {}",
+                            clip(&said, 1000)
+                        ),
+                    ),
+                    None,
+                )
+            }
+            status => (unreachable(&format!("answered {status}")), rest),
+        }))
+    }
+
+    /// Passes events on, and reads to the end even without a caller. Returns an event that has to
+    /// wait for the outcome's record.
+    async fn relay(
+        &self,
+        (provider, mut response): (&Provider, Response),
+        events: &mpsc::Sender<Result<Payload, Failure>>,
+        used: &mut Option<Usage>,
+    ) -> Result<Option<Payload>, Failure> {
+        let mut decoder = Decoder::new(BODY_BYTES_MAX);
+        while let Some(bytes) = response.chunk().await.map_err(|_| invalid("broke off"))? {
+            let mut arrived = Vec::new();
+            decoder
+                .feed(&bytes, |event| arrived.push(event.data))
+                .map_err(|_| invalid("has an event that is too large"))?;
+            for data in arrived {
+                if data == "[DONE]" {
+                    return Ok(None);
+                }
+                let value: Value = serde_json::from_slice(&data)
+                    .map_err(|_| invalid("has an event that is not JSON"))?;
+                *used = usage::of(&value).or(*used);
+                let event = InferenceCall::chunk(&without_key(provider, &value, data));
+                if usage::ends_response(&value) {
+                    return Ok(Some(event));
+                }
+                if self.request.wants_usage || !usage::is_only_usage(&value) {
+                    let _ = events.send(Ok(event)).await;
+                }
+            }
+        }
+        Err(invalid("broke off"))
+    }
+
+    /// Sets what the outcome will charge: the usage, else the bound.
+    fn charge(&self, it: &mut Interaction, provider: &Provider, usage: Option<Usage>) {
+        let (input, output) = usage.unwrap_or((self.bound.input, self.bound.output));
+        it.used(input.saturating_add(output));
+        it.processing.sent = true;
+        if let Some(call) = &mut it.processing.inference {
+            call.provider = Some(provider.name.clone());
+            (call.input_tokens, call.output_tokens) = usage.unzip();
+            call.cost_micros = provider
+                .price(&self.request.model)
+                .map(|price| price.micros(input, output));
+        }
+    }
+}
+
+/// An error that comes after the status 200 can quote the key. Other output stays as it is, since a
+/// placeholder key may be an ordinary word.
+fn without_key(provider: &Provider, value: &Value, body: Bytes) -> Bytes {
+    let has = |pointer| value.pointer(pointer).is_some_and(|error| !error.is_null());
+    let is_error = has("/error")
+        || has("/response/error")
+        || value.get("type").is_some_and(|kind| kind == "error");
+    match is_error
+        .then(|| provider.key().ok().flatten())
+        .flatten()
+        .filter(|key| !key.is_empty())
+    {
+        Some(key) => String::from_utf8_lossy(&body).replace(&key, "***").into(),
+        None => body,
+    }
+}
+
+/// A whole body, within the limit.
+pub(crate) async fn read(mut response: Response) -> Result<Bytes, Failure> {
+    let mut body = Vec::new();
+    while let Some(bytes) = response.chunk().await.map_err(|_| invalid("broke off"))? {
+        body.extend_from_slice(&bytes);
+        if body.len() > BODY_BYTES_MAX {
+            return Err(invalid("is larger than 64 MiB"));
+        }
+    }
+    Ok(body.into())
+}
+
+fn invalid(why: &str) -> Failure {
+    Failure::new(
+        FailureKind::InvalidAgentResponse,
+        format!("the provider's response {why}"),
+    )
+}
+
+fn late(provider: &Provider) -> Failure {
+    Failure::new(
+        FailureKind::TimedOut,
+        format!(
+            "the provider `{}` took longer than {} s",
+            provider.name,
+            provider.timeout.as_secs()
+        ),
+    )
+    .hint("raise its `timeout` in mesh.yaml")
+}

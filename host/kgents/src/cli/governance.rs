@@ -1,0 +1,163 @@
+//! The arguments for budgets, policies, proposals and status.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+/// `kgents budget …`
+#[derive(Debug, Subcommand)]
+pub enum BudgetCommand {
+    /// List the budgets, with their use, burn rate and projection
+    #[command(after_help = "Examples:\n  kgents budget list")]
+    List,
+    /// Show one budget, with its top consumers
+    #[command(after_help = "Examples:\n  kgents budget show mesh")]
+    Show {
+        /// The account
+        account: String,
+    },
+}
+
+/// `kgents policy …`
+#[derive(Debug, Subcommand)]
+pub enum PolicyCommand {
+    /// Validate the policies of a mesh folder
+    #[command(after_help = "Examples:\n  kgents policy check my-mesh")]
+    Check(FolderArgs),
+    /// Format the .cedar files of a mesh folder
+    #[command(after_help = "Examples:\n  kgents policy fmt my-mesh --check")]
+    Fmt {
+        /// The folder.
+        #[command(flatten)]
+        folder: FolderArgs,
+        /// Change nothing, and exit with 1 if a file is not formatted
+        #[arg(long)]
+        check: bool,
+    },
+    /// Run the cases in policies/*.test.yaml
+    #[command(after_help = "Examples:\n  kgents policy test my-mesh")]
+    Test(FolderArgs),
+    /// Show the running mesh's verdict on a request, and every policy checked
+    ///
+    /// Calls nothing. Exits with 4 if the request would be denied.
+    #[command(
+        after_help = "Examples:\n  kgents policy explain --as eve invoke planner\n  kgents policy explain --as agent:planner infer gpt-4o"
+    )]
+    Explain(ExplainArgs),
+    /// List the recorded decisions that another folder's policies would change
+    #[command(after_help = "Examples:\n  kgents policy replay --since 1d --with draft-mesh")]
+    Replay {
+        /// How far back to go
+        #[arg(long, default_value = "1d", value_name = "TIME", value_parser = humantime::parse_duration)]
+        since: Duration,
+        /// A mesh folder, or a folder of .cedar files
+        #[arg(long, value_name = "DIR")]
+        with: PathBuf,
+    },
+}
+
+/// A mesh folder.
+#[derive(Debug, Args)]
+pub struct FolderArgs {
+    /// The mesh folder [default: the current folder, else the running mesh's]
+    pub mesh_dir: Option<PathBuf>,
+}
+
+/// `kgents policy explain`
+#[derive(Debug, Args)]
+pub struct ExplainArgs {
+    /// NAME, user:NAME, agent:NAME, reflex:NAME, a SPIFFE ID or anonymous
+    #[arg(long = "as", value_name = "PRINCIPAL")]
+    pub principal: String,
+    /// An action of the Cedar schema, such as invoke
+    pub action: String,
+    /// The agent, account, pheromone type, model or proposal target
+    pub resource: Option<String>,
+    /// A group of the principal; may be repeated
+    #[arg(long = "group", value_name = "NAME")]
+    pub groups: Vec<String>,
+    /// The class of the data in the request
+    #[arg(long, value_name = "CLASS")]
+    pub data_class: Option<String>,
+    /// The tokens, percent or replicas that the action has
+    #[arg(long, value_name = "N")]
+    pub amount: Option<u64>,
+}
+
+/// `kgents proposals …`
+#[derive(Debug, Subcommand)]
+pub enum ProposalsCommand {
+    /// Propose a change; exits with 1 if its checks or its merge fail
+    #[command(
+        after_help = "Examples:\n  kgents proposals create Budget/research --file research.yaml --reason \"a new team\"\n  kgents proposals create Scale/team-a/planner --value 3 --reason \"more load\""
+    )]
+    Create(ProposeArgs),
+    /// List proposals, newest first
+    #[command(after_help = "Examples:\n  kgents proposals list")]
+    List,
+    /// Show a proposal's diff, checks, risk and history
+    #[command(after_help = "Examples:\n  kgents proposals show p-b7d9f0a1c2")]
+    Show {
+        /// Its ID
+        id: String,
+    },
+    /// Approve another's proposal
+    #[command(after_help = "Examples:\n  kgents proposals approve p-b7d9f0a1c2")]
+    Approve(VerdictArgs),
+    /// Reject a proposal, or withdraw your own
+    #[command(
+        after_help = "Examples:\n  kgents proposals reject p-b7d9f0a1c2 --reason \"too wide\""
+    )]
+    Reject(VerdictArgs),
+}
+
+/// `kgents proposals create`
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("change").required(true))]
+pub struct ProposeArgs {
+    /// KIND/NAME or KIND/NAMESPACE/NAME; the kinds are AgentCard, Policy, Budget, Reflex,
+    /// RoutingExamples, Scale and Image
+    pub target: String,
+    /// A file with the whole new resource; Cedar text for a Policy
+    #[arg(long, short, group = "change")]
+    pub file: Option<PathBuf>,
+    /// The new number of pods, or the new image
+    #[arg(long, group = "change")]
+    pub value: Option<String>,
+    /// Delete the resource
+    #[arg(long, group = "change")]
+    pub delete: bool,
+    /// For a Policy: a file with its new tests
+    #[arg(long, value_name = "FILE", requires = "file")]
+    pub tests: Option<PathBuf>,
+    /// Why, for reviewers
+    #[arg(long)]
+    pub reason: String,
+}
+
+/// An approval or a rejection.
+#[derive(Debug, Args)]
+pub struct VerdictArgs {
+    /// The proposal's ID
+    pub id: String,
+    /// A comment for its history
+    #[arg(long)]
+    pub reason: Option<String>,
+}
+
+/// `kgents status` and `kgents terrarium`
+#[derive(Debug, Args)]
+pub struct StatusArgs {
+    /// Add up all clusters of the federation
+    #[arg(long)]
+    pub all_clusters: bool,
+}
+
+/// `kgents ui`
+#[derive(Debug, Args)]
+pub struct UiArgs {
+    /// Only print the link
+    #[arg(long)]
+    pub no_open: bool,
+}

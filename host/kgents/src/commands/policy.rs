@@ -1,0 +1,315 @@
+//! `kgents policy`. `check`, `fmt` and `test` read a mesh folder; the others ask the running mesh.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_authorization::PolicyStore;
+use kgents_directory::{Agent, Origin, SignatureStatus};
+use kgents_governance::policies::{self, Explanation};
+use serde_json::{Value, json};
+
+use super::{Context, failure_of, read_text};
+use crate::cli::{ExplainArgs, FolderArgs, PolicyCommand};
+use crate::config::policy_tests::Question;
+use crate::config::run::{self, Found};
+use crate::config::walk::{files_below, has_extension};
+use crate::config::{Card, PolicyFile, Problems, folder};
+use crate::exit::{Exit, Failure};
+use crate::output::{safe, table};
+use crate::up;
+
+pub async fn run(command: PolicyCommand, context: &Context) -> Result<Exit, Failure> {
+    match command {
+        PolicyCommand::Check(args) => {
+            let ids = validate(&read(&mesh_dir(args, context)?)?)?;
+            context.output.show(&json!({ "ids": ids }), |style| {
+                format!("{} valid policies: {}", style.green("ok"), ids.len())
+            });
+            Ok(Exit::Done)
+        }
+        PolicyCommand::Fmt { folder, check } => format(&mesh_dir(folder, context)?, check, context),
+        PolicyCommand::Test(args) => test(&mesh_dir(args, context)?, context),
+        PolicyCommand::Explain(args) => explain(args, context).await,
+        PolicyCommand::Replay { since, with } => {
+            replay(since, &context.environment.current_dir.join(with), context).await
+        }
+    }
+}
+
+fn mesh_dir(args: FolderArgs, context: &Context) -> Result<PathBuf, Failure> {
+    let given = crate::config::mesh_dir(&context.environment.current_dir, args.mesh_dir)
+        .map_err(|problems| failure_of(&problems))?;
+    let running = || match run::find(&context.data_dir) {
+        Found::Running(run) => run.mesh_dir,
+        _ => None,
+    };
+    given
+        .or_else(running)
+        .ok_or_else(|| failure_of(&Problems::NotAMeshFolder(".".into())))
+}
+
+fn invalid(message: impl ToString) -> Failure {
+    Failure::new(Exit::Failed, "POLICY_INVALID", message.to_string())
+}
+
+fn read(dir: &Path) -> Result<Vec<PolicyFile>, Failure> {
+    folder::read_policies(dir).map_err(|mistakes| invalid(Problems::Mistakes(mistakes)))
+}
+
+fn validate(files: &[PolicyFile]) -> Result<Vec<String>, Failure> {
+    up::validate_policies(files).map_err(|problems| invalid(problems.join("\n  ")))
+}
+
+fn cedar_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let mut files = files_below(dir, |_| true).map_err(|(path, error)| {
+        invalid(format!(
+            "cannot read `{}`: {error}",
+            dir.join(path).display()
+        ))
+    })?;
+    files.retain(|file| has_extension(file, &["cedar"]));
+    Ok(files)
+}
+
+fn format(dir: &Path, only_checks: bool, context: &Context) -> Result<Exit, Failure> {
+    let (dir, decider, mut changed) = (
+        dir.join(folder::POLICIES),
+        up::policy().map_err(invalid)?,
+        Vec::new(),
+    );
+    for file in cedar_files(&dir)? {
+        let (path, name) = (dir.join(&file), file.display().to_string());
+        let text = read_text(&path, context)?;
+        let formatted = decider.format(&text).map_err(invalid)?.map_err(|why| {
+            invalid(format!("{name}: {why}")).hint("`kgents policy check` names the line")
+        })?;
+        if formatted.matches("//").count() < text.matches("//").count() {
+            return Err(invalid(format!("{name}: formatting would drop a comment"))
+                .hint("remove the trailing comma before it"));
+        }
+        if formatted.lines().ne(text.lines()) {
+            changed.push((path, name, formatted));
+        }
+    }
+    for (path, name, formatted) in changed.iter().filter(|_| !only_checks) {
+        kgents_proposals::write_durably(path, formatted.as_bytes()).map_err(|error| {
+            Failure::new(
+                Exit::Failed,
+                "WRITE",
+                format!("cannot write `{name}`: {error}"),
+            )
+        })?;
+    }
+    let names: Vec<&str> = changed.iter().map(|(_, name, _)| name.as_str()).collect();
+    context.output.show(&json!({ "files": names }), |_| {
+        match (names.is_empty(), only_checks) {
+            (true, _) => "all files are formatted".to_owned(),
+            (false, true) => safe(&format!("not formatted: {}", names.join(", "))),
+            (false, false) => safe(&format!("formatted: {}", names.join(", "))),
+        }
+    });
+    Ok(if only_checks && !names.is_empty() {
+        Exit::Failed
+    } else {
+        Exit::Done
+    })
+}
+
+fn test(dir: &Path, context: &Context) -> Result<Exit, Failure> {
+    let content = folder::read(dir).map_err(|problems| failure_of(&problems))?;
+    validate(&content.policies)?;
+    let (cluster, trust_domain) = (content.mesh.cluster.get(), content.mesh.trust_domain.get());
+    let store = PolicyStore::open(
+        up::policy().map_err(invalid)?,
+        &up::sources(&content.policies),
+        cluster,
+        trust_domain,
+    )
+    .map_err(invalid)?;
+    let store = store.in_region(
+        content
+            .mesh
+            .region
+            .as_ref()
+            .map(|region| region.get().to_owned()),
+    );
+    let filed = content.cards.iter().filter_map(|card| {
+        let Card::File { path, json } = card else {
+            return None;
+        };
+        let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json.clone())).ok()?;
+        Some((
+            card.label()?,
+            card,
+            (
+                Origin::Registered {
+                    source: format!("file:{}", path.display()),
+                },
+                SignatureStatus::Unsigned,
+            ),
+        ))
+    });
+    let own = kgents_nucleus::builtin_agents::cards()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|(name, card)| (name, card, (Origin::Own, SignatureStatus::Own)));
+    let agents: HashMap<_, _> = own
+        .chain(filed)
+        .map(|(name, card, origin)| {
+            (
+                name.clone(),
+                Arc::new(Agent::new(name, card, origin, 0, &cluster.into())),
+            )
+        })
+        .collect();
+    let mesh = policies::Context {
+        policies: &store,
+        agents: Box::new(|name| agents.get(name).cloned()),
+        trust_domain,
+        cluster,
+    };
+    let results = mesh.run_tests(dir).map_err(invalid)?;
+    if results.is_empty() {
+        return Err(
+            Failure::new(Exit::Failed, "NO_TESTS", "the folder has no policy tests")
+                .hint("write them in policies/NAME.test.yaml"),
+        );
+    }
+    let failed = results
+        .iter()
+        .filter(|result| result.failure.is_some())
+        .count();
+    context
+        .output
+        .show(&json!({ "ok": failed == 0, "tests": results }), |style| {
+            let line = |result: &policies::TestResult| match &result.failure {
+                None => format!("{}     {}", style.green("ok"), safe(&result.name)),
+                Some(why) => format!(
+                    "{} {}",
+                    style.red("failed"),
+                    safe(&format!(
+                        "{} ({})\n  {}",
+                        result.name,
+                        result.file,
+                        why.replace('\n', "\n  ")
+                    ))
+                ),
+            };
+            results
+                .iter()
+                .map(line)
+                .chain([format!(
+                    "{} passed, {failed} failed",
+                    results.len() - failed
+                )])
+                .collect::<Vec<_>>()
+                .join("\n")
+        });
+    Ok(if failed == 0 {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
+}
+
+async fn explain(args: ExplainArgs, context: &Context) -> Result<Exit, Failure> {
+    let ExplainArgs {
+        principal,
+        action,
+        resource,
+        groups,
+        data_class,
+        amount,
+    } = args;
+    let question = Question {
+        principal,
+        action,
+        resource: resource.unwrap_or_default(),
+        groups,
+        data_class,
+        amount,
+        ..Question::default()
+    };
+    let found: Explanation = context
+        .mesh()?
+        .post("/v1/policies/explain", json!(question).to_string().into())
+        .await?;
+    context.output.show(&found, |_| safe(&found.to_string()));
+    Ok(if found.allowed {
+        Exit::Done
+    } else {
+        Exit::Denied
+    })
+}
+
+async fn replay(since: Duration, dir: &Path, context: &Context) -> Result<Exit, Failure> {
+    let files = match dir.join(folder::POLICIES).is_dir() {
+        true => read(dir)?,
+        false => cedar_files(dir)?
+            .iter()
+            .map(|file| {
+                Ok(PolicyFile {
+                    name: file.display().to_string(),
+                    text: read_text(&dir.join(file), context)?,
+                })
+            })
+            .collect::<Result<_, Failure>>()?,
+    };
+    if validate(&files)?.is_empty() {
+        return Err(invalid(format!("`{}` has no policies", dir.display())));
+    }
+    let request = json!({ "sources": up::sources(&files), "since_seconds": since.as_secs() });
+    let found: Value = context
+        .mesh()?
+        .patient()
+        .post("/v1/policies/replay", request.to_string().into())
+        .await?;
+    context.output.show(&found, |style| {
+        let cell = |value: &Value, name: &str| match value.get(name).unwrap_or(&Value::Null) {
+            Value::String(text) => text.clone(),
+            Value::Bool(allowed) => if *allowed { "allowed" } else { "denied" }.to_owned(),
+            other => other.to_string(),
+        };
+        let changes = found
+            .get("changes")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        let rows: Vec<Vec<String>> = changes
+            .map(|change| {
+                [
+                    "count", "caller", "action", "resource", "allowed", "policy", "event",
+                ]
+                .map(|name| cell(change, name))
+                .into()
+            })
+            .collect();
+        let listed = (!rows.is_empty()).then(|| {
+            table(
+                style,
+                context.output.columns,
+                &[
+                    "COUNT",
+                    "CALLER",
+                    "ACTION",
+                    "RESOURCE",
+                    "WOULD BE",
+                    "BY",
+                    "FIRST EVENT",
+                ],
+                &rows,
+                |_, _, cell| cell.to_owned(),
+            ) + "\n"
+        });
+        format!(
+            "{}{} of {} decisions would change; {} others cannot be reproduced from their events",
+            listed.unwrap_or_default(),
+            cell(&found, "changed"),
+            cell(&found, "compared"),
+            cell(&found, "not_reproducible")
+        )
+    });
+    Ok(Exit::Done)
+}

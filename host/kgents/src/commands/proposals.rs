@@ -1,0 +1,185 @@
+//! `kgents proposals`.
+
+use kgents_proposals::{Phase, Proposal};
+use serde_json::{Value, json};
+
+use super::{Context, read_text};
+use crate::cli::{ProposalsCommand, VerdictArgs};
+use crate::clock;
+use crate::exit::{Exit, Failure};
+use crate::output::{Style, ago, one_line, safe, table};
+
+pub async fn run(command: ProposalsCommand, context: &Context) -> Result<Exit, Failure> {
+    let path = |id: &str, verb: &str| match kgents_types::is_label(id) {
+        true => Ok(format!("/v1/proposals/{id}{verb}")),
+        false => Err(Failure::new(
+            Exit::Usage,
+            "USAGE",
+            format!("`{id}` is not a proposal's ID"),
+        )
+        .hint("see: kgents proposals list")),
+    };
+    let comment =
+        |args: &VerdictArgs| Some(json!({ "comment": args.reason.as_deref().unwrap_or_default() }));
+    let (path, body) = match command {
+        ProposalsCommand::List => return list(context).await,
+        ProposalsCommand::Show { id } => (path(&id, "")?, None),
+        ProposalsCommand::Approve(args) => (path(&args.id, "/approve")?, comment(&args)),
+        ProposalsCommand::Reject(args) => (path(&args.id, "/reject")?, comment(&args)),
+        ProposalsCommand::Create(args) => {
+            let read = |file: &Option<std::path::PathBuf>| {
+                file.as_deref()
+                    .map(|file| read_text(file, context))
+                    .transpose()
+            };
+            (
+                "/v1/proposals".to_owned(),
+                Some(
+                    json!({ "target": args.target, "content": read(&args.file)?.or(args.value), "delete": args.delete, "tests": read(&args.tests)?, "reason": args.reason }),
+                ),
+            )
+        }
+    };
+    let mesh = context.mesh()?;
+    let proposal: Proposal = match &body {
+        Some(body) => mesh.post(&path, body.to_string().into()).await?,
+        None => mesh.get(&path).await?,
+    };
+    context
+        .output
+        .show(&proposal, |style| text(&proposal, style));
+    Ok(
+        if body.is_some()
+            && matches!(
+                proposal.phase,
+                Phase::Failed | Phase::RollingBack | Phase::Superseded
+            )
+        {
+            Exit::Failed
+        } else {
+            Exit::Done
+        },
+    )
+}
+
+async fn list(context: &Context) -> Result<Exit, Failure> {
+    let list: Value = context.mesh()?.get("/v1/proposals").await?;
+    let row = |one: &Value| {
+        let text = |pointer: &str| {
+            one.pointer(pointer)
+                .and_then(Value::as_str)
+                .unwrap_or("-")
+                .to_owned()
+        };
+        let created = ago(
+            one.get("created_ms").and_then(Value::as_u64).unwrap_or(0),
+            clock::now_ms(),
+        );
+        vec![
+            text("/id"),
+            text("/target"),
+            text("/phase"),
+            text("/risk/level"),
+            short(&text("/proposer")).to_owned(),
+            created,
+            text("/reason"),
+        ]
+    };
+    let rows: Vec<_> = list
+        .get("proposals")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .map(row)
+        .collect();
+    context.output.show(&list, |style| match rows.is_empty() {
+        true => "no proposals; see `kgents proposals create --help`".to_owned(),
+        false => table(
+            style,
+            context.output.columns,
+            &[
+                "ID", "TARGET", "PHASE", "RISK", "PROPOSER", "CREATED", "REASON",
+            ],
+            &rows,
+            |_, _, cell| cell.to_owned(),
+        ),
+    });
+    Ok(Exit::Done)
+}
+
+fn short(svid: &str) -> &str {
+    svid.rsplit('/').next().unwrap_or(svid)
+}
+
+fn text(proposal: &Proposal, style: &Style) -> String {
+    let mut lines = vec![
+        format!(
+            "{} {}  {}",
+            style.bold(&proposal.id),
+            proposal.target,
+            style.bold(&format!("{:?}", proposal.phase))
+        ),
+        one_line(&format!(
+            "{}: {}",
+            short(&proposal.proposer),
+            proposal.reason
+        )),
+        String::new(),
+    ];
+    lines.extend(
+        safe(&proposal.diff)
+            .lines()
+            .map(|line| match line.chars().next() {
+                Some('+') => style.green(line),
+                Some('-') => style.red(line),
+                _ => style.dim(line),
+            }),
+    );
+    lines.push(String::new());
+    lines.extend(proposal.checks.iter().map(|check| {
+        format!(
+            "{} {}: {}",
+            if check.passed {
+                style.green("ok    ")
+            } else {
+                style.red("failed")
+            },
+            check.name,
+            one_line(&check.detail)
+        )
+    }));
+    if let Some(risk) = &proposal.risk {
+        lines.push(format!(
+            "\nrisk {:.2}, {}; approvals: {} of {}",
+            risk.score,
+            style.bold(&risk.level),
+            proposal.approvers.len(),
+            risk.approvals
+        ));
+        lines.extend(risk.terms.iter().map(|term| {
+            format!(
+                "  × {:.2} {:<9} {}",
+                term.value,
+                term.name,
+                style.dim(&term.reason)
+            )
+        }));
+        lines.extend(risk.widens_rights.then(|| {
+            "  it may widen the proposer's rights, so it never merges by itself".to_owned()
+        }));
+    }
+    lines.push(String::new());
+    lines.extend(proposal.steps.iter().map(|step| {
+        format!(
+            "{} {:<11} {}",
+            style.dim(&kgents_audit::timestamp(step.at_ms)),
+            format!("{:?}", step.phase),
+            one_line(&format!(
+                "{}: {}",
+                step.by.as_deref().map_or("mesh", short),
+                step.message
+            ))
+        )
+    }));
+    lines.join("\n")
+}

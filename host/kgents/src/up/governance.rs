@@ -1,0 +1,122 @@
+//! Starts inference, and the operations for status, compliance, policies and proposals.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_federation::Federation;
+use kgents_governance::{Governance, MeshFolder, Settings};
+use kgents_inference::{Gateway, Price, Provider};
+use kgents_nucleus::nucleus::Nucleus;
+
+use super::reflexes::ReflexLoader;
+use crate::config::providers::CapField;
+use crate::config::{Config, MeshFile, folder};
+use crate::exit::{Exit, Failure};
+
+const OUTPUT_TOKENS_MAX: u32 = 4096;
+const CONTEXT_TOKENS: u32 = 128_000;
+/// As in OpenAI's clients.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+struct Folder {
+    dir: PathBuf,
+    mesh: MeshFile,
+    nucleus: Arc<Nucleus>,
+    rules: Arc<ReflexLoader>,
+}
+
+impl MeshFolder for Folder {
+    fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    fn try_reflex(&self, text: &str) -> Result<(), String> {
+        self.rules.try_out(text)
+    }
+
+    fn reload(&self) -> Vec<String> {
+        super::watch::reload(&self.dir, &self.nucleus, &self.mesh, None);
+        self.rules.reload(&self.dir);
+        self.rules.problems()
+    }
+}
+
+/// # Errors
+/// For an invalid setting, or a stored proposal that cannot be read.
+pub async fn start(
+    config: &Config,
+    nucleus: &Arc<Nucleus>,
+    rules: &Arc<ReflexLoader>,
+    federation: Option<Arc<Federation>>,
+) -> anyhow::Result<Governance> {
+    let _ = nucleus.admin.services.inference.set(Arc::new(Gateway::new(
+        providers(config),
+        Arc::clone(&nucleus.journal),
+    )?));
+    let folder = config.mesh_dir.clone().map(|dir| {
+        Arc::new(Folder {
+            mesh: folder::read_mesh(&dir).unwrap_or_default(),
+            dir,
+            nucleus: Arc::clone(nucleus),
+            rules: Arc::clone(rules),
+        }) as _
+    });
+    let settings = Settings {
+        data_dir: config.data_dir.clone(),
+        audit: config.mesh.audit.clone(),
+        kubernetes: config.mesh.kubernetes.clone(),
+        folder,
+    };
+    Ok(Governance::open(Arc::clone(nucleus), federation, settings)
+        .await
+        .map_err(|message| Failure::new(Exit::Failed, "UP", message))?)
+}
+
+fn providers(config: &Config) -> Vec<Provider> {
+    let mut all: Vec<_> = config.mesh.providers.iter().collect();
+    all.sort_by_key(|(_, provider)| provider.priority);
+    let dir = config.mesh_dir.as_deref().unwrap_or(Path::new("."));
+    let convert = |(name, provider): (
+        &crate::config::values::Label,
+        &crate::config::providers::Provider,
+    )| {
+        let is_openai = ["openai.com", "azure.com"]
+            .iter()
+            .any(|host| provider.url.get().contains(host));
+        Provider {
+            name: name.get().to_owned(),
+            url: provider.url.get().to_owned(),
+            models: provider.models.clone(),
+            key_file: provider.key_file.as_ref().map(|file| dir.join(file)),
+            prices: provider
+                .prices
+                .iter()
+                .map(|(model, price)| {
+                    (
+                        model.clone(),
+                        Price {
+                            input: price.input,
+                            output: price.output,
+                        },
+                    )
+                })
+                .collect(),
+            output_tokens_max: provider
+                .max_output_tokens
+                .unwrap_or(OUTPUT_TOKENS_MAX)
+                .into(),
+            cap_field: if provider
+                .cap_field
+                .map_or(is_openai, |field| field == CapField::MaxCompletionTokens)
+            {
+                "max_completion_tokens"
+            } else {
+                "max_tokens"
+            },
+            context_tokens: provider.context_tokens.unwrap_or(CONTEXT_TOKENS).into(),
+            timeout: provider.timeout.map_or(TIMEOUT, |span| span.get()),
+        }
+    };
+    all.into_iter().map(convert).collect()
+}

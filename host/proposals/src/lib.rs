@@ -1,0 +1,24 @@
+//! Proposals: changes to the mesh that are checked, assessed, approved and merged. One life cycle
+//! serves files and Kubernetes; [`World`] is the port to either.
+//!
+//! Invariants:
+//! - Every proposal reaches a terminal phase. Each phase can be resumed after a crash, and all expire.
+//! - A step is a durable audit event before it is stored, and stored before it acts.
+//! - A target is written only if it is what was reviewed.
+//! - Nobody approves their own proposal.
+//!
+//! Reading order: `target`, `proposal`, `store`, `world`, `life_cycle`.
+
+mod life_cycle;
+mod proposal;
+mod store;
+mod target;
+#[cfg(test)]
+mod tests;
+mod world;
+
+pub use life_cycle::Proposals;
+pub use proposal::{Check, Draft, Phase, Proposal, Risk, Step, Term};
+pub use store::write_durably;
+pub use target::{Kind, Target};
+pub use world::{Review, World, WriteError};

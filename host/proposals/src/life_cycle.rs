@@ -1,0 +1,414 @@
+//! Moves proposals from phase to phase.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::sync::{Arc, PoisonError};
+
+use kgents_types::validate::invalid;
+use kgents_types::{Failure, FailureKind};
+use tokio::sync::Mutex;
+
+use crate::proposal::{Draft, Phase, Proposal, Step};
+use crate::store::Store;
+use crate::world::{Review, World, WriteError};
+
+const HOUR_MS: u64 = 3_600_000;
+/// A proposal that has not merged by then expires.
+const EXPIRY_MS: u64 = 24 * HOUR_MS;
+/// A merge or rollback that cannot reach its target is given up after this long.
+const RETRY_MS: u64 = HOUR_MS;
+/// Ended proposals are kept for 30 days, and up to this many. The audit trail keeps their steps.
+const KEPT_MS: u64 = 30 * 24 * HOUR_MS;
+const KEPT_MAX: usize = 1000;
+const OPEN_OF_ONE_MAX: usize = 20;
+const CONTENT_BYTES_MAX: usize = 256 * 1024;
+const REASON_BYTES_MAX: usize = 2000;
+
+/// All proposals of a mesh.
+pub struct Proposals {
+    store: Store,
+    world: Box<dyn World>,
+    /// Held for each step, so that two cannot start from one version.
+    stepping: Mutex<()>,
+    /// Merges run one at a time, so that a failure is blamed on the right one.
+    merging: Mutex<()>,
+    /// The proposals that a task is advancing.
+    running: std::sync::Mutex<HashSet<String>>,
+}
+
+impl Proposals {
+    /// Reads the proposals in `dir`.
+    ///
+    /// # Errors
+    /// When one cannot be read.
+    pub fn open(dir: PathBuf, world: Box<dyn World>) -> std::io::Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            store: Store::open(dir)?,
+            world,
+            stepping: Mutex::default(),
+            merging: Mutex::default(),
+            running: Default::default(),
+        }))
+    }
+
+    /// All of them, newest first.
+    pub fn list(&self) -> Vec<Arc<Proposal>> {
+        let mut all: Vec<_> = self.store.all().values().cloned().collect();
+        all.sort_by_key(|one| std::cmp::Reverse(one.created_ms));
+        all
+    }
+
+    /// One of them.
+    ///
+    /// # Errors
+    /// When there is none with this id.
+    pub fn get(&self, id: &str) -> Result<Arc<Proposal>, Failure> {
+        self.store.all().get(id).cloned().ok_or_else(|| {
+            invalid(format!("no proposal has the id `{id}`")).hint("see: kgents proposals list")
+        })
+    }
+
+    /// Stores a new proposal. [`Self::advance`] reviews it.
+    ///
+    /// # Errors
+    /// For an invalid draft, too many open proposals, or a failing disk.
+    pub async fn create(
+        &self,
+        id: String,
+        draft: Draft,
+        proposer: &str,
+        source: Option<String>,
+    ) -> Result<Arc<Proposal>, Failure> {
+        let Draft {
+            target,
+            content,
+            delete,
+            tests,
+            reason,
+        } = draft;
+        if content.is_some() == delete {
+            return Err(invalid("give either `content` or `delete`"));
+        }
+        if content
+            .iter()
+            .chain(&tests)
+            .any(|text| text.len() > CONTENT_BYTES_MAX)
+            || reason.trim().is_empty()
+            || reason.len() > REASON_BYTES_MAX
+        {
+            return Err(invalid(format!(
+                "`content` has at most {CONTENT_BYTES_MAX} bytes, and `reason` 1 to {REASON_BYTES_MAX}"
+            )));
+        }
+        if content.iter().chain(&tests).any(|text| hides_text(text)) {
+            return Err(invalid("the content has a control character or a lone carriage return, which a diff would hide")
+                .hint("save it with LF or CRLF line ends"));
+        }
+        let _one_at_a_time = self.stepping.lock().await;
+        if self
+            .store
+            .all()
+            .values()
+            .filter(|one| one.proposer == proposer && !one.phase.is_terminal())
+            .count()
+            >= OPEN_OF_ONE_MAX
+        {
+            return Err(Failure::new(
+                FailureKind::Refused,
+                format!("you have {OPEN_OF_ONE_MAX} open proposals"),
+            )
+            .hint("withdraw one with `kgents proposals reject`"));
+        }
+        let proposal = Proposal {
+            id,
+            target,
+            reason,
+            proposer: proposer.to_owned(),
+            source,
+            created_ms: self.world.now_ms(),
+            phase: Phase::Pending,
+            content,
+            tests,
+            before: None,
+            after: None,
+            diff: String::new(),
+            checks: Vec::new(),
+            risk: None,
+            approvers: Vec::new(),
+            steps: Vec::new(),
+        };
+        self.commit(proposal, Some(proposer), "proposed".to_owned())
+            .await
+    }
+
+    /// Adds an approval.
+    ///
+    /// # Errors
+    /// For the proposer, a second approval of one caller, and a proposal that waits for none.
+    pub async fn approve(
+        &self,
+        id: &str,
+        by: &str,
+        comment: &str,
+    ) -> Result<Arc<Proposal>, Failure> {
+        let _one_at_a_time = self.stepping.lock().await;
+        let mut proposal = self.open_in(id, &[Phase::Reviewing])?;
+        if proposal.proposer == by {
+            return Err(Failure::new(
+                FailureKind::Denied,
+                "nobody may approve their own proposal",
+            ));
+        }
+        if proposal.approvers.iter().any(|known| known == by) {
+            return Err(
+                Failure::new(FailureKind::Refused, "you have approved it already")
+                    .hint("it needs another approver"),
+            );
+        }
+        proposal.approvers.push(by.to_owned());
+        if proposal.is_approved() {
+            proposal.phase = Phase::Approved;
+        }
+        self.commit(proposal, Some(by), commented("approved", comment))
+            .await
+    }
+
+    /// Rejects a proposal that has not begun to merge.
+    ///
+    /// # Errors
+    /// When it has.
+    pub async fn reject(
+        &self,
+        id: &str,
+        by: &str,
+        comment: &str,
+    ) -> Result<Arc<Proposal>, Failure> {
+        let _one_at_a_time = self.stepping.lock().await;
+        let proposal = self.open_in(id, &[Phase::Pending, Phase::Reviewing, Phase::Approved])?;
+        self.commit(
+            Proposal {
+                phase: Phase::Rejected,
+                ..proposal
+            },
+            Some(by),
+            commented("rejected", comment),
+        )
+        .await
+    }
+
+    fn open_in(&self, id: &str, phases: &[Phase]) -> Result<Proposal, Failure> {
+        let proposal = self.get(id)?;
+        match phases.contains(&proposal.phase) {
+            true => Ok(Arc::unwrap_or_clone(proposal)),
+            false => Err(Failure::new(
+                FailureKind::Refused,
+                format!("`{id}` is {:?}, so that is not possible", proposal.phase),
+            )),
+        }
+    }
+
+    /// Resumes and expires open proposals, and drops old ones. Call it at the start and periodically.
+    pub fn tend(self: &Arc<Self>) {
+        let (ended, open): (Vec<_>, Vec<_>) = self
+            .list()
+            .into_iter()
+            .partition(|one| one.phase.is_terminal());
+        for (newer, proposal) in ended.iter().enumerate() {
+            if newer >= KEPT_MAX || proposal.updated_ms() + KEPT_MS < self.world.now_ms() {
+                self.store.remove(&proposal.id);
+            }
+        }
+        for proposal in open {
+            tokio::spawn(Arc::clone(self).advance(proposal.id.clone()));
+        }
+    }
+
+    /// Takes every step that needs nobody. After a failure, [`Self::tend`] tries again.
+    pub async fn advance(self: Arc<Self>, id: String) {
+        let running = || self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        if !running().insert(id.clone()) {
+            return;
+        }
+        let mut merging = None;
+        while let Ok(current) = self.get(&id) {
+            if merging.is_none()
+                && matches!(
+                    current.phase,
+                    Phase::Approved | Phase::Merging | Phase::RollingBack
+                )
+            {
+                merging = Some(self.merging.lock().await);
+            }
+            let Some((next, message)) = self.next(&current).await else {
+                break;
+            };
+            let _one_at_a_time = self.stepping.lock().await;
+            // It may have been rejected meanwhile.
+            if self.get(&id).is_ok_and(|now| Arc::ptr_eq(&now, &current))
+                && self.commit(next, None, message).await.is_err()
+            {
+                break;
+            }
+        }
+        running().remove(&id);
+    }
+
+    /// Does the work of a phase. `None` if the proposal has ended, or has to wait.
+    async fn next(&self, current: &Proposal) -> Option<(Proposal, String)> {
+        let to = |phase, message: &str| {
+            Some((
+                Proposal {
+                    phase,
+                    ..current.clone()
+                },
+                message.to_owned(),
+            ))
+        };
+        let (now_ms, world, target) = (self.world.now_ms(), &self.world, &current.target);
+        let (before, after) = (current.before.as_deref(), current.after.as_deref());
+        let gives_up = now_ms >= current.updated_ms() + RETRY_MS;
+        match current.phase {
+            Phase::Pending | Phase::Reviewing | Phase::Approved
+                if now_ms >= current.created_ms + EXPIRY_MS =>
+            {
+                to(Phase::Expired, "not merged within 24 hours")
+            }
+            Phase::Pending => Some(self.review(current.clone()).await),
+            Phase::Approved => to(Phase::Merging, "merging"),
+            Phase::Merging => match world.write(target, before, after).await {
+                Err(WriteError::Changed) => to(
+                    Phase::Superseded,
+                    "the target has changed since the review; propose again",
+                ),
+                Err(WriteError::Failed(why)) => to(Phase::RollingBack, &why),
+                Ok(()) => match world.verify(current).await {
+                    Ok(()) => to(Phase::Merged, "in force"),
+                    Err(why) => to(Phase::RollingBack, &why),
+                },
+            },
+            Phase::RollingBack => {
+                let cause = current.steps.last().map_or("", |step| &step.message);
+                match world.write(target, after, before).await {
+                    Ok(()) => to(Phase::Failed, &format!("rolled back: {cause}")),
+                    Err(WriteError::Changed) => to(
+                        Phase::Failed,
+                        &format!("not rolled back, since the target has changed again: {cause}"),
+                    ),
+                    Err(WriteError::Failed(why)) if gives_up => to(
+                        Phase::Failed,
+                        &format!("the rollback failed, so restore the target yourself: {why}"),
+                    ),
+                    Err(WriteError::Failed(_)) => None,
+                }
+            }
+            _ => None,
+        }
+    }
+
+    async fn review(&self, mut proposal: Proposal) -> (Proposal, String) {
+        let Review {
+            before,
+            after,
+            checks,
+        } = self.world.review(&proposal).await;
+        let (old, new) = (
+            before.as_deref().unwrap_or_default(),
+            after.as_deref().unwrap_or_default(),
+        );
+        let diff = similar::TextDiff::configure()
+            .timeout(std::time::Duration::from_secs(1))
+            .diff_lines(old, new);
+        let lines = diff
+            .iter_all_changes()
+            .filter(|change| change.tag() != similar::ChangeTag::Equal)
+            .count();
+        proposal.diff = diff.unified_diff().missing_newline_hint(false).to_string();
+        let failed = checks
+            .iter()
+            .find(|check| !check.passed)
+            .map(|check| format!("{}: {}", check.name, check.detail));
+        let failed = failed.or_else(|| (before == after).then(|| "it changes nothing".to_owned()));
+        (proposal.before, proposal.after, proposal.checks) = (before, after, checks);
+        let others = self
+            .list()
+            .into_iter()
+            .filter(|other| other.id != proposal.id);
+        let others_ms = others
+            .filter_map(|other| proposal.created_ms.checked_sub(other.created_ms))
+            .collect();
+        let assessed = failed.map_or_else(
+            || {
+                self.world
+                    .assess(&proposal, lines.try_into().unwrap_or(u32::MAX), others_ms)
+            },
+            Err,
+        );
+        let (phase, message) = match &assessed {
+            Err(why) => (Phase::Failed, why.clone()),
+            Ok(risk) if risk.approvals == 0 => (
+                Phase::Approved,
+                "low risk, so it needs no approval".to_owned(),
+            ),
+            Ok(risk) => (
+                Phase::Reviewing,
+                format!(
+                    "{} risk; approvals needed: {}{}",
+                    risk.level,
+                    risk.approvals,
+                    if risk.needs_person {
+                        ", one by a person"
+                    } else {
+                        ""
+                    }
+                ),
+            ),
+        };
+        (
+            Proposal {
+                phase,
+                risk: assessed.ok(),
+                ..proposal
+            },
+            message,
+        )
+    }
+
+    async fn commit(
+        &self,
+        mut proposal: Proposal,
+        by: Option<&str>,
+        message: String,
+    ) -> Result<Arc<Proposal>, Failure> {
+        let event = self.world.record(&proposal, by).await?;
+        proposal.steps.push(Step {
+            at_ms: self.world.now_ms(),
+            phase: proposal.phase,
+            by: by.map(str::to_owned),
+            message,
+            event,
+        });
+        self.store.save(proposal).await.map_err(|error| {
+            tracing::error!(%error, "cannot store a proposal");
+            Failure::new(FailureKind::Unavailable, "cannot store the proposal")
+                .hint("check the disk of the data folder")
+        })
+    }
+}
+
+/// Whether a reviewer could read the text differently from its parser.
+fn hides_text(text: &str) -> bool {
+    text.lines().flat_map(str::chars).any(|letter| {
+        (letter.is_control() && letter != '\t')
+            || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    })
+}
+
+fn commented(verb: &str, comment: &str) -> String {
+    match comment.trim() {
+        "" => verb.to_owned(),
+        comment => format!(
+            "{verb}: {}",
+            kgents_types::json::clip(comment, REASON_BYTES_MAX)
+        ),
+    }
+}

@@ -1,0 +1,168 @@
+//! A proposal, as it is stored and served.
+
+use serde::{Deserialize, Serialize};
+
+use crate::target::Target;
+
+/// A new proposal.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Draft {
+    /// The thing to change.
+    pub target: Target,
+    /// Its whole new text. Give this or `delete`.
+    #[serde(default)]
+    pub content: Option<String>,
+    /// Whether to delete it.
+    #[serde(default)]
+    pub delete: bool,
+    /// For a Policy in a mesh folder: the new text of its tests.
+    #[serde(default)]
+    pub tests: Option<String>,
+    /// Why, for reviewers.
+    pub reason: String,
+}
+
+/// The place of a proposal in its life cycle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// Its checks are running.
+    Pending,
+    /// It waits for approvals.
+    Reviewing,
+    /// It waits for other merges.
+    Approved,
+    /// It is being written and verified.
+    Merging,
+    /// It failed, and the old version is being restored.
+    RollingBack,
+    /// It is in force.
+    Merged,
+    /// A reviewer or its proposer ended it.
+    Rejected,
+    /// A check or the merge failed.
+    Failed,
+    /// It was not approved in time.
+    Expired,
+    /// Its target changed after the review.
+    Superseded,
+}
+
+impl Phase {
+    /// Whether nothing follows it.
+    pub const fn is_terminal(self) -> bool {
+        matches!(
+            self,
+            Self::Merged | Self::Rejected | Self::Failed | Self::Expired | Self::Superseded
+        )
+    }
+}
+
+/// A proposal.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// Its name.
+    pub id: String,
+    /// The thing that it changes.
+    pub target: Target,
+    /// Why.
+    pub reason: String,
+    /// The proposer's SPIFFE ID.
+    pub proposer: String,
+    /// The UID of its Proposal resource, if it has one.
+    pub source: Option<String>,
+    /// When it was made, in milliseconds since the epoch.
+    pub created_ms: u64,
+    /// Where it is.
+    pub phase: Phase,
+    /// The new text; absent for a deletion.
+    pub content: Option<String>,
+    /// The new text of a policy's tests.
+    pub tests: Option<String>,
+    /// The target's text at the review; absent if it did not exist.
+    pub before: Option<String>,
+    /// The target's text once it is merged.
+    pub after: Option<String>,
+    /// The two as a unified diff.
+    pub diff: String,
+    /// The checks of the review.
+    pub checks: Vec<Check>,
+    /// Absent until the checks have passed.
+    pub risk: Option<Risk>,
+    /// The SPIFFE IDs of those who approved.
+    pub approvers: Vec<String>,
+    /// Its history, oldest first.
+    pub steps: Vec<Step>,
+}
+
+/// A check of the review.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Check {
+    /// Its name.
+    pub name: String,
+    /// Its result.
+    pub passed: bool,
+    /// Its findings.
+    pub detail: String,
+}
+
+/// The assessment of the decider.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Risk {
+    /// 0 to 1: the product of the terms, capped.
+    pub score: f64,
+    /// `low`, `medium`, `high` or `critical`.
+    pub level: String,
+    /// Its factors.
+    pub terms: Vec<Term>,
+    /// Whether it may widen the proposer's own rights, and so never merges by itself.
+    pub widens_rights: bool,
+    /// The distinct approvers that it needs.
+    pub approvals: u8,
+    /// Whether one of them must be a user.
+    pub needs_person: bool,
+}
+
+/// A factor of a risk.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Term {
+    /// Its name.
+    pub name: String,
+    /// Its value.
+    pub value: f64,
+    /// The facts behind it.
+    pub reason: String,
+}
+
+/// A step of the life cycle.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Step {
+    /// When, in milliseconds since the epoch.
+    pub at_ms: u64,
+    /// The phase after it.
+    pub phase: Phase,
+    /// The SPIFFE ID of the actor; absent for the mesh.
+    pub by: Option<String>,
+    /// The reason.
+    pub message: String,
+    /// Its audit event.
+    pub event: String,
+}
+
+impl Proposal {
+    /// Whether it has the approvals that its risk needs.
+    pub(crate) fn is_approved(&self) -> bool {
+        let has_person = self
+            .approvers
+            .iter()
+            .any(|id| id.rsplit('/').nth(1) == Some("users"));
+        self.risk.as_ref().is_some_and(|risk| {
+            self.approvers.len() >= risk.approvals.into() && (has_person || !risk.needs_person)
+        })
+    }
+
+    /// When its last step was.
+    pub fn updated_ms(&self) -> u64 {
+        self.steps.last().map_or(self.created_ms, |step| step.at_ms)
+    }
+}

@@ -1,0 +1,59 @@
+//! The port through which proposals reach their targets.
+
+use futures_util::future::BoxFuture;
+use kgents_types::Failure;
+
+use crate::proposal::{Check, Proposal, Risk};
+use crate::target::Target;
+
+/// The result of a review.
+pub struct Review {
+    /// The target's text now.
+    pub before: Option<String>,
+    /// Its text after the change.
+    pub after: Option<String>,
+    /// The checks that ran.
+    pub checks: Vec<Check>,
+}
+
+/// Why a target was not written.
+#[derive(Debug)]
+pub enum WriteError {
+    /// It has neither the expected nor the new text.
+    Changed,
+    /// It could not be written, or the result is unknown.
+    Failed(String),
+}
+
+/// The targets, the decider, the audit trail and the clock.
+pub trait World: Send + Sync {
+    /// Reads the target, and runs the checks.
+    fn review<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Review>;
+
+    /// Assesses a reviewed proposal with so many changed lines, and the ages of the others.
+    ///
+    /// # Errors
+    /// When the decider fails.
+    fn assess(&self, proposal: &Proposal, lines: u32, others_ms: Vec<u64>) -> Result<Risk, String>;
+
+    /// Replaces the text `from` by `to`. Succeeds if the target has `to` already.
+    fn write<'a>(
+        &'a self,
+        target: &'a Target,
+        from: Option<&'a str>,
+        to: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), WriteError>>;
+
+    /// Waits until a written change is in force, or has failed.
+    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Records a step durably, and returns its event's name.
+    fn record<'a>(
+        &'a self,
+        proposal: &'a Proposal,
+        by: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<String, Failure>>;
+
+    /// Milliseconds since the epoch.
+    fn now_ms(&self) -> u64;
+}

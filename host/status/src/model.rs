@@ -1,0 +1,290 @@
+//! The JSON of `GET /v1/status`, and how the statuses of clusters add up.
+
+use serde::{Deserialize, Serialize};
+
+/// Latency buckets for each doubling, so that a percentile is at most 19 % too high.
+pub(crate) const BUCKETS_PER_OCTAVE: f64 = 4.0;
+
+/// The names of all alerts. Each has a Prometheus rule and a runbook entry.
+pub const ALERTS: [&str; 10] = [
+    "AgentsFailed",
+    "Anomalies",
+    "AuditFailing",
+    "BudgetExceeded",
+    "BudgetProjectedOver",
+    "ClusterUnreachable",
+    "PoliciesInvalid",
+    "ProposalBacklog",
+    "RetentionFailing",
+    "StatusStale",
+];
+
+/// The status of one or more clusters.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Status {
+    /// The clusters that it covers.
+    pub clusters: Vec<String>,
+    /// The clusters that were asked and are left out.
+    pub missing: Vec<Missing>,
+    /// When its oldest part was computed, in milliseconds since the epoch.
+    pub at_ms: u64,
+    /// Agent health.
+    pub agents: Agents,
+    /// The last five minutes of routing; absent without a routed question.
+    pub routing: Option<Routing>,
+    /// The daily budgets; absent without one.
+    pub tokens: Option<Tokens>,
+    /// Proposal activity.
+    pub proposals: Proposals,
+    /// Calls between clusters in the last five minutes.
+    pub traffic: Vec<Traffic>,
+    /// The alerts that fire.
+    pub alerts: Vec<Alert>,
+    /// Calls of agents and models in each 10 s of the last five minutes; absent while the trail is being read.
+    pub requests: Option<Vec<u64>>,
+    /// The busiest pairs of caller and target in that time, in the first cluster.
+    pub calls: Vec<Edge>,
+    /// The other clusters, as the first one sees them.
+    pub peers: Vec<Peer>,
+}
+
+/// A cluster that gave no status.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Missing {
+    /// Its name.
+    pub cluster: String,
+    /// Why.
+    pub reason: String,
+}
+
+/// Agents by health. Each counts in its own cluster only.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Agents {
+    /// All of them.
+    pub total: u64,
+    /// Those that pass their probes.
+    pub healthy: u64,
+    /// Those that are slow or flaky.
+    pub degraded: u64,
+    /// Those that do not answer.
+    pub failed: u64,
+    /// Those that were not probed yet.
+    pub unknown: u64,
+    /// The names and health of some degraded and failed ones.
+    pub ailing: Vec<(String, String)>,
+}
+
+/// Routed questions.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Routing {
+    /// Their number.
+    pub decisions: u64,
+    /// Those that the route cache decided.
+    pub cache_hits: u64,
+    /// Those that went to the fallback, or to nobody.
+    pub fallbacks: u64,
+    /// 0 to 1.
+    pub cache_hit_rate: f64,
+    /// 0 to 1.
+    pub fallback_rate: f64,
+    /// The upper bound of the 99th percentile's bucket.
+    pub p99_ms: f64,
+    /// Decisions by time: bucket `n` ends at 2^(n/4) µs.
+    pub latency_buckets: Vec<u64>,
+}
+
+/// The sum of the daily budgets that have no parent.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Tokens {
+    /// Their limits.
+    pub budget: u64,
+    /// Tokens used today.
+    pub used: u64,
+    /// Over the last 15 minutes; absent just after a start.
+    pub burn_per_minute: Option<f64>,
+    /// The use at the end of the day, at that rate.
+    pub projected: Option<u64>,
+    /// The callers that used most, with their tokens.
+    pub top_consumers: Vec<(String, u64)>,
+    /// Tokens used in each 10 s, oldest first.
+    pub history: Vec<u64>,
+}
+
+/// Proposals; a day is one of UTC.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Proposals {
+    /// Those that have not ended.
+    pub pending: u64,
+    /// Those that wait for an approval.
+    pub human_queue: u64,
+    /// Those that merged without one.
+    pub auto_merged_today: u64,
+    /// Those that were rejected.
+    pub rejected_today: u64,
+}
+
+/// Calls from one cluster to another.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Traffic {
+    /// The caller's cluster.
+    pub from: String,
+    /// The agent's.
+    pub to: String,
+    /// Their rate.
+    pub per_minute: f64,
+}
+
+/// A condition that needs an operator.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Alert {
+    /// One of [`ALERTS`].
+    pub name: String,
+    /// Where it fires.
+    pub cluster: String,
+    /// The cause.
+    pub message: String,
+}
+
+/// The calls of one caller to one target.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Edge {
+    /// Its name.
+    pub caller: String,
+    /// An agent, or `model:NAME`.
+    pub target: String,
+    /// All calls.
+    pub count: u64,
+    /// Those that were denied or failed.
+    pub errors: u64,
+}
+
+/// Another cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Peer {
+    /// Its name.
+    pub cluster: String,
+    /// As in `kgents federation status`.
+    pub state: String,
+    /// The age of its last message.
+    pub heard_ms_ago: Option<u64>,
+}
+
+impl Routing {
+    /// Adds other decisions, and computes the rates.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.decisions += other.decisions;
+        self.cache_hits += other.cache_hits;
+        self.fallbacks += other.fallbacks;
+        self.latency_buckets.resize(
+            self.latency_buckets.len().max(other.latency_buckets.len()),
+            0,
+        );
+        self.latency_buckets
+            .iter_mut()
+            .zip(&other.latency_buckets)
+            .for_each(|(sum, count)| *sum += count);
+        let all = self.decisions.max(1) as f64;
+        (self.cache_hit_rate, self.fallback_rate) =
+            (self.cache_hits as f64 / all, self.fallbacks as f64 / all);
+        let mut seen = 0;
+        let bucket = self.latency_buckets.iter().position(|count| {
+            seen += count;
+            seen as f64 >= 0.99 * all
+        });
+        self.p99_ms = (bucket.unwrap_or(0) as f64 / BUCKETS_PER_OCTAVE).exp2() / 1000.0;
+    }
+}
+
+impl Tokens {
+    /// Adds other budgets.
+    pub fn add(&mut self, other: Self) {
+        self.budget = self.budget.saturating_add(other.budget);
+        self.used = self.used.saturating_add(other.used);
+        self.burn_per_minute = self
+            .burn_per_minute
+            .zip(other.burn_per_minute)
+            .map(|(a, b)| a + b);
+        self.projected = self
+            .projected
+            .zip(other.projected)
+            .map(|(a, b)| a.saturating_add(b));
+        add_series(&mut self.history, &other.history);
+        for (name, tokens) in other.top_consumers {
+            match self
+                .top_consumers
+                .iter_mut()
+                .find(|(known, _)| *known == name)
+            {
+                Some((_, sum)) => *sum = sum.saturating_add(tokens),
+                None => self.top_consumers.push((name, tokens)),
+            }
+        }
+        self.top_consumers
+            .sort_by_key(|(_, tokens)| std::cmp::Reverse(*tokens));
+        self.top_consumers.truncate(5);
+    }
+}
+
+/// Adds two series that end at the same time.
+fn add_series(sum: &mut Vec<u64>, other: &[u64]) {
+    sum.splice(
+        0..0,
+        std::iter::repeat_n(0, other.len().saturating_sub(sum.len())),
+    );
+    sum.iter_mut()
+        .rev()
+        .zip(other.iter().rev())
+        .for_each(|(sum, value)| *sum = sum.saturating_add(*value));
+}
+
+impl Status {
+    /// Adds the status of the cluster `name`.
+    pub fn add(&mut self, name: &str, other: Self) {
+        let named = |agent: &str| format!("{agent}--{name}");
+        self.clusters.push(name.to_owned());
+        self.at_ms = self.at_ms.min(other.at_ms);
+        let (sum, more) = (&mut self.agents, other.agents);
+        sum.total += more.total;
+        sum.healthy += more.healthy;
+        sum.degraded += more.degraded;
+        sum.failed += more.failed;
+        sum.unknown += more.unknown;
+        sum.ailing.extend(
+            more.ailing
+                .into_iter()
+                .map(|(agent, health)| (named(&agent), health)),
+        );
+        if let Some(routing) = &other.routing {
+            self.routing.get_or_insert_default().add(routing);
+        }
+        match (&mut self.tokens, other.tokens) {
+            (Some(sum), Some(more)) => sum.add(more),
+            (sum @ None, more) => *sum = more,
+            (Some(_), None) => {}
+        }
+        let (sum, more) = (&mut self.proposals, other.proposals);
+        sum.pending += more.pending;
+        sum.human_queue += more.human_queue;
+        sum.auto_merged_today += more.auto_merged_today;
+        sum.rejected_today += more.rejected_today;
+        // Both ends count a call between clusters.
+        for flow in other.traffic {
+            if !self
+                .traffic
+                .iter()
+                .any(|known| (&known.from, &known.to) == (&flow.from, &flow.to))
+            {
+                self.traffic.push(flow);
+            }
+        }
+        self.alerts.extend(other.alerts);
+        self.requests = self
+            .requests
+            .take()
+            .zip(other.requests)
+            .map(|(mut sum, more)| {
+                add_series(&mut sum, &more);
+                sum
+            });
+    }
+}

@@ -1,0 +1,43 @@
+//! Converts the errors of the ledger and the log to failures of a call.
+
+use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_budget::{self as ledger, Ledger};
+use kgents_types::{Failure, FailureKind};
+
+pub(super) fn exhausted(error: &ledger::Error, ledger: &Ledger, now_ms: u64) -> Failure {
+    let failure = Failure::new(FailureKind::BudgetExhausted, error.to_string())
+        .hint("ask b-gent for the balance, or raise the budget in budgets/");
+    match error {
+        ledger::Error::Insufficient {
+            account,
+            available,
+            asked,
+        } => {
+            let failure = failure.fact("available", available.to_string());
+            let seconds = ledger.retry_after_seconds(account, *asked, now_ms);
+            failure.fact(RETRY_AFTER_FACT, seconds.to_string())
+        }
+        ledger::Error::CostLimit { .. }
+        | ledger::Error::NoAccount { .. }
+        | ledger::Error::OtherWindow { .. } => failure,
+    }
+}
+
+pub(super) fn unavailable(error: &kgents_audit::Error) -> Failure {
+    let code = error.code();
+    let cause = error as &dyn std::error::Error;
+    tracing::error!(code, error = cause, "failed to write to the audit log");
+    let hint = match error {
+        kgents_audit::Error::Displaced(_) => {
+            "its folder was removed or replaced: restore it, or restart the mesh; requests are \
+             refused until they can be audited"
+        }
+        _ => {
+            "free up space on the disk of the data folder; requests are refused until they can \
+             be audited"
+        }
+    };
+    Failure::new(FailureKind::Unavailable, "cannot write to the audit log")
+        .hint(hint)
+        .fact("cause", error.code())
+}

@@ -1,0 +1,171 @@
+//! Converts a finished interaction to spans, with the GenAI, A2A and MCP conventions.
+
+use std::borrow::Cow;
+
+use kgents_audit::{AgentAuditEvent, DecisionOutcome};
+use kgents_exchange::spans::Finished;
+use opentelemetry::trace::{
+    SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState,
+};
+use opentelemetry::{InstrumentationScope, KeyValue, Value};
+use opentelemetry_sdk::trace::SpanData;
+
+pub(crate) fn context(trace_id: &str, span_id: &str, sampled: bool) -> SpanContext {
+    let (trace, span) = (
+        TraceId::from_hex(trace_id).unwrap_or(TraceId::INVALID),
+        SpanId::from_hex(span_id).unwrap_or(SpanId::INVALID),
+    );
+    SpanContext::new(
+        trace,
+        span,
+        TraceFlags::default().with_sampled(sampled),
+        true,
+        TraceState::NONE,
+    )
+}
+
+/// Appends the interaction's span and its children.
+pub(crate) fn convert(finished: Finished, batch: &mut Vec<SpanData>) {
+    let Finished {
+        event,
+        parent_id,
+        timings,
+    } = finished;
+    let spec = &event.spec;
+    let own = context(&spec.trace.trace_id, &spec.trace.span_id, true);
+    let span = |id, name: Cow<'static, str>, start_time, end_time| SpanData {
+        span_context: SpanContext::new(
+            own.trace_id(),
+            id,
+            TraceFlags::SAMPLED,
+            false,
+            TraceState::NONE,
+        ),
+        parent_span_id: own.span_id(),
+        parent_span_is_remote: false,
+        span_kind: SpanKind::Internal,
+        name,
+        start_time,
+        end_time,
+        attributes: Vec::new(),
+        dropped_attributes_count: 0,
+        events: Default::default(),
+        links: Default::default(),
+        status: Status::Unset,
+        instrumentation_scope: InstrumentationScope::builder("kgents").build(),
+    };
+    let name = match (spec.action.kind.as_str(), &spec.processing.inference) {
+        ("INVOKE", _) => "agent.invoke".into(),
+        (_, Some(call)) => format!("{} {}", model_operation(&event), call.model).into(),
+        _ => spec.action.method.clone().into(),
+    };
+    batch.push(SpanData {
+        parent_span_id: parent_id
+            .as_deref()
+            .and_then(|id| SpanId::from_hex(id).ok())
+            .unwrap_or(SpanId::INVALID),
+        parent_span_is_remote: parent_id.is_some(),
+        span_kind: SpanKind::Server,
+        status: spec
+            .decision
+            .reason
+            .clone()
+            .map_or(Status::Unset, Status::error),
+        attributes: attributes(&event),
+        ..span(
+            own.span_id(),
+            name,
+            timings.start,
+            timings.steps.last().map_or(timings.start, |step| step.end),
+        )
+    });
+    batch.extend(timings.steps.iter().map(|step| {
+        span(
+            fastrand::u64(1..).into(),
+            step.name.into(),
+            step.start,
+            step.end,
+        )
+    }));
+}
+
+fn model_operation(event: &AgentAuditEvent) -> &'static str {
+    if event.spec.action.method == "CreateEmbedding" {
+        "embeddings"
+    } else {
+        "chat"
+    }
+}
+
+fn attributes(event: &AgentAuditEvent) -> Vec<KeyValue> {
+    let spec = &event.spec;
+    let (action, routing, call) = (
+        &spec.action,
+        spec.routing.as_ref(),
+        spec.processing.inference.as_ref(),
+    );
+    let text = |text: &String| Some(Value::from(text.clone()));
+    let count = |count: Option<u64>| Some(Value::I64(count?.try_into().ok()?));
+    let (is_invoke, is_mcp) = (action.kind == "INVOKE", action.method.contains('/'));
+    let is_a2a =
+        !is_mcp && (is_invoke || action.kind.contains("TASK") || action.kind == "SUBSCRIBE");
+    let operation = match call {
+        Some(_) => Some(model_operation(event)),
+        None => is_invoke.then_some(if is_mcp {
+            "execute_tool"
+        } else {
+            "invoke_agent"
+        }),
+    };
+    let all = [
+        ("agent.source", text(&spec.agent.name)),
+        ("agent.target", text(&action.target)),
+        ("routing.method", routing.and_then(|it| text(&it.method))),
+        ("routing.score", routing.map(|it| it.confidence.into())),
+        (
+            "result.success",
+            Some((spec.decision.outcome == DecisionOutcome::Allowed).into()),
+        ),
+        ("result.tokens", count(spec.processing.tokens)),
+        ("error.type", spec.decision.reason.as_ref().and_then(text)),
+        ("kgents.event", text(&event.metadata.name)),
+        ("kgents.policy", text(&spec.decision.policy)),
+        ("gen_ai.operation.name", operation.map(Value::from)),
+        (
+            "gen_ai.agent.name",
+            is_invoke.then(|| text(&action.target)).flatten(),
+        ),
+        ("gen_ai.request.model", call.and_then(|it| text(&it.model))),
+        (
+            "gen_ai.provider.name",
+            call.and_then(|it| text(it.provider.as_ref()?)),
+        ),
+        (
+            "gen_ai.usage.input_tokens",
+            call.and_then(|it| count(it.input_tokens)),
+        ),
+        (
+            "gen_ai.usage.output_tokens",
+            call.and_then(|it| count(it.output_tokens)),
+        ),
+        (
+            "a2a.method.name",
+            is_a2a.then(|| text(&action.method)).flatten(),
+        ),
+        (
+            "a2a.task.id",
+            spec.processing
+                .task
+                .as_ref()
+                .filter(|_| is_a2a)
+                .and_then(text),
+        ),
+        (
+            "mcp.method.name",
+            is_mcp.then(|| text(&action.method)).flatten(),
+        ),
+    ];
+    all.into_iter()
+        .filter_map(|(key, value)| Some(KeyValue::new(key, value?)))
+        .collect()
+}

@@ -1,0 +1,191 @@
+//! The table of each view.
+
+use kgents_status::number;
+use ratatui::layout::Constraint::{self, Fill, Length};
+use ratatui::style::{Color, Stylize as _};
+use ratatui::text::{Line, Span};
+use serde_json::{Value, json};
+
+use crate::state::{State, View, contains, text};
+
+pub(crate) fn columns(view: View) -> &'static [(&'static str, Constraint)] {
+    match view {
+        View::Agents => &[
+            ("AGENT", Fill(2)),
+            ("HEALTH", Length(10)),
+            ("CLUSTER", Fill(1)),
+            ("DESCRIPTION", Fill(4)),
+        ],
+        View::Pheromones => &[
+            ("TYPE", Length(11)),
+            ("TARGET", Length(10)),
+            ("NOW", Length(4)),
+            ("EARLIER →", Fill(1)),
+        ],
+        View::Tokens => &[
+            ("ACCOUNT", Fill(2)),
+            ("WINDOW", Length(6)),
+            ("", Length(12)),
+            ("USED", Fill(2)),
+            ("LIMIT", Fill(2)),
+            ("PROJECTED", Fill(2)),
+        ],
+        View::Proposals => &[
+            ("ID", Length(14)),
+            ("TARGET", Fill(2)),
+            ("PHASE", Length(13)),
+            ("RISK", Length(8)),
+            ("REASON", Fill(2)),
+        ],
+        View::Clusters => &[
+            ("CLUSTER", Fill(1)),
+            ("STATE", Length(15)),
+            ("CALLS OUT", Length(12)),
+            ("CALLS IN", Length(12)),
+        ],
+        View::Overview | View::Decisions => &[
+            ("UTC", Length(8)),
+            ("CALLER", Fill(2)),
+            ("TARGET", Fill(3)),
+            ("BY", Length(10)),
+            ("MS", Length(4)),
+            ("OUTCOME", Fill(2)),
+        ],
+    }
+}
+
+/// The items of a view that match the filter.
+pub(crate) fn matching<'a>(
+    state: &'a State,
+    view: View,
+    made: &'a mut Vec<Value>,
+) -> Vec<&'a Value> {
+    match (view, &state.status) {
+        (View::Pheromones, _) => made.extend(state.heat.iter().map(|((kind, target), samples)| json!({ "type": kind, "target": target, "intensities": samples }))),
+        (View::Clusters, Some((status, _))) => {
+            let own = status.clusters.first().map(|name| (name, "this cluster"));
+            let rate = |is_it: &dyn Fn(&kgents_status::Traffic) -> bool| status.requests.as_ref().map(|_| format!("{:.1}/min", status.traffic.iter().filter(|flow| is_it(flow)).fold(0.0, |sum, flow| sum + flow.per_minute)));
+            let all = own.into_iter().chain(status.peers.iter().map(|peer| (&peer.cluster, peer.state.as_str())));
+            made.extend(all.map(|(name, state)| json!({ "cluster": name, "state": state, "out": rate(&|flow| flow.from == *name), "in": rate(&|flow| flow.to == *name) })));
+        }
+        _ => {}
+    }
+    let (filter, all) = (
+        state.filter.to_lowercase(),
+        state.lists.get(&view).unwrap_or(made),
+    );
+    all.iter()
+        .filter(|item| filter.is_empty() || contains(item, &filter))
+        .collect()
+}
+
+pub(crate) fn cells(view: View, item: &Value) -> Vec<Line<'static>> {
+    let plain = |pointer: &str| Line::from(text(item, pointer));
+    let count = |name: &str| item.get(name).and_then(Value::as_u64);
+    let amount = |name: &str| Line::from(count(name).map_or_else(|| "-".to_owned(), number));
+    match view {
+        View::Agents => vec![
+            plain("/name").bold(),
+            badge(text(item, "/health")),
+            plain("/cluster"),
+            plain("/description").dim(),
+        ],
+        View::Pheromones => {
+            let samples: Vec<f64> = crate::state::items(item, "/intensities")
+                .iter()
+                .filter_map(Value::as_f64)
+                .collect();
+            vec![
+                plain("/type").bold(),
+                plain("/target"),
+                format!("{:.2}", samples.first().unwrap_or(&0.0)).into(),
+                samples.into_iter().map(heat).collect(),
+            ]
+        }
+        View::Tokens => {
+            let filled = (count("used").unwrap_or(0) as f64
+                / count("limit").unwrap_or(1).max(1) as f64
+                * 12.0)
+                .ceil()
+                .min(12.0) as usize;
+            let bar = Line::from(vec![
+                "━".repeat(filled).fg(if filled > 10 {
+                    Color::Red
+                } else {
+                    Color::Green
+                }),
+                "─".repeat(12 - filled).dim(),
+            ]);
+            vec![
+                plain("/account").bold(),
+                plain("/window"),
+                bar,
+                amount("used"),
+                amount("limit"),
+                amount("projected"),
+            ]
+        }
+        View::Proposals => vec![
+            plain("/id").dim(),
+            plain("/target").bold(),
+            badge(text(item, "/phase")),
+            plain("/risk/level"),
+            plain("/reason"),
+        ],
+        View::Clusters => vec![
+            plain("/cluster").bold(),
+            badge(text(item, "/state")),
+            plain("/out"),
+            plain("/in"),
+        ],
+        View::Overview | View::Decisions => {
+            let (time, outcome) = (
+                text(item, "/spec/timestamp")
+                    .chars()
+                    .skip(11)
+                    .take(8)
+                    .collect::<String>(),
+                text(item, "/spec/decision/outcome"),
+            );
+            let reason = if outcome == "ALLOWED" {
+                "ok".to_owned()
+            } else {
+                text(item, "/spec/decision/reason").to_lowercase()
+            };
+            vec![
+                Line::from(time).dim(),
+                plain("/spec/agent/name"),
+                plain("/spec/action/target").bold(),
+                plain("/spec/routing/method").dim(),
+                plain("/spec/decision/latency_ms").dim(),
+                Line::from(reason).fg(colour(&outcome)),
+            ]
+        }
+    }
+}
+
+/// One cell of the heat map. Shape and colour both carry the intensity.
+fn heat(intensity: f64) -> Span<'static> {
+    let (symbol, colour) = match intensity {
+        0.8.. => ("█", 226),
+        0.6.. => ("█", 214),
+        0.4.. => ("▓", 202),
+        0.2.. => ("▒", 161),
+        0.01.. => ("░", 90),
+        _ => ("·", 238),
+    };
+    symbol.fg(Color::Indexed(colour))
+}
+
+fn badge(word: String) -> Line<'static> {
+    Line::from(format!("● {word}")).fg(colour(&word))
+}
+
+fn colour(word: &str) -> Color {
+    match word.to_lowercase().as_str() {
+        "healthy" | "live" | "merged" | "allowed" | "this cluster" => Color::Green,
+        "failed" | "denied" | "rejected" | "unavailable" | "rollingback" => Color::Red,
+        "unknown" | "expired" | "superseded" => Color::DarkGray,
+        _ => Color::Yellow,
+    }
+}

@@ -1,0 +1,64 @@
+# Each alert has an entry in the runbook of docs/observability.md.
+groups:
+  - name: kgents
+    rules:
+      - alert: KgentsAgentsFailed
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="AgentsFailed"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "Agents fail their probes" }
+      - alert: KgentsAnomalies
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="Anomalies"}) == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations: { summary: "Unusual access in the last hour" }
+      - alert: KgentsAuditFailing
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="AuditFailing"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "The audit log cannot be written, so calls are refused" }
+      - alert: KgentsBudgetExceeded
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="BudgetExceeded"}) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations: { summary: "A budget is used up" }
+      - alert: KgentsBudgetProjectedOver
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="BudgetProjectedOver"}) == 1
+        for: 15m
+        labels: { severity: info }
+        annotations: { summary: "A budget will run out today" }
+      - alert: KgentsClusterUnreachable
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="ClusterUnreachable"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "Another cluster is not live" }
+      - alert: KgentsPoliciesInvalid
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="PoliciesInvalid"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The latest policies are not in force" }
+      - alert: KgentsProposalBacklog
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="ProposalBacklog"}) == 1
+        for: 30m
+        labels: { severity: info }
+        annotations: { summary: "More than five proposals wait for review" }
+      - alert: KgentsRetentionFailing
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="RetentionFailing"}) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations: { summary: "Archiving or expiry of the audit trail fails" }
+      - alert: KgentsStatusStale
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="StatusStale"}) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations: { summary: "Rates are missing, since the audit trail is still being read" }
+      - alert: KgentsDown
+        expr: up{job="kgents"} == 0 or absent(up{job="kgents"})
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "The nucleus cannot be scraped" }
+      - alert: KgentsSpansDropped
+        expr: rate(kgents_spans_dropped_total[5m]) > 0
+        for: 15m
+        labels: { severity: info }
+        annotations: { summary: "Spans do not reach the collector" }

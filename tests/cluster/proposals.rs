@@ -1,0 +1,83 @@
+//! Proposals as resources: of a policy, of a Deployment's scale, and of an image that fails.
+
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::manifests::resource;
+use crate::process::{assert_has, eventually};
+
+pub fn run(cluster: &Cluster) {
+    cluster.deploy_agent(cluster.namespace("changes"), "adder");
+    cluster.helm(&["proposals.namespaces[0]=changes"]);
+    let whoami = cluster.json("auth whoami");
+    let me = whoami["status"]["userInfo"]["username"].as_str().unwrap();
+    let propose = |name: &str, target: &str, content: &str, proposer: &str| {
+        let spec = json!({ "target": target, "content": content, "reason": "a test", "proposer": proposer });
+        cluster.try_apply("changes", &resource("Proposal", name, &spec))
+    };
+    let until = |name: &str, phase: &str| -> Value {
+        eventually(|| {
+            let status = cluster.json(&format!("-n changes get proposal {name}"))["status"].clone();
+            (status["phase"] == phase)
+                .then(|| status.clone())
+                .ok_or(status.to_string())
+        })
+    };
+    // The nucleus's own operator is another principal than the administrator.
+    let approve = |status: &Value| {
+        let id = status["id"].as_str().unwrap();
+        cluster.kubectl(&format!(
+            "-n kgents exec kgents-0 -- kgents proposals approve {id}"
+        ))
+    };
+    assert_has(
+        propose("forged", "Scale/adder", "2", "eve").unwrap_err(),
+        "must be your user name",
+    );
+
+    propose("more", "Scale/adder", "2", me).unwrap();
+    until("more", "Merged");
+    assert_eq!(
+        cluster.json("-n changes get deployment adder")["status"]["availableReplicas"],
+        2
+    );
+    assert_has(
+        propose("more", "Scale/adder", "9", me).unwrap_err(),
+        "cannot change",
+    );
+    propose("foreign", "Scale/kgents/kgents-controller", "0", me).unwrap();
+    assert_has(until("foreign", "Failed").to_string(), "namespace");
+
+    propose(
+        "rule",
+        "Policy/no-eve",
+        "forbid (principal == User::\"eve\", action, resource);",
+        me,
+    )
+    .unwrap();
+    let waiting = until("rule", "Reviewing");
+    let own = cluster.try_kgents(&["proposals", "approve", waiting["id"].as_str().unwrap()]);
+    assert_has(own.unwrap_err(), "their own");
+    cluster.kubectl("-n changes delete proposal rule");
+    eventually(|| {
+        crate::process::has(
+            cluster.kgents(&["proposals", "show", waiting["id"].as_str().unwrap()]),
+            "was deleted",
+        )
+    });
+
+    cluster
+        .kubectl(r#"-n changes patch deployment adder -p {"spec":{"progressDeadlineSeconds":10}}"#);
+    let image = || {
+        cluster.json("-n changes get deployment adder")["spec"]["template"]["spec"]["containers"][0]
+            ["image"]
+            .clone()
+    };
+    let before = image();
+    propose("broken", "Image/adder", "localhost:1/none:1", me).unwrap();
+    let waiting = until("broken", "Reviewing");
+    approve(&waiting);
+    assert_has(until("broken", "Failed").to_string(), "rolled back");
+    assert_eq!(image(), before);
+    cluster.helm(&[]);
+}

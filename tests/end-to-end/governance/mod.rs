@@ -1,0 +1,70 @@
+//! Inference, policy tools, proposals, erasure and retention.
+
+mod erasure;
+pub mod inference;
+mod policies;
+mod proposals;
+pub mod retention;
+
+use std::fs;
+use std::path::Path;
+
+use kgents_tests::{Mesh, Setup};
+
+/// The setup of a mesh with this mesh.yaml and these further files.
+pub fn setup(yaml: &str, files: &[(&str, &str)]) -> Setup {
+    Setup {
+        yaml: format!("upstreams: {{ allow: [loopback] }}\n{yaml}"),
+        files: files
+            .iter()
+            .map(|(path, text)| ((*path).to_owned(), (*text).to_owned()))
+            .collect(),
+        ..Setup::default()
+    }
+}
+
+pub fn budget(account: &str, spec: &str) -> String {
+    format!(
+        "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata:\n  name: {account}\nspec:\n  account: {account}\n  {}\n",
+        spec.replace(", ", "\n  ")
+    )
+}
+
+/// Whether a file below `dir` has this text.
+fn is_stored(dir: &Path, text: &str) -> bool {
+    fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .any(|path| match path.is_dir() {
+            true => is_stored(&path, text),
+            false => fs::read(path)
+                .is_ok_and(|bytes| memchr::memmem::find(&bytes, text.as_bytes()).is_some()),
+        })
+}
+
+/// The report of all time.
+pub fn report(mesh: &Mesh, more: &[&str]) -> serde_json::Value {
+    mesh.json(
+        &[
+            &[
+                "compliance",
+                "report",
+                "--start",
+                "2025-01-01",
+                "--end",
+                "9000-01-01",
+            ],
+            more,
+        ]
+        .concat(),
+    )
+}
+
+#[track_caller]
+pub fn assert_has(text: impl AsRef<str>, part: &str) {
+    assert!(
+        text.as_ref().contains(part),
+        "no `{part}` in: {}",
+        text.as_ref()
+    );
+}

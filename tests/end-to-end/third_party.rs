@@ -1,0 +1,343 @@
+//! Tests against other projects' servers, which take long to install: `cargo xtask test third-party`.
+//! They need Go and micromamba.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::OnceLock;
+
+use kgents_tests::process::{Killed, free_address, run};
+use kgents_tests::scripted::Scripted;
+use kgents_tests::{Agent, Client, Mesh, Sidecar, root, target, until};
+use serde_json::{Value, json};
+
+use crate::governance::{assert_has, inference, retention, setup};
+
+fn folder() -> PathBuf {
+    root().join("tests/third-party")
+}
+
+fn conda(program: &str) -> Command {
+    static PREFIX: OnceLock<PathBuf> = OnceLock::new();
+    let prefix = PREFIX.get_or_init(|| {
+        let prefix = target().join("third-party/conda");
+        if !prefix.join("bin/weed").exists() {
+            let packages = ["llama.cpp=9222=cpu*", "seaweedfs=4.18"];
+            run(Command::new("micromamba")
+                .args(["create", "-qy", "-c", "conda-forge", "-p"])
+                .arg(&prefix)
+                .args(packages))
+            .unwrap();
+        }
+        prefix
+    });
+    Command::new(prefix.join("bin").join(program))
+}
+
+fn go(program: &str) -> Command {
+    let built = target().join("third-party").join(program);
+    run(Command::new("go")
+        .current_dir(folder())
+        .args(["build", "-o"])
+        .arg(&built)
+        .arg(format!("./{program}")))
+    .unwrap();
+    Command::new(built)
+}
+
+fn python() -> Command {
+    Command::new(kgents_tests::python::python(&folder().join("requirements.txt")).unwrap())
+}
+
+#[test]
+#[ignore = "third-party"]
+fn the_openai_client_reaches_llama_cpp_and_is_charged_what_it_used() {
+    let (address, mut server) = (free_address(), conda("llama-server"));
+    let model = target().join("third-party/smol.gguf");
+    if !model.exists() {
+        run(python().arg(folder().join("model.py")).arg(&model)).unwrap();
+    }
+    let mesh = Mesh::with(setup(
+        &format!("providers: {{ local: {{ url: 'http://{address}/v1', models: [smol] }} }}"),
+        &[],
+    ));
+    let (host, port) = address.split_once(':').unwrap();
+    server
+        .args([
+            "--alias",
+            "smol",
+            "--embeddings",
+            "--pooling",
+            "mean",
+            "-c",
+            "2048",
+            "--host",
+            host,
+            "--port",
+            port,
+            "-m",
+        ])
+        .arg(model);
+    let _server = Killed::start(&mut server, &mesh.scratch().join("llama.log"));
+    until("the model to load", || {
+        Client::new(&format!("http://{address}"), None)
+            .request("GET", "/health")
+            .try_send()
+            .ok()
+            .filter(|it| it.status == 200)
+    });
+    let mut client = python();
+    client
+        .arg(folder().join("client.py"))
+        .env("OPENAI_BASE_URL", format!("{}/v1", mesh.url()))
+        .env("OPENAI_API_KEY", mesh.token(&[]));
+    let told = run(&mut client).unwrap_or_else(|output| panic!("{output}"));
+    assert_eq!(
+        mesh.json(&["budget", "show", "mesh"])["used"].to_string(),
+        told.trim()
+    );
+    assert_has(
+        mesh.cli(&["router", "suggest", "b-gent", "--model", "smol"])
+            .ended(0)
+            .stdout,
+        "kind: RoutingExamples",
+    );
+}
+
+#[test]
+#[ignore = "third-party"]
+fn the_collector_receives_one_trace_over_both_protocols() {
+    const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+    let (grpc, http, dir) = (free_address(), free_address(), tempfile::tempdir().unwrap());
+    let _receiver = Killed::start(
+        go("receiver").args([&grpc, &http]),
+        &dir.path().join("spans"),
+    );
+    until("the receiver", || TcpStream::connect(&http).ok());
+    let variables = |protocol: &str, address: &str| {
+        vec![
+            (
+                "OTEL_EXPORTER_OTLP_PROTOCOL".to_owned(),
+                protocol.to_owned(),
+            ),
+            (
+                "OTEL_EXPORTER_OTLP_ENDPOINT".to_owned(),
+                format!("http://{address}"),
+            ),
+        ]
+    };
+    let (provider, agent) = (Scripted::start(inference::generate), Agent::start());
+    let mut setup = inference::serving(&[&provider], "tokens: 10000");
+    setup.env = variables("grpc", &grpc);
+    let mesh = Mesh::with(setup);
+    let [planner, parrot] =
+        [("planner", None), ("parrot", Some(agent.card_url()))].map(|(name, upstream)| {
+            let mut sidecar = Sidecar::join(&mesh, name, upstream.as_deref());
+            sidecar.stop();
+            sidecar.env = variables("http/protobuf", &http);
+            sidecar.up();
+            sidecar
+        });
+    until("an answer", || {
+        planner
+            .client()
+            .say("/agents/parrot", "hello")
+            .json()
+            .get("result")
+            .cloned()
+    });
+    planner
+        .client()
+        .with("traceparent", &format!("00-{TRACE}-00f067aa0ba902b7-01"))
+        .say("/", "@parrot my private question");
+    let seen = agent
+        .seen()
+        .into_iter()
+        .rfind(|seen| seen.header("traceparent").contains(TRACE))
+        .unwrap();
+    parrot
+        .client()
+        .with("traceparent", seen.header("traceparent"))
+        .post("/v1/chat/completions", &inference::chat("m-1", false));
+
+    let items = |value: &Value, name: &str| value[name].as_array().cloned().unwrap_or_default();
+    let spans = until("the spans of all three processes", || {
+        let text = fs::read_to_string(dir.path().join("spans")).unwrap();
+        assert!(!text.contains("private") && !text.contains("sk-very"));
+        let batches = text
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let spans = batches
+            .flat_map(|it| items(&it, "resourceSpans"))
+            .flat_map(|it| items(&it, "scopeSpans"))
+            .flat_map(|it| items(&it, "spans"));
+        let spans: Vec<Value> = spans.filter(|span| span["traceId"] == TRACE).collect();
+        (spans.iter().filter(|span| span["kind"] == 2).count() >= 3).then_some(spans)
+    });
+    let roots: Vec<_> = spans
+        .iter()
+        .filter(|span| {
+            spans
+                .iter()
+                .all(|other| other["spanId"] != span["parentSpanId"])
+        })
+        .collect();
+    assert_eq!(
+        roots
+            .iter()
+            .map(|span| &span["parentSpanId"])
+            .collect::<Vec<_>>(),
+        ["00f067aa0ba902b7"],
+        "{}",
+        json!(spans)
+    );
+    for text in [
+        "agent.invoke",
+        "agent.source",
+        "agent.target",
+        "routing.method",
+        "routing.score",
+        "result.success",
+    ] {
+        assert_has(roots[0].to_string(), text);
+    }
+    for text in [
+        "router.resolve",
+        "policy.evaluate",
+        "audit.commit",
+        "chat m-1",
+        "provider.request",
+        "result.tokens",
+        "gen_ai.usage.output_tokens",
+    ] {
+        assert_has(json!(spans).to_string(), text);
+    }
+}
+
+#[test]
+#[ignore = "third-party"]
+fn segments_reach_seaweedfs_before_they_expire_and_duckdb_reads_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let (s3, mut weed) = (free_address(), conda("weed"));
+    let keys = [
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test-secret"),
+    ];
+    let port = |address: &str| address.split_once(':').unwrap().1.to_owned();
+    weed.args([
+        "server",
+        "-s3",
+        "-ip=127.0.0.26",
+        "-dir=.",
+        "-master.telemetry=false",
+        "-s3.port.iceberg=0",
+        "-master.volumeSizeLimitMB=16",
+    ])
+    .arg(format!("-s3.port={}", port(&s3)));
+    let filer = free_address();
+    weed.arg(format!("-filer.port={}", port(&filer)));
+    for option in [
+        "master.port",
+        "master.port.grpc",
+        "volume.port",
+        "volume.port.grpc",
+        "filer.port.grpc",
+        "s3.port.grpc",
+    ] {
+        weed.arg(format!("-{option}={}", port(&free_address())));
+    }
+    let mut setup = setup(
+        "audit: { archive: 's3://trail/kgents', retention: 1s, seal_after: 1s }",
+        &[],
+    );
+    let endpoint = format!("http://{s3}");
+    setup.env = keys
+        .iter()
+        .chain(&[("AWS_ENDPOINT", &*endpoint), ("AWS_ALLOW_HTTP", "true")])
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
+    let mesh = Mesh::with(setup);
+    (0..5).for_each(|_| {
+        drop(
+            mesh.client()
+                .say("/agents/b-gent", "how many tokens are left?"),
+        )
+    });
+    let first = retention::segments(&mesh)[0];
+    until("the alert", || {
+        mesh.cli(&["status"])
+            .stdout
+            .contains("RetentionFailing")
+            .then_some(())
+    });
+    assert!(retention::segments(&mesh).contains(&first));
+
+    let _weed = Killed::start(
+        weed.current_dir(dir.path()).envs(keys),
+        &dir.path().join("log"),
+    );
+    let files = Client::new(&format!("http://{filer}"), None);
+    until("the bucket", || {
+        files
+            .request("POST", "/buckets/trail/")
+            .try_send()
+            .ok()
+            .filter(|it| it.status < 300)
+    });
+    until("the expiry", || {
+        (!retention::segments(&mesh).contains(&first)).then_some(())
+    });
+    for part in ["audit", "events"] {
+        let path = format!("/buckets/trail/kgents/local/{part}/");
+        fs::create_dir_all(dir.path().join("copy").join(part)).unwrap();
+        for entry in files
+            .request("GET", &path)
+            .header("accept", "application/json")
+            .send()
+            .json()["Entries"]
+            .as_array()
+            .unwrap()
+        {
+            let name = entry["FullPath"].as_str().unwrap();
+            fs::write(
+                dir.path()
+                    .join(name.replace("/buckets/trail/kgents/local", "copy")),
+                files.get(name).body,
+            )
+            .unwrap();
+        }
+    }
+    run(Command::new(kgents_tests::binary())
+        .current_dir(dir.path())
+        .args(["audit", "verify", "--data", "copy"]))
+    .unwrap();
+    let script = "import duckdb; print(duckdb.execute(\"SELECT count(*) FROM 'copy/events/*.parquet' WHERE target = 'b-gent'\").fetchone()[0])";
+    assert_eq!(
+        run(python().current_dir(dir.path()).args(["-c", script]))
+            .unwrap()
+            .trim(),
+        "5"
+    );
+}
+
+#[test]
+#[ignore = "third-party"]
+fn the_foundation_sdk_accepts_the_dashboard() {
+    let (file, changed) = (
+        root().join("spinkube/chart/files/dashboard.json"),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    run(go("dashboard").arg(&file)).unwrap_or_else(|output| panic!("{output}"));
+    fs::write(
+        &changed,
+        fs::read_to_string(file)
+            .unwrap()
+            .replace("gridPos", "position"),
+    )
+    .unwrap();
+    assert_has(
+        run(go("dashboard").arg(changed.path())).unwrap_err(),
+        "position",
+    );
+}

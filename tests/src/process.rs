@@ -1,0 +1,47 @@
+//! Other programs that tests run.
+
+use std::fs::File;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+/// A process that does not outlive this.
+#[derive(Debug)]
+pub struct Killed(pub Child);
+
+impl Killed {
+    /// Starts a program that writes both its outputs to `log`.
+    pub fn start(command: &mut Command, log: &Path) -> Self {
+        let log = File::create(log).unwrap();
+        let command = command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap());
+        Self(command.stderr(log).spawn().unwrap())
+    }
+}
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Runs a program to its end, and returns its standard output.
+///
+/// # Errors
+/// All that it printed, if it fails.
+pub fn run(command: &mut Command) -> Result<String, String> {
+    let output = command.output().map_err(|error| error.to_string())?;
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    match output.status.success() {
+        true => Ok(stdout),
+        false => Err(stdout + &String::from_utf8_lossy(&output.stderr)),
+    }
+}
+
+/// A free `IP:PORT`, for a server that cannot choose its own. No other test binds this address.
+pub fn free_address() -> String {
+    let listener = TcpListener::bind("127.0.0.26:0").unwrap();
+    listener.local_addr().unwrap().to_string()
+}

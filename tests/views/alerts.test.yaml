@@ -1,0 +1,42 @@
+rule_files: [../../spinkube/chart/files/alerts.yaml]
+tests:
+  - name: an alert fires after its delay, and ends with its cause
+    interval: 1m
+    input_series:
+      - { series: 'kgents_status_alert{alert="AgentsFailed",mesh_cluster="eu"}', values: 1x10 0x5 }
+      - { series: 'kgents_status_alert{alert="AgentsFailed",mesh_cluster="us"}', values: 0x15 }
+    alert_rule_test:
+      - { alertname: KgentsAgentsFailed, eval_time: 4m }
+      - alertname: KgentsAgentsFailed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, mesh_cluster: eu }
+            exp_annotations: { summary: Agents fail their probes }
+      - { alertname: KgentsAgentsFailed, eval_time: 12m }
+  - name: every alert of the status fires
+    interval: 1m
+    input_series:
+      - { series: 'kgents_status_alert{alert="AgentsFailed",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="Anomalies",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="AuditFailing",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="BudgetExceeded",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="BudgetProjectedOver",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="ClusterUnreachable",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="PoliciesInvalid",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="ProposalBacklog",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="RetentionFailing",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="StatusStale",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'up{job="kgents"}', values: 1x40 }
+      - { series: kgents_spans_dropped_total, values: 0x40 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 10 }] }
+  - name: a missing nucleus and lost spans fire
+    interval: 1m
+    input_series:
+      - { series: kgents_spans_dropped_total, values: 0+5x30 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="KgentsDown"}', value: 1 }
+          - { labels: '{alertname="KgentsSpansDropped"}', value: 1 }
