@@ -18,7 +18,7 @@ SELECT to_json({
   denials: count(*) FILTER (is_interaction AND outcome = 'DENIED'),
   declared: count(*) FILTER (sent AND data_class LIKE 'eu-%'),
   in_region: count(*) FILTER (sent AND data_class LIKE 'eu-%' AND to_region LIKE 'eu-%'),
-  undeclared: count(*) FILTER (outcome = 'ALLOWED' AND data_class IS NULL),
+  undeclared: count(*) FILTER (action = 'INVOKE' AND outcome = 'ALLOWED' AND data_class IS NULL),
   requests: count(*) FILTER (action = 'ERASURE_REQUEST'),
   completed: count(*) FILTER (action = 'ERASURE_RECEIPT'),
   events: count(*),
