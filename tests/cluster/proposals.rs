@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::cluster::Cluster;
-use crate::manifests::resource;
+use crate::cluster::{Cluster, kubectl};
+use crate::manifests::{policy, resource};
 use crate::process::{assert_has, eventually};
 
 pub fn run(cluster: &Cluster) {
@@ -77,6 +77,22 @@ pub fn run(cluster: &Cluster) {
     propose("broken", "Image/adder", "localhost:1/none:1", me).unwrap();
     let waiting = until("broken", "Reviewing");
     approve(&waiting);
+    // The risk is high, so it needs a second approver.
+    let reviewer = policy(
+        "reviewer",
+        r#"permit (principal == User::"bob", action == Action::"approve", resource);"#,
+    );
+    cluster.apply("kgents", &reviewer);
+    cluster.in_force("kgents", "policy/reviewer");
+    let token = cluster.kubectl("-n kgents exec kgents-0 -- kgents token --user bob");
+    let command = format!(
+        "-n kgents exec -i kgents-0 -- kgents --server http://127.0.0.1:8420 --token-file /dev/stdin proposals approve {}",
+        waiting["id"].as_str().unwrap()
+    );
+    // It exits with 1 if the rollback comes before its response.
+    let (Ok(said) | Err(said)) = crate::process::run(&mut kubectl(&command), &token);
+    assert_has(said, "Image/changes/adder");
+    cluster.kubectl("-n kgents delete policy reviewer");
     assert_has(until("broken", "Failed").to_string(), "rolled back");
     assert_eq!(image(), before);
     cluster.helm(&[]);
