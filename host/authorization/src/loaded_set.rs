@@ -104,7 +104,7 @@ impl LoadedSet {
     }
 }
 
-/// What the files say, each with its name: answers name policies by it.
+/// The policy files with their names, from which policy ids are derived.
 fn digest(sources: &[Source]) -> [u8; 32] {
     let mut files: Vec<(&str, &str)> = sources
         .iter()

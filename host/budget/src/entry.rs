@@ -11,9 +11,9 @@ pub enum Entry {
     Reserve(Reservation),
     /// Give a reservation back and charge what was really used.
     Settle {
-        /// What was set aside.
+        /// The reservation.
         reserved: Reservation,
-        /// What was used.
+        /// The tokens used.
         used: u64,
     },
     /// Charge the price of settled tokens.
@@ -34,7 +34,7 @@ pub enum Entry {
     Charge {
         /// Who pays.
         account: String,
-        /// Who used them.
+        /// The consumer.
         consumer: String,
         /// How many.
         tokens: u64,

@@ -12,9 +12,9 @@ pub enum Error {
     /// More is asked than is free.
     #[error("`{account}` has {available} tokens available, but {asked} were requested")]
     Insufficient {
-        /// Who would pay.
+        /// The paying account.
         account: String,
-        /// What was asked for.
+        /// The tokens requested.
         asked: u64,
         /// What is there.
         available: u64,
@@ -22,7 +22,7 @@ pub enum Error {
     /// The price is above the money that is left.
     #[error("`{account}` has too little left of its cost limit for this call")]
     CostLimit {
-        /// Who would pay.
+        /// The paying account.
         account: String,
     },
     /// The account counts in windows of another length than the mesh, so a
