@@ -14,6 +14,9 @@ const DIRECTORY_CONFIDENCE: f32 = 0.95;
 /// [`LEAVE_MIN`](crate::conversation::LEAVE_MIN): in a conversation, "help" is for its agent.
 const HELP_CONFIDENCE: f32 = 0.89;
 
+/// Probability that a question in the exact form of `n-gent` or `t-gent` is for it. Assumed.
+const INQUIRY_CONFIDENCE: f32 = 0.95;
+
 /// Words of a request that are read. Bounds the work for a long text.
 const WORDS_MAX: usize = 64;
 
@@ -83,10 +86,39 @@ pub fn is_off_topic(agent: &str, text: &str) -> bool {
     !is_on_topic
 }
 
+/// The built-in agent that the text's form alone addresses, and the probability of that.
+#[must_use]
+pub fn addressee(text: &str) -> Option<(&'static str, f32)> {
+    match inquired(text) {
+        Some(agent) => Some((agent, INQUIRY_CONFIDENCE)),
+        None => discovery(text).map(|confidence| (LIBRARY, confidence)),
+    }
+}
+
+/// Names and ids make up most of these questions, so the classifier is unsure of them. A task's id
+/// needs letters and digits, since "task 12" may be of a user's own tracker.
+fn inquired(text: &str) -> Option<&'static str> {
+    let words = &words(text);
+    let is_id = |_| {
+        let mut rest = text.split_ascii_whitespace().skip(4);
+        let has = |id: &str, kind: fn(&u8) -> bool| id.as_bytes().iter().any(kind);
+        matches!((rest.next(), rest.next()), (Some(id), None) if has(id, u8::is_ascii_digit) && has(id, u8::is_ascii_alphabetic))
+    };
+    let ends_today = |rest: &[&str]| matches!(rest, [_, .., verb, day] if is_in("do", verb) && is_in("today", day));
+    let has_call = |rest: &[&str]| matches!(rest, [_, middle @ .., _] if middle.iter().any(|word| is_in("call invoke", word)));
+    if after("what happened to task", words).any(is_id)
+        || after("what did agent,what did user", words).any(ends_today)
+    {
+        return Some("n-gent");
+    }
+    after("may agent,may user", words)
+        .any(has_call)
+        .then_some("t-gent")
+}
+
 /// Probability that the text asks which agents exist or which of them can do a task; `None`
 /// for any other request.
-#[must_use]
-pub fn discovery(text: &str) -> Option<f32> {
+fn discovery(text: &str) -> Option<f32> {
     let all = words(text);
     let mut words = all.as_slice();
     while let [first, rest @ ..] = words
@@ -184,6 +216,27 @@ mod tests {
             ("the agent crashed on startup", None),
         ] {
             assert_eq!(discovery(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_the_exact_forms_address_n_gent_and_t_gent() {
+        let task = "What happened to task 1295e341-2c9b-4b1a-8c1d-0a1b2c3d4e5f?";
+        for (text, expected) in [
+            (task, Some("n-gent")),
+            ("what did agent hotel-booking do today?", Some("n-gent")),
+            ("what did user ada do today", Some("n-gent")),
+            ("may user eve call planner, and why?", Some("t-gent")),
+            ("who can translate German?", Some(LIBRARY)),
+            ("what happened to task `job-7`?", Some("n-gent")),
+            ("what happened to task 12?", None),
+            ("what happened to task force B2?", None),
+            ("what did the markets do today?", None),
+            ("what did agent do today?", None),
+            ("may I call you?", None),
+            ("may user data leave the EU?", None),
+        ] {
+            assert_eq!(addressee(text).map(|it| it.0), expected, "{text}");
         }
     }
 

@@ -144,10 +144,15 @@ pub fn accepted(judged: &Judgement) -> String {
     format!("`{agent}` fits{skill} at {confidence}{}", scores(judged))
 }
 
-/// A question about the agents themselves.
+/// A question in the form of a built-in agent.
 #[must_use]
-pub fn discovery(agent: &str) -> String {
-    format!("the request asks what the agents can do, which `{agent}` answers")
+pub fn addressed(agent: &str) -> String {
+    let topic = match agent {
+        "n-gent" => "about the audit trail",
+        "t-gent" => "about a permission",
+        _ => "what the agents can do",
+    };
+    format!("the request asks {topic}, which `{agent}` answers")
 }
 
 /// One of several agents of one name that the text fits best.

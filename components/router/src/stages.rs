@@ -56,7 +56,7 @@ impl Stages<'_> {
             return StageOutcome::Need(Rung::Similar);
         };
         // "who can translate this?" and "translate this" are similar, and go to different agents.
-        let similar = similar.as_ref().filter(|_| self.discovery().is_none());
+        let similar = similar.as_ref().filter(|_| self.addressee().is_none());
         if let Some(decision) = similar.and_then(|found| self.liken(found)) {
             return StageOutcome::Chose(decision);
         }
@@ -79,7 +79,7 @@ impl Stages<'_> {
         let Some(found) = &self.evidence.search else {
             return StageOutcome::Need(Rung::Search);
         };
-        if let Some(decision) = self.discover(found) {
+        if let Some(decision) = self.address(found) {
             return StageOutcome::Chose(decision);
         }
         let found = &self.on_topic(found);
@@ -116,37 +116,37 @@ impl Stages<'_> {
         };
         let is_thin = |one: &Classed| !one.is_taught && !is_builtin(&one.agent);
         let agent = chosen.agent.as_deref().unwrap_or_default();
-        let is_contested = match self.discovery() {
-            Some(_) => agent != LIBRARY,
-            None => is_builtin(agent) && all.agents.iter().any(is_thin),
+        let is_contested = match self.addressee() {
+            Some((LIBRARY, _)) => agent != LIBRARY,
+            _ => is_builtin(agent) && all.agents.iter().any(is_thin),
         };
         is_contested && all.features.plain_best < SAME_MIN
     }
 
-    /// See [`builtin::discovery`]; `None` below the threshold, and for a shared name.
-    fn discovery(&self) -> Option<f32> {
-        let confidence = builtin::discovery(&self.question.text)?;
-        (self.meant.is_empty() && confidence >= self.question.accept).then_some(confidence)
+    /// See [`builtin::addressee`]; `None` below the threshold, and for a shared name.
+    fn addressee(&self) -> Option<(&'static str, f32)> {
+        builtin::addressee(&self.question.text)
+            .filter(|(_, confidence)| self.meant.is_empty() && *confidence >= self.question.accept)
     }
 
-    /// Sends a question about the agents to `l-gent`, if the caller may use it.
-    fn discover(&self, found: &Found) -> Option<Decision> {
-        let library = found.candidates.iter().filter(|one| one.agent == LIBRARY);
-        let cluster = library.map(|one| &one.cluster).min()?;
-        let confidence = self.discovery()?;
+    /// Sends a question to the built-in agent that its form addresses, if the caller may use it.
+    fn address(&self, found: &Found) -> Option<Decision> {
+        let (agent, confidence) = self.addressee()?;
+        let copies = found.candidates.iter().filter(|one| one.agent == agent);
+        let cluster = copies.map(|one| &one.cluster).min()?;
         let mut others = judge(found).map_or_else(Vec::new, |judged| judged.misses());
         for other in &mut others {
             other.confidence *= 1.0 - confidence;
         }
         Some(self.decision(Decision {
-            agent: Some(LIBRARY.to_owned()),
+            agent: Some(agent.to_owned()),
             cluster: Some(cluster.clone()),
             method: Method::Search,
             confidence,
             in_scope: confidence,
             fallback: false,
-            reason: reason::discovery(LIBRARY),
-            alternatives: alternatives(others, Some((LIBRARY, cluster))),
+            reason: reason::addressed(agent),
+            alternatives: alternatives(others, Some((agent, cluster))),
         }))
     }
 

@@ -130,12 +130,12 @@ fn n_gent_tells_a_caller_without_audit_only_of_its_own_events() {
         bob.say("/agents/n-gent", &question).words(),
         "among your own: 0",
     );
-    assert_has(
-        mesh.cli(&["ask", "what did agent ada do today?"])
-            .ended(0)
-            .stdout,
-        "ada SendMessage parrot",
-    );
+    for asked in ["what did agent ada do today?", &question] {
+        assert_has(
+            mesh.cli(&["ask", asked]).ended(0).stdout,
+            "ada SendMessage parrot",
+        );
+    }
     let tool = json!({ "name": "kgents_audit", "arguments": { "question": question } });
     assert_has(
         ada.mcp("/mcp", "tools/call", &tool).send().text(),

@@ -147,6 +147,21 @@ fn a_question_about_the_agents_goes_to_l_gent_if_the_caller_may_use_it() {
 }
 
 #[test]
+fn a_question_about_a_task_goes_to_n_gent_unless_the_classifier_accepts_an_agent() {
+    let text = "what happened to task job-7?";
+    check(
+        text,
+        &searched(vec![candidate("n-gent", 0.0)]),
+        Some("n-gent"),
+    );
+    check(
+        text,
+        &classified("tracker", 0.9, &[("n-gent", 0.0)]),
+        Some("tracker"),
+    );
+}
+
+#[test]
 fn help_goes_to_l_gent_except_in_a_conversation() {
     let mut evidence = searched(vec![candidate("l-gent", 0.0)]);
     check("help", &evidence, Some("l-gent"));
