@@ -162,6 +162,7 @@ fn destroy(mesh: &Mesh, subject: &str) -> Result<(usize, usize, usize), Failure>
         }
     }
     let feedback = nucleus.trainer.erase(subject, &events)?;
+    nucleus.trainer.scrub()?;
     let history = mesh
         .settings
         .data_dir

@@ -6,14 +6,18 @@
 //! are derived from the audit log: they are checkpointed in batches, and later records are
 //! replayed at startup.
 
+mod error;
 mod file;
 mod owners;
+mod scrub;
 mod vectors;
 
+pub use error::Error;
 pub use owners::TaskStore;
 
 use kgents_budget::Ledger;
 use kgents_exchange::ownership::TaskOwner;
+use parking_lot::RwLock;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -32,76 +36,16 @@ const FEEDBACK: TableDefinition<&str, &[u8]> = TableDefinition::new("feedback/1"
 /// Key: reflex, NUL, group.
 const REFLEXES: TableDefinition<&str, &[u8]> = TableDefinition::new("reflexes/1");
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta/1");
+/// All tables but `CALLERS` and `PHEROMONES`, which have other types.
+const BY_NAME: [TableDefinition<&str, &[u8]>; 6] = [CARDS, TASKS, PUSH, FEEDBACK, REFLEXES, META];
 
+/// Present while no feedback was deleted since the last scrub.
+const SCRUBBED: &str = "scrubbed";
 const LEDGER: &str = "ledger";
 const REVISION: &str = "revision";
 
 /// Keys and what is stored under them.
 pub type Rows = Vec<(String, Vec<u8>)>;
-
-/// The store failed.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The database did.
-    #[error("the state store failed")]
-    Database(#[source] Box<redb::Error>),
-    /// The file is not as it was written.
-    #[error("`{}` is damaged: {why}", .path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What was found.
-        why: String,
-    },
-    /// What is stored is not what was written.
-    #[error("the state store has an unreadable value under `{key}`")]
-    Unreadable {
-        /// Where.
-        key: String,
-        /// Why.
-        #[source]
-        source: serde_json::Error,
-    },
-}
-
-impl Error {
-    /// Stable name of the failure.
-    pub const fn code(&self) -> &'static str {
-        match self {
-            Self::Database(_) => "store-failed",
-            Self::Damaged { .. } => "store-damaged",
-            Self::Unreadable { .. } => "store-unreadable",
-        }
-    }
-
-    /// Whether it is open elsewhere, and nothing is wrong with it.
-    pub fn is_in_use(&self) -> bool {
-        match self {
-            Self::Database(error) => matches!(**error, redb::Error::DatabaseAlreadyOpen),
-            Self::Damaged { .. } | Self::Unreadable { .. } => false,
-        }
-    }
-
-    /// How to go on without a damaged file, and what that costs; none of other failures.
-    pub fn mend(&self) -> Option<String> {
-        let Self::Damaged { path, .. } = self else {
-            return None;
-        };
-        let shown = path.display();
-        Some(format!(
-            "restore it from a backup, or start a new one: mv {shown} {shown}.damaged (the \
-             ledger and task owners are rebuilt from the audit trail; you lose agents added at \
-             run time, routing feedback, reflex state, push notification configs and \
-             pheromones)"
-        ))
-    }
-}
-
-impl<E: Into<redb::Error>> From<E> for Error {
-    fn from(error: E) -> Self {
-        Self::Database(Box::new(error.into()))
-    }
-}
 
 /// The ledger as of a position of the log.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -128,7 +72,9 @@ pub struct SidecarAccount {
 
 /// The state on disk.
 pub struct Store {
-    db: Database,
+    /// Shared for as long as a transaction lasts. Only a scrub, which replaces it, is exclusive.
+    db: RwLock<Database>,
+    path: PathBuf,
     vectors: Vectors,
 }
 
@@ -140,22 +86,21 @@ impl Store {
     pub fn open(path: &Path) -> Result<Self, Error> {
         let db = file::open(path, |db| {
             let write = db.begin_write()?;
-            {
-                write.open_table(CARDS)?;
-                write.open_table(TASKS)?;
-                write.open_table(CALLERS)?;
-                write.open_table(PUSH)?;
-                write.open_table(PHEROMONES)?;
-                write.open_table(FEEDBACK)?;
-                write.open_table(REFLEXES)?;
-                write.open_table(META)?;
+            for table in BY_NAME {
+                write.open_table(table)?;
             }
+            write.open_table(CALLERS)?;
+            write.open_table(PHEROMONES)?;
             write.commit()?;
             Ok(())
         })?;
         let vectors = Vectors::beside(path);
         vectors.take_over(&db)?;
-        Ok(Self { db, vectors })
+        Ok(Self {
+            db: RwLock::new(db),
+            path: path.canonicalize()?,
+            vectors,
+        })
     }
 
     /// All cards by name, and the registry's revision.
@@ -163,7 +108,8 @@ impl Store {
     /// # Errors
     /// When the store fails.
     pub fn cards(&self) -> Result<(u64, Rows), Error> {
-        let read = self.db.begin_read()?;
+        let db = self.db.read();
+        let read = db.begin_read()?;
         let revision = match read.open_table(META)?.get(REVISION)? {
             Some(value) => decode(REVISION, value.value())?,
             None => 0,
@@ -185,7 +131,8 @@ impl Store {
         revision: u64,
         changes: &[(&str, Option<&[u8]>)],
     ) -> Result<(), Error> {
-        let write = self.db.begin_write()?;
+        let db = self.db.read();
+        let write = db.begin_write()?;
         {
             let mut cards = write.open_table(CARDS)?;
             for (name, card) in changes {
@@ -207,7 +154,8 @@ impl Store {
     /// # Errors
     /// When the store fails.
     pub fn feedback(&self) -> Result<Rows, Error> {
-        let read = self.db.begin_read()?;
+        let db = self.db.read();
+        let read = db.begin_read()?;
         let mut rows = Vec::new();
         for row in read.open_table(FEEDBACK)?.iter()? {
             let (id, given) = row?;
@@ -221,13 +169,17 @@ impl Store {
     /// # Errors
     /// When the store fails; nothing is changed then.
     pub fn change_feedback(&self, changes: &[(&str, Option<&[u8]>)]) -> Result<(), Error> {
-        let write = self.db.begin_write()?;
+        let db = self.db.read();
+        let write = db.begin_write()?;
         {
             let mut table = write.open_table(FEEDBACK)?;
             for (id, given) in changes {
                 match given {
                     Some(given) => drop(table.insert(id, given)?),
-                    None => drop(table.remove(id)?),
+                    None => {
+                        table.remove(id)?;
+                        write.open_table(META)?.remove(SCRUBBED)?;
+                    }
                 }
             }
         }
@@ -240,7 +192,8 @@ impl Store {
     /// # Errors
     /// When the store fails.
     pub fn push(&self) -> Result<Rows, Error> {
-        let read = self.db.begin_read()?;
+        let db = self.db.read();
+        let read = db.begin_read()?;
         let mut rows = Vec::new();
         for row in read.open_table(PUSH)?.iter()? {
             let (key, watched) = row?;
@@ -254,7 +207,8 @@ impl Store {
     /// # Errors
     /// When the store fails; nothing is changed then.
     pub fn change_push(&self, key: &str, watched: Option<&[u8]>) -> Result<(), Error> {
-        let write = self.db.begin_write()?;
+        let db = self.db.read();
+        let write = db.begin_write()?;
         {
             let mut table = write.open_table(PUSH)?;
             match watched {
@@ -271,7 +225,8 @@ impl Store {
     /// # Errors
     /// When the store fails.
     pub fn reflex_memory(&self, prefix: &str) -> Result<Rows, Error> {
-        let read = self.db.begin_read()?;
+        let db = self.db.read();
+        let read = db.begin_read()?;
         let mut rows = Vec::new();
         for row in read.open_table(REFLEXES)?.range(prefix..)? {
             let (key, memory) = row?;
@@ -291,7 +246,8 @@ impl Store {
         &self,
         changes: &HashMap<String, Option<Vec<u8>>>,
     ) -> Result<(), Error> {
-        let write = self.db.begin_write()?;
+        let db = self.db.read();
+        let write = db.begin_write()?;
         {
             let mut table = write.open_table(REFLEXES)?;
             for (key, memory) in changes {
@@ -310,7 +266,8 @@ impl Store {
     /// # Errors
     /// When the store fails.
     pub fn ledger(&self) -> Result<LedgerAt, Error> {
-        let read = self.db.begin_read()?;
+        let db = self.db.read();
+        let read = db.begin_read()?;
         match read.open_table(META)?.get(LEDGER)? {
             Some(value) => decode(LEDGER, value.value()),
             None => Ok(LedgerAt::default()),
@@ -327,7 +284,8 @@ impl Store {
         ledger: &LedgerAt,
         owners: &[TaskOwner],
     ) -> Result<Vec<TaskOwner>, Error> {
-        let write = self.db.begin_write()?;
+        let db = self.db.read();
+        let write = db.begin_write()?;
         write
             .open_table(META)?
             .insert(LEDGER, encode(ledger).as_slice())?;
@@ -341,7 +299,8 @@ impl Store {
     /// # Errors
     /// When the store fails.
     pub fn pheromones(&self) -> Result<Vec<(u64, Vec<u8>)>, Error> {
-        let read = self.db.begin_read()?;
+        let db = self.db.read();
+        let read = db.begin_read()?;
         let mut rows = Vec::new();
         for row in read.open_table(PHEROMONES)?.iter()? {
             let (number, value) = row?;
@@ -355,7 +314,8 @@ impl Store {
     /// # Errors
     /// When the store fails; nothing is changed then.
     pub fn put_pheromone(&self, number: u64, row: &[u8], gone: &[u64]) -> Result<(), Error> {
-        let write = self.db.begin_write()?;
+        let db = self.db.read();
+        let write = db.begin_write()?;
         {
             let mut table = write.open_table(PHEROMONES)?;
             table.insert(number, row)?;

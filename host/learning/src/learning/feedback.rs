@@ -239,6 +239,14 @@ impl Feedback {
         Ok(count)
     }
 
+    /// Removes deleted feedback from the store's file; see [`Store::scrub`].
+    ///
+    /// # Errors
+    /// `Unavailable` when the store fails.
+    pub fn scrub(&self) -> Result<(), Failure> {
+        self.store.scrub().map_err(unavailable)
+    }
+
     /// All that holds, oldest first.
     pub fn all(&self) -> Vec<Given> {
         let mut all: Vec<Given> = self.given.lock().values().cloned().collect();

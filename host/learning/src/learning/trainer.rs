@@ -249,6 +249,14 @@ impl Trainer {
             .inspect(|_| self.shared.changed(&taught))
     }
 
+    /// As [`Feedback::scrub`].
+    ///
+    /// # Errors
+    /// `Unavailable` when the store fails.
+    pub fn scrub(&self) -> Result<(), Failure> {
+        self.shared.feedback.scrub()
+    }
+
     /// All feedback, oldest first.
     pub fn feedback(&self) -> Vec<Given> {
         self.shared.feedback.all()

@@ -30,13 +30,15 @@ pub(super) fn put(write: &WriteTransaction, owners: &[TaskOwner]) -> Result<Vec<
 
 impl TaskStore for Store {
     fn owners(&self, caller: &str, task: &str) -> Result<Vec<TaskOwner>, Error> {
-        let read = self.db.begin_read()?;
+        let db = self.db.read();
+        let read = db.begin_read()?;
         let table = read.open_table(TASKS)?;
         owners_from(&table, &format!("{caller}\0{task}\0"))
     }
 
     fn owned(&self, caller: &str) -> Result<Vec<TaskOwner>, Error> {
-        let read = self.db.begin_read()?;
+        let db = self.db.read();
+        let read = db.begin_read()?;
         let table = read.open_table(TASKS)?;
         owners_from(&table, &format!("{caller}\0"))
     }

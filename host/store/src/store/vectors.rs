@@ -262,7 +262,7 @@ mod tests {
         for _ in 0..2 {
             let store = Store::open(&state).unwrap();
             assert_eq!(store.vector(&CONTENT).unwrap().as_deref(), Some(VECTOR));
-            let read = store.db.begin_read().unwrap();
+            let read = store.db.read().begin_read().unwrap();
             assert!(read.open_table(VECTORS).is_err());
         }
     }
