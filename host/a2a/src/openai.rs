@@ -18,6 +18,15 @@ pub(crate) fn decode(
     Ok(Operation::Infer(InferenceCall { api, body, stream }))
 }
 
+/// The request for one model's description.
+pub(crate) fn retrieve(model: &str) -> Operation {
+    Operation::Infer(InferenceCall {
+        api: InferenceApi::Model,
+        body: Payload::of(&model),
+        stream: false,
+    })
+}
+
 /// A failure as OpenAI's clients read it.
 pub(crate) fn error(failure: &Failure) -> Vec<u8> {
     let message = match &failure.hint {

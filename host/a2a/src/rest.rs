@@ -60,6 +60,7 @@ pub(crate) fn operation(
             crate::admin::decode(head, operation, id, || parse(head, body))
         }
         Endpoint::Infer(api) => crate::openai::decode(api, || parse(head, body)),
+        Endpoint::Model(ref name) => Ok(crate::openai::retrieve(name)),
         Endpoint::ListReflexes => Ok(Operation::ListReflexes),
         Endpoint::DescribeReflex(ref name) => Ok(Operation::DescribeReflex {
             name: name.clone().into_owned(),

@@ -150,8 +150,30 @@ impl Gateway {
         }
     }
 
+    /// The models that the caller may use, or the one that it asks for.
+    async fn describe(
+        &self,
+        it: &mut Interaction,
+        who: &Principal,
+        asked: &InferenceCall,
+    ) -> Result<Payload, Failure> {
+        let models = self.models(it, who).await?;
+        if asked.api == InferenceApi::Models {
+            return Ok(Payload::of(&json!({ "object": "list", "data": models })));
+        }
+        let name: Option<Value> = serde_json::from_slice(asked.body.as_bytes()).ok();
+        let found = models.iter().find(|model| model.get("id") == name.as_ref());
+        found.map(Payload::of).ok_or_else(|| {
+            Failure::new(
+                FailureKind::UnknownAgent,
+                "no model that you may use has this name",
+            )
+            .hint("GET /v1/models lists them")
+        })
+    }
+
     /// The models that the caller may use. Providers are asked only to expand patterns.
-    async fn models(&self, it: &mut Interaction, who: &Principal) -> Result<Payload, Failure> {
+    async fn models(&self, it: &mut Interaction, who: &Principal) -> Result<Vec<Value>, Failure> {
         let listed = self.providers.iter().map(|provider| async move {
             let mut names: Vec<String> = provider
                 .models
@@ -188,8 +210,7 @@ impl Gateway {
             .iter()
             .zip(&decisions)
             .filter(|(_, decision)| decision.allowed);
-        let data: Vec<Value> = allowed.map(|((id, owner), _)| json!({ "id": id, "object": "model", "created": 0, "owned_by": owner })).collect();
-        Ok(Payload::of(&json!({ "object": "list", "data": data })))
+        Ok(allowed.map(|((id, owner), _)| json!({ "id": id, "object": "model", "created": 0, "owned_by": owner })).collect())
     }
 
     async fn ask_models(&self, provider: &Provider) -> Option<Vec<String>> {
@@ -220,8 +241,8 @@ impl Inference for Gateway {
         asked: InferenceCall,
     ) -> BoxFuture<'static, Reply> {
         Box::pin(async move {
-            if asked.api == InferenceApi::Models {
-                let models = self.models(&mut it, &who).await;
+            if asked.api.is_listing() {
+                let models = self.describe(&mut it, &who, &asked).await;
                 return call::finish(&mut it, models).await;
             }
             let call = match self.admit(&mut it, &who, &asked).await {

@@ -198,7 +198,7 @@ impl Request {
             InferenceApi::Responses => {
                 drop(fields.insert("max_output_tokens".to_owned(), bound.cap.into()))
             }
-            InferenceApi::Embeddings | InferenceApi::Models => {}
+            InferenceApi::Embeddings | InferenceApi::Models | InferenceApi::Model => {}
         }
         if self.stream && self.api == InferenceApi::Chat {
             fields.insert(

@@ -18,11 +18,13 @@ pub enum InferenceApi {
     Embeddings,
     /// `GET /v1/models`.
     Models,
+    /// `GET /v1/models/{model}`. The body is the name as a JSON string.
+    Model,
 }
 
 impl InferenceApi {
-    /// All of them.
-    pub const ALL: [Self; 4] = [Self::Chat, Self::Responses, Self::Embeddings, Self::Models];
+    /// Those whose path has no parameter.
+    pub const FIXED: [Self; 4] = [Self::Chat, Self::Responses, Self::Embeddings, Self::Models];
 
     /// Its path below the base URL.
     #[must_use]
@@ -31,7 +33,7 @@ impl InferenceApi {
             Self::Chat => "chat/completions",
             Self::Responses => "responses",
             Self::Embeddings => "embeddings",
-            Self::Models => "models",
+            Self::Models | Self::Model => "models",
         }
     }
 
@@ -43,7 +45,14 @@ impl InferenceApi {
             Self::Responses => "CreateResponse",
             Self::Embeddings => "CreateEmbedding",
             Self::Models => "ListModels",
+            Self::Model => "RetrieveModel",
         }
+    }
+
+    /// Whether it only describes models, and calls none.
+    #[must_use]
+    pub const fn is_listing(self) -> bool {
+        matches!(self, Self::Models | Self::Model)
     }
 }
 

@@ -170,6 +170,22 @@ fn a_fault_is_failed_over_or_charged_in_full_and_no_secret_is_stored() {
 }
 
 #[test]
+fn a_model_is_described_only_to_callers_that_may_use_it() {
+    let provider = Scripted::start(|_, reply| {
+        reply.json(&json!({ "data": [{ "id": "m-org/small" }, { "id": "m-large" }] }));
+    });
+    let mesh = Mesh::with(serving(&[&provider], "tokens: 1000"));
+    let get = |name: &str| mesh.client_of("ada").get(&format!("/v1/models/{name}"));
+    for name in ["m-org/small", "m-org%2Fsmall"] {
+        assert_eq!(get(name).json()["id"], "m-org/small");
+    }
+    assert_eq!(
+        ["m-large", "m-absent"].map(|name| get(name).status),
+        [404; 2]
+    );
+}
+
+#[test]
 fn a_caller_that_disconnects_is_charged() {
     let gone = Arc::new(Barrier::new(2));
     let waiting = Arc::clone(&gone);

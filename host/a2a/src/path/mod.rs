@@ -185,7 +185,10 @@ fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refu
             version: Version::Current,
         })
     };
-    if let Some(api) = InferenceApi::ALL.into_iter().find(|api| api.path() == rest) {
+    if let Some(api) = InferenceApi::FIXED
+        .into_iter()
+        .find(|api| api.path() == rest)
+    {
         let wanted = if api == InferenceApi::Models {
             Method::GET
         } else {
@@ -194,6 +197,12 @@ fn own<'a>(method: &Method, path: &str, rest: &'a str) -> Result<Route<'a>, Refu
         return route(only(&wanted, method, Endpoint::Infer(api), || {
             ReplyShape::new(ReplyBinding::OpenAi(api))
         })?);
+    }
+    // A model's name may have slashes, and never becomes part of another path.
+    if let Some(model) = rest.strip_prefix("models/") {
+        let shape = || ReplyShape::new(ReplyBinding::OpenAi(InferenceApi::Model));
+        let model = query::decode(model, false).ok_or_else(|| unknown(path, rest, shape()))?;
+        return route(only(&Method::GET, method, Endpoint::Model(model), shape)?);
     }
     let mut allowed = Vec::new();
     for (operation, id) in crate::admin::at(rest) {

@@ -91,6 +91,8 @@ pub enum Endpoint<'a> {
     Admin(AdminOperation, Cow<'a, str>),
     /// The OpenAI-compatible API.
     Infer(InferenceApi),
+    /// `GET /v1/models/{model}`.
+    Model(Cow<'a, str>),
 }
 
 impl Route<'_> {
@@ -147,6 +149,7 @@ impl Route<'_> {
             | Endpoint::Push { .. }
             | Endpoint::ExtendedCard => ReplyShape::new(ReplyBinding::HttpJson),
             Endpoint::Infer(api) => ReplyShape::new(ReplyBinding::OpenAi(api)),
+            Endpoint::Model(_) => ReplyShape::new(ReplyBinding::OpenAi(InferenceApi::Model)),
             Endpoint::Admin(..)
             | Endpoint::Ask
             | Endpoint::ListAgents

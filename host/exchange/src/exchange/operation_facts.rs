@@ -33,7 +33,7 @@ pub(super) fn kind(operation: &Operation) -> &'static str {
         }
         Operation::ListReflexes | Operation::DescribeReflex { .. } => "OBSERVE",
         Operation::Admin(call) => call.operation.route().kind,
-        Operation::Infer(call) if call.api == kgents_types::InferenceApi::Models => "LIST",
+        Operation::Infer(call) if call.api.is_listing() => "LIST",
         Operation::Infer(_) => "INFER",
     }
 }

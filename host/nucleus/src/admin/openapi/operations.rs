@@ -1,5 +1,7 @@
 //! The operations of the REST API, with their requests, responses and errors.
 
+mod governance;
+
 use crate::admin::{AgentList, RegisteredAgent, RemovedAgent, ShownAgent};
 use kgents_a2a::ingress;
 use kgents_a2a::rest::{Question, SENSE_LIMIT_MAX};
@@ -12,7 +14,7 @@ use kgents_types::FailureKind::{
     self, Denied, Internal, InvalidParams, Malformed, MediaType, Refused, TimedOut, TooLarge,
     Unauthenticated, Unavailable, UnknownAgent, UnknownMethod, Unreachable,
 };
-use kgents_types::{AdminOperation, FeedbackDraft, InferenceApi, PheromoneDraft, Registration};
+use kgents_types::{FeedbackDraft, InferenceApi, PheromoneDraft, Registration};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
@@ -75,7 +77,7 @@ pub(super) fn all() -> impl Iterator<Item = Operation> {
         agents(),
         signals(),
         reflexes(),
-        governance(),
+        governance::operations(),
         inference(),
         processes(),
     ];
@@ -202,32 +204,6 @@ fn reflexes() -> Vec<Operation> {
     ]
 }
 
-fn governance() -> Vec<Operation> {
-    let operation = |operation: &AdminOperation| {
-        let route = operation.route();
-        let described = Body::External("See the manual");
-        let base = match route.method {
-            "POST" => post(route.path, route.name).takes(Body::External("See the manual")),
-            "DELETE" => delete(route.path, route.name),
-            _ => get(route.path, route.name),
-        };
-        let query = route
-            .query
-            .iter()
-            .map(|name| json!({ "name": name, "in": "query", "schema": { "type": "string" } }));
-        base.is(route.summary)
-            .by(if route.path.contains('{') {
-                "Its name"
-            } else {
-                ""
-            })
-            .filtered(query.collect())
-            .answers(described)
-            .fails(&[Denied, Refused])
-    };
-    AdminOperation::ALL.iter().map(operation).collect()
-}
-
 fn inference() -> Vec<Operation> {
     let body = || Body::External("As in the OpenAI API, whose form errors have too");
     let call = |path, api: InferenceApi, summary| {
@@ -256,6 +232,11 @@ fn inference() -> Vec<Operation> {
         get("/v1/models", InferenceApi::Models.name())
             .is("List the models that the caller may use")
             .answers(body()),
+        get("/v1/models/{model}", InferenceApi::Model.name())
+            .is("Get one of those models")
+            .by("The model's name")
+            .answers(body())
+            .fails(&[UnknownAgent]),
     ]
 }
 

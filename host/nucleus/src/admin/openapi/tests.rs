@@ -36,6 +36,7 @@ fn is_described(what: &Endpoint<'_>) -> bool {
         | Endpoint::DescribeReflex(_)
         | Endpoint::Admin(..)
         | Endpoint::Infer(_)
+        | Endpoint::Model(_)
         | Endpoint::ForgetReflex(_) => true,
         // A2A describes them.
         Endpoint::JsonRpc
