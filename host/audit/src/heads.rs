@@ -44,6 +44,19 @@ pub(crate) fn read(disk: &dyn Disk, number: u64, key: &VerifierKey) -> Result<Hi
     Ok(parse(&bytes?, &name, key)?)
 }
 
+/// The last head that `key` signed. The records are not checked against it.
+///
+/// # Errors
+/// When the log cannot be read, or a signature does not hold.
+pub fn last_head(disk: &dyn Disk, key: &VerifierKey) -> Result<Option<Head>, Error> {
+    for link in crate::chain::load(disk)?.links.iter().rev() {
+        if let Some(last) = read(disk, link.number, key)?.heads.pop() {
+            return Ok(Some(last.head));
+        }
+    }
+    Ok(None)
+}
+
 /// The signed note of the head at `size` records, as it is stored. Nothing is verified.
 ///
 /// # Errors

@@ -72,7 +72,7 @@ pub use event::{
     Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Inference, Processing, Routing,
     Shadow, Trace, event_name, timestamp,
 };
-pub use heads::note_at;
+pub use heads::{last_head, note_at};
 pub use keys::Keys;
 pub use log::Log;
 pub use merkle::to_hex;

@@ -132,11 +132,7 @@ impl Report {
             .into_iter()
             .filter(|time| period.has(period.day_of(*time)))
             .count() as u64;
-        let checkpoints: Vec<Checkpoint> = trails
-            .0
-            .iter()
-            .map(|(_, checkpoint)| checkpoint.clone())
-            .collect();
+        let checkpoints = trails.checkpoints();
         let warnings = counts.warnings(&period, &checkpoints, (first_day, unfinished));
         let Counts {
             mut interactions,

@@ -9,8 +9,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use jiff::Timestamp;
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::{
-    AgentAuditEvent, DecisionOutcome, FsDisk, Position, Record, VerifierKey, consistency, replay,
-    verify_disk,
+    AgentAuditEvent, DecisionOutcome, FsDisk, Head, Position, Record, VerifierKey, consistency,
+    last_head, replay, verify_disk,
 };
 use serde::{Deserialize, Serialize};
 
@@ -165,6 +165,39 @@ impl Trails {
         Ok(Self(trails))
     }
 
+    /// What `compute` makes of the trails, as after [`Self::open`]. It runs while another thread
+    /// verifies them, so it must have no effects: its result is dropped unless they verify.
+    ///
+    /// # Errors
+    /// As [`Self::open`], else what `compute` returns.
+    pub fn with_verified<T>(
+        dirs: &[PathBuf],
+        trusted: Option<&VerifierKey>,
+        compute: impl Fn(&Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let (early, verified) = std::thread::scope(|scope| {
+            let verifying = scope.spawn(|| Self::open(dirs, trusted));
+            let claimed = dirs.iter().map(|dir| Some((dir.clone(), claim(dir)?)));
+            let claimed = claimed.collect::<Option<_>>().map(Self);
+            let early = claimed.map(|trails| (compute(&trails), trails.checkpoints()));
+            (early, verifying.join())
+        });
+        let verified = verified.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        match early {
+            Some((result, claimed)) if verified.until(&claimed, false).is_ok() => result,
+            // Segments expired meanwhile.
+            _ => compute(&verified),
+        }
+    }
+
+    /// How far each trail is read.
+    pub fn checkpoints(&self) -> Vec<Checkpoint> {
+        self.0
+            .iter()
+            .map(|(_, checkpoint)| checkpoint.clone())
+            .collect()
+    }
+
     /// The same trails, as far as these earlier checkpoints.
     pub(crate) fn until(&self, checkpoints: &[Checkpoint], is_signed: bool) -> Result<Self, Error> {
         let find = |checkpoint: &Checkpoint| {
@@ -265,21 +298,38 @@ fn verify(dir: &Path, trusted: Option<&VerifierKey>) -> Result<Checkpoint, Error
     if let Some(bad) = report.first_bad {
         return Err(damaged(bad.index, bad.why));
     }
-    let key = std::fs::read_to_string(dir.join("vkey"))
-        .ok()
-        .and_then(|text| VerifierKey::parse(&text).ok());
-    let key = key.ok_or_else(|| damaged(0, "its key is unreadable".to_owned()))?;
+    let key = stored_key(dir).ok_or_else(|| damaged(0, "its key is unreadable".to_owned()))?;
+    checkpoint(dir, &key, report.head, report.unsigned)
+}
+
+/// The trail's last checkpoint, without verifying its records.
+fn claim(dir: &Path) -> Option<Checkpoint> {
+    let (disk, key) = (FsDisk::read_only(dir), stored_key(dir)?);
+    let head = last_head(&disk, &key).ok()??;
+    let mut later = replay(Arc::new(disk), Position::at(head.size)).ok()?;
+    let unsigned = later.try_fold(0, |count, item| item.ok().map(|_| count + 1))?;
+    checkpoint(dir, &key, Some(head), unsigned).ok()
+}
+
+fn stored_key(dir: &Path) -> Option<VerifierKey> {
+    VerifierKey::parse(&std::fs::read_to_string(dir.join("vkey")).ok()?).ok()
+}
+
+fn checkpoint(
+    dir: &Path,
+    key: &VerifierKey,
+    head: Option<Head>,
+    unsigned: u64,
+) -> Result<Checkpoint, Error> {
     let empty = (0, kgents_audit::merkle::Tree::default().root(), None);
-    let (size, root, signed_at) = report
-        .head
-        .map_or(empty, |head| (head.size, head.root, head.signed_at));
+    let (size, root, signed_at) = head.map_or(empty, |head| (head.size, head.root, head.signed_at));
     Ok(Checkpoint {
         origin: key.name().to_owned(),
         size,
         root: BASE64.encode(root),
         signed_at,
         key: key.to_string(),
-        unsigned: report.unsigned,
-        expired: kgents_audit::retention::first_kept(&FsDisk::read_only(dir), Some(&key))?,
+        unsigned,
+        expired: kgents_audit::retention::first_kept(&FsDisk::read_only(dir), Some(key))?,
     })
 }

@@ -231,9 +231,10 @@ pub(crate) fn report(mesh: &Mesh, call: &AdminCall) -> Result<Payload, Failure> 
     };
     settings.period().map_err(failure)?;
     let data_dir = &mesh.settings.data_dir;
-    let mut report = Trails::open(&[data_dir.join("audit")], None)
-        .and_then(|trails| Report::compute(&trails, settings))
-        .map_err(failure)?;
+    let mut report = Trails::with_verified(&[data_dir.join("audit")], None, |trails| {
+        Report::compute(trails, settings.clone())
+    })
+    .map_err(failure)?;
     report.sign(&data_dir.join("identity")).map_err(failure)?;
     Ok(Payload::of(&report))
 }

@@ -321,6 +321,7 @@ fn a_mesh_records_what_is_declared_and_its_trail_is_searched_and_exported() {
         (&json!(600_301), &json!(trace))
     );
     mesh.cli(&["audit", "export", "mesh/mesh.yaml"]).ended(1);
+    mesh.cli(&["audit", "export", "events.csv"]).ended(2);
     assert_eq!(
         mesh.json(&[
             "compliance",

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use kgents_compliance::proof::{Inclusion, verify_report};
-use kgents_compliance::{Report, Settings, render};
+use kgents_compliance::{Report, Settings, Trails, render};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::Context;
-use super::audit::query::{failure, trails};
+use super::audit::query::{failure, folders};
 use crate::cli::{ComplianceCommand, ReportArgs, ReportFormat, TrailArgs};
 use crate::exit::{Exit, Failure};
 
@@ -52,8 +52,9 @@ async fn report(args: ReportArgs, context: &Context) -> Result<(), Failure> {
                 .get(&super::with_query("/v1/compliance/report", &query))
                 .await?
         } else {
-            let (trails, _copies) = trails(Some(&args.trails), None, context).await?;
-            let mut report = Report::compute(&trails, settings).map_err(failure)?;
+            let (dirs, _copies) = folders(Some(&args.trails), context).await?;
+            let compute = |trails: &Trails| Report::compute(trails, settings.clone());
+            let mut report = Trails::with_verified(&dirs, None, compute).map_err(failure)?;
             if !report
                 .sign(&context.data_dir.join("identity"))
                 .map_err(failure)?
@@ -98,8 +99,9 @@ async fn verify(
             )
         }
         Err(_) => {
-            let (trails, _copies) = trails(Some(more), key.as_ref(), context).await?;
-            let signer = verify_report(&given, &trails).map_err(failure)?;
+            let (dirs, _copies) = folders(Some(more), context).await?;
+            let recompute = |trails: &Trails| verify_report(&given, trails);
+            let signer = Trails::with_verified(&dirs, key.as_ref(), recompute).map_err(failure)?;
             if key.is_some() && signer.is_none() {
                 return Err(Failure::new(
                     Exit::Failed,

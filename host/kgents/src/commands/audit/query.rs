@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufWriter;
+use std::path::PathBuf;
 
-use kgents_audit::VerifierKey;
 use kgents_compliance::export::{self, Format};
 use kgents_compliance::proof::Inclusion;
-use kgents_compliance::{Error, Filter, Period, Trails};
+use kgents_compliance::{Checkpoint, Error, Filter, Period, Trails};
 use serde_json::json;
 
 use tempfile::TempDir;
@@ -20,13 +20,12 @@ use crate::commands::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::safe;
 
-/// The mesh's trail and the others that were asked for, verified; with the folder that holds the
-/// copies of remote ones.
-pub async fn trails(
+/// The folders of the mesh's trail and of the others that were asked for; with the folder that
+/// holds the copies of remote ones.
+pub async fn folders(
     more: Option<&TrailArgs>,
-    key: Option<&VerifierKey>,
     context: &Context,
-) -> Result<(Trails, Option<TempDir>), Failure> {
+) -> Result<(Vec<PathBuf>, Option<TempDir>), Failure> {
     let of_all = more.is_some_and(|more| more.all_clusters);
     let copies = (of_all || context.remote.is_some())
         .then(tempfile::tempdir)
@@ -52,7 +51,33 @@ pub async fn trails(
         .into_iter()
         .map(super::require_trail)
         .collect::<Result<Vec<_>, _>>()?;
-    Ok((Trails::open(&dirs, key).map_err(failure)?, copies))
+    Ok((dirs, copies))
+}
+
+/// The verified trails that a search or an export reads. Says what they leave out.
+async fn trails(more: &TrailArgs, context: &Context) -> Result<(Trails, Option<TempDir>), Failure> {
+    let (dirs, copies) = folders(Some(more), context).await?;
+    let trails = Trails::open(&dirs, None).map_err(failure)?;
+    for Checkpoint {
+        origin,
+        unsigned,
+        expired,
+        ..
+    } in trails.checkpoints()
+    {
+        let origin = safe(&origin);
+        if unsigned > 0 {
+            context.output.note(&format!(
+                "the last {unsigned} records of `{origin}` are not signed yet, and are left out; a running mesh signs them within a second"
+            ));
+        }
+        if expired > 0 {
+            context.output.note(&format!(
+                "the first {expired} records of `{origin}` have expired"
+            ));
+        }
+    }
+    Ok((trails, copies))
 }
 
 pub fn failure(error: Error) -> Failure {
@@ -111,7 +136,7 @@ fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
 pub(super) async fn search(args: &SearchArgs, context: &Context) -> Result<Exit, Failure> {
     let (filter, mut latest, mut matches) =
         (filter(&args.filter, context)?, BTreeMap::new(), 0_usize);
-    let (trails, _copies) = trails(Some(&args.filter.trails), None, context).await?;
+    let (trails, _copies) = trails(&args.filter.trails, context).await?;
     let scanned = trails.scan(|row| {
         if filter.matches(row) {
             matches += 1;
@@ -140,21 +165,29 @@ pub(super) async fn search(args: &SearchArgs, context: &Context) -> Result<Exit,
     Ok(Exit::Done)
 }
 
+fn format_of(args: &ExportArgs) -> Result<Format, Failure> {
+    let extension = args
+        .file
+        .extension()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    match (args.format, extension.to_str()) {
+        (Some(ExportFormat::Parquet), _) | (None, Some("parquet")) => Ok(Format::Parquet),
+        (Some(ExportFormat::Ocsf), _) => Ok(Format::Ocsf),
+        (None, Some(table @ ("csv" | "tsv" | "xlsx"))) => Err(Failure::new(
+            Exit::Usage,
+            "USAGE",
+            format!("cannot export events as `{table}`"),
+        )
+        .hint("name a `.parquet` or `.jsonl` file; DuckDB converts either")),
+        (Some(ExportFormat::Jsonl) | None, _) => Ok(Format::JsonLines),
+    }
+}
+
 pub(super) async fn export(args: &ExportArgs, context: &Context) -> Result<Exit, Failure> {
-    let format = match args.format {
-        Some(ExportFormat::Parquet) => Format::Parquet,
-        Some(ExportFormat::Ocsf) => Format::Ocsf,
-        None if args
-            .file
-            .extension()
-            .is_some_and(|it| it.eq_ignore_ascii_case("parquet")) =>
-        {
-            Format::Parquet
-        }
-        Some(ExportFormat::Jsonl) | None => Format::JsonLines,
-    };
+    let format = format_of(args)?;
     let filter = filter(&args.filter, context)?;
-    let (trails, _copies) = trails(Some(&args.filter.trails), None, context).await?;
+    let (trails, _copies) = trails(&args.filter.trails, context).await?;
     if args.file.as_os_str() == "-" {
         return export::write(&trails, &filter, format, BufWriter::new(std::io::stdout()))
             .map(|_| Exit::Done)
@@ -183,8 +216,9 @@ pub(super) async fn export(args: &ExportArgs, context: &Context) -> Result<Exit,
 }
 
 pub(super) async fn prove(event: &str, context: &Context) -> Result<Exit, Failure> {
-    let (trails, _copies) = trails(None, None, context).await?;
-    let proof = Inclusion::prove(&trails, event).map_err(failure)?;
+    let (dirs, _copies) = folders(None, context).await?;
+    let proof = Trails::with_verified(&dirs, None, |trails| Inclusion::prove(trails, event))
+        .map_err(failure)?;
     context.output.show(&proof, |style| {
         let hint =
             style.dim("`--output json` writes the whole proof, for `kgents compliance verify`");
