@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kgents_audit::retention::Segment;
 use kgents_audit::{Position, Record};
@@ -19,6 +19,8 @@ use crate::mesh::{Mesh, body, unavailable};
 
 const METHOD: &str = "Retention";
 const CHECK_EVERY_MAX: Duration = Duration::from_secs(60);
+/// How often a lasting failure is logged. Its text varies, so a change of it says nothing.
+const LOG_EVERY: Duration = Duration::from_secs(600);
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -58,10 +60,13 @@ impl Retention {
     }
 
     pub async fn run(&self) {
-        let audit = &self.mesh.settings.audit;
+        let (audit, mut logged) = (&self.mesh.settings.audit, None::<Instant>);
         while audit.retention.is_some() || self.archive.is_some() {
             let problem = self.round().await.err().map(|failure| failure.message);
-            if problem.is_some() && *self.problem.lock() != problem {
+            if problem.is_none() {
+                logged = None;
+            } else if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+                logged = Some(Instant::now());
                 tracing::error!(
                     problem,
                     "cannot archive or expire the audit trail; retrying"
