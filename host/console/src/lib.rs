@@ -22,6 +22,7 @@ pub fn file(path: &str) -> Option<(&'static str, &'static [u8])> {
         "proposals.js",
         "signals.js",
         "compliance.js",
+        "vendor/LICENSES.txt",
         "vendor/preact.js",
         "vendor/uplot.js",
         "vendor/uplot.css"
@@ -30,6 +31,7 @@ pub fn file(path: &str) -> Option<(&'static str, &'static [u8])> {
     let content_type = match path.rsplit_once('.')?.1 {
         "html" => "text/html; charset=utf-8",
         "css" => "text/css; charset=utf-8",
+        "txt" => "text/plain; charset=utf-8",
         "svg" => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };
