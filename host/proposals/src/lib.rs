@@ -7,7 +7,7 @@
 //! - A target is written only if it is what was reviewed.
 //! - Nobody approves their own proposal.
 //!
-//! Reading order: `target`, `proposal`, `store`, `world`, `life_cycle`.
+//! Reading order: `target`, `proposal`, `validation`, `store`, `world`, `life_cycle`.
 
 mod life_cycle;
 mod proposal;
@@ -15,6 +15,7 @@ mod store;
 mod target;
 #[cfg(test)]
 mod tests;
+mod validation;
 mod world;
 
 pub use life_cycle::Proposals;

@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 
 use crate::proposal::{Draft, Phase, Proposal, Step};
 use crate::store::Store;
+use crate::validation::{REASON_BYTES_MAX, validate};
 use crate::world::{Review, World, WriteError};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -21,8 +22,6 @@ const RETRY_MS: u64 = HOUR_MS;
 const KEPT_MS: u64 = 30 * 24 * HOUR_MS;
 const KEPT_MAX: usize = 1000;
 const OPEN_OF_ONE_MAX: usize = 20;
-const CONTENT_BYTES_MAX: usize = 256 * 1024;
-const REASON_BYTES_MAX: usize = 2000;
 
 /// All proposals of a mesh.
 pub struct Proposals {
@@ -79,31 +78,14 @@ impl Proposals {
         proposer: &str,
         source: Option<String>,
     ) -> Result<Arc<Proposal>, Failure> {
+        validate(&draft)?;
         let Draft {
             target,
             content,
-            delete,
             tests,
             reason,
+            ..
         } = draft;
-        if content.is_some() == delete {
-            return Err(invalid("give either `content` or `delete`"));
-        }
-        if content
-            .iter()
-            .chain(&tests)
-            .any(|text| text.len() > CONTENT_BYTES_MAX)
-            || reason.trim().is_empty()
-            || reason.len() > REASON_BYTES_MAX
-        {
-            return Err(invalid(format!(
-                "`content` has at most {CONTENT_BYTES_MAX} bytes, and `reason` 1 to {REASON_BYTES_MAX}"
-            )));
-        }
-        if content.iter().chain(&tests).any(|text| hides_text(text)) {
-            return Err(invalid("the content has a control character or a lone carriage return, which a diff would hide")
-                .hint("save it with LF or CRLF line ends"));
-        }
         let _one_at_a_time = self.stepping.lock().await;
         if self
             .store
@@ -393,14 +375,6 @@ impl Proposals {
                 .hint("check the disk of the data folder")
         })
     }
-}
-
-/// Whether a reviewer could read the text differently from its parser.
-fn hides_text(text: &str) -> bool {
-    text.lines().flat_map(str::chars).any(|letter| {
-        (letter.is_control() && letter != '\t')
-            || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    })
 }
 
 fn commented(verb: &str, comment: &str) -> String {

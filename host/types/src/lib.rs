@@ -10,6 +10,7 @@ mod call;
 pub mod error_codes;
 mod failure;
 mod feedback;
+mod forwarding;
 mod inference;
 pub mod json;
 mod mcp;

@@ -27,6 +27,7 @@ mod message;
 mod notice;
 mod operation_facts;
 mod reauthorize;
+mod refusal;
 mod request_rules;
 mod request_state;
 mod shutdown;
@@ -48,7 +49,6 @@ pub use shutdown::blocking;
 
 use crate::activity::until_idle;
 use crate::lineage::Lineage;
-use crate::metrics::Refused;
 use crate::ports::Action;
 use crate::principal::Principal;
 use detached_calls::DetachedCalls;
@@ -227,26 +227,6 @@ impl Exchange {
         self.with_deadline(it, call, base_url)
             .instrument(span)
             .await
-    }
-
-    /// A request that is not audited: answered and counted.
-    fn refuse(&self, failure: Failure) -> Reply {
-        let code = failure.kind.code();
-        self.metrics.refused.get_or_create(&Refused { code }).inc();
-        Reply::plain(Err(failure))
-    }
-
-    /// A call of someone whom nobody knows.
-    async fn turn_away(&self, call: &Call, failure: Failure, now_ms: u64) -> Reply {
-        let Some(left_out) = self.0.strangers.record(Instant::now()) else {
-            return self.refuse(failure);
-        };
-        let input_hash = self.audit.input_hash(input(&call.operation));
-        let case = AuditContext::open(call, None, input_hash, now_ms, self.random.as_ref());
-        let mut interaction = Interaction::begin(self, case);
-        interaction.left_out = left_out;
-        let recorded = interaction.fail(&failure);
-        self.answered(&interaction, recorded, Err(failure)).await
     }
 
     async fn with_deadline(&self, mut it: Interaction, call: &Call, base_url: &Address) -> Reply {

@@ -2,11 +2,13 @@
 //! on its examples and deployed. If that fails, the last good version stays active, also
 //! across a restart.
 
+mod built_in;
 mod files;
 
 use crate::config::folder::{self, RuleFile};
 use crate::config::mesh_file::Shipped;
 use anyhow::Context as _;
+use built_in::built;
 use files::{
     ActiveVersion, FileState, Files, active_versions, holder, known, problems, track_renames,
 };
@@ -27,35 +29,6 @@ const FOLDER: &str = "reflexes";
 const DEPLOYED: &str = "deployed";
 /// Which component each file last came to.
 const IN_FORCE: &str = "in-force.json";
-
-macro_rules! embedded {
-    ($name:literal) => {
-        (
-            include_bytes!(concat!(
-                env!("KGENTS_COMPONENTS"),
-                "/reflexes/",
-                $name,
-                ".wasm"
-            )),
-            include_bytes!(concat!(
-                env!("KGENTS_COMPONENTS"),
-                "/reflexes/",
-                $name,
-                ".cwasm"
-            )),
-        )
-    };
-}
-
-/// The component of a reflex that comes with the mesh, and its machine code.
-const fn built(shipped: Shipped) -> (&'static [u8], &'static [u8]) {
-    match shipped {
-        Shipped::SenseAndWarn => embedded!("sense-and-warn"),
-        Shipped::RouteByRule => embedded!("route-by-rule"),
-        Shipped::LimitCallers => embedded!("limit-callers"),
-        Shipped::CheckHealth => embedded!("check-health"),
-    }
-}
 
 /// Puts reflexes in force.
 pub struct ReflexLoader {

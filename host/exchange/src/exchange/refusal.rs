@@ -1,0 +1,30 @@
+//! Refuses requests that cannot be decoded or authenticated.
+
+use kgents_types::{Call, Failure};
+use tokio::time::Instant;
+
+use super::operation_facts::input;
+use super::{AuditContext, Exchange, Interaction, Reply};
+use crate::metrics::Refused;
+
+impl Exchange {
+    /// Counts a request without auditing it.
+    pub(super) fn refuse(&self, failure: Failure) -> Reply {
+        let code = failure.kind.code();
+        self.metrics.refused.get_or_create(&Refused { code }).inc();
+        Reply::plain(Err(failure))
+    }
+
+    /// Refuses an unauthenticated caller, with an audit event up to a rate.
+    pub(super) async fn turn_away(&self, call: &Call, failure: Failure, now_ms: u64) -> Reply {
+        let Some(left_out) = self.0.strangers.record(Instant::now()) else {
+            return self.refuse(failure);
+        };
+        let input_hash = self.audit.input_hash(input(&call.operation));
+        let case = AuditContext::open(call, None, input_hash, now_ms, self.random.as_ref());
+        let mut interaction = Interaction::begin(self, case);
+        interaction.left_out = left_out;
+        let recorded = interaction.fail(&failure);
+        self.answered(&interaction, recorded, Err(failure)).await
+    }
+}
