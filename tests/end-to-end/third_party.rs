@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
@@ -12,6 +12,7 @@ use kgents_tests::scripted::Scripted;
 use kgents_tests::{Agent, Client, Mesh, Sidecar, root, target, until};
 use serde_json::{Value, json};
 
+use crate::federation;
 use crate::governance::{assert_has, inference, retention, setup};
 
 fn folder() -> PathBuf {
@@ -105,28 +106,84 @@ fn the_openai_client_reaches_llama_cpp_and_is_charged_what_it_used() {
     );
 }
 
+const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+
+fn variables(protocol: &str, address: &str) -> Vec<(String, String)> {
+    [
+        ("PROTOCOL", protocol.to_owned()),
+        ("ENDPOINT", format!("http://{address}")),
+    ]
+    .map(|(name, value)| (format!("OTEL_EXPORTER_OTLP_{name}"), value))
+    .into()
+}
+
+/// The received spans of the trace once it has so many server spans, and their one root.
+fn tree(file: &Path, servers: usize) -> (Vec<Value>, Value) {
+    let items = |value: &Value, name: &str| value[name].as_array().cloned().unwrap_or_default();
+    let spans = until("the spans of all processes", || {
+        let text = fs::read_to_string(file).unwrap();
+        assert!(!text.contains("private") && !text.contains("sk-very"));
+        let batches = text
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let spans = batches
+            .flat_map(|it| items(&it, "resourceSpans"))
+            .flat_map(|it| items(&it, "scopeSpans"))
+            .flat_map(|it| items(&it, "spans"));
+        let spans: Vec<Value> = spans.filter(|span| span["traceId"] == TRACE).collect();
+        (spans.iter().filter(|span| span["kind"] == 2).count() >= servers).then_some(spans)
+    });
+    let is_root = |span: &&Value| {
+        spans
+            .iter()
+            .all(|other| other["spanId"] != span["parentSpanId"])
+    };
+    let roots: Vec<Value> = spans.iter().filter(is_root).cloned().collect();
+    let parents: Vec<_> = roots.iter().map(|span| &span["parentSpanId"]).collect();
+    assert_eq!(parents, ["00f067aa0ba902b7"], "{}", json!(spans));
+    (spans, roots[0].clone())
+}
+
+#[test]
+#[ignore = "third-party"]
+fn one_trace_runs_through_two_clusters_to_the_agent() {
+    let (grpc, http, dir) = (free_address(), free_address(), tempfile::tempdir().unwrap());
+    let file = dir.path().join("spans");
+    let _receiver = Killed::start(go("receiver").args([&grpc, &http]), &file);
+    until("the receiver", || TcpStream::connect(&http).ok());
+    let [west, east] = ["west", "east"].map(|name| {
+        let mut setup = federation::setup(name, "");
+        setup.env = variables("http/protobuf", &http);
+        Mesh::with(setup)
+    });
+    federation::join(&east, &west);
+    let agent = Agent::start();
+    east.add(&agent);
+    federation::until_health(&west, "parrot--east", "healthy");
+    west.client()
+        .with("traceparent", &format!("00-{TRACE}-00f067aa0ba902b7-01"))
+        .say("/agents/parrot--east", "my private question");
+    let (spans, root) = tree(&file, 2);
+    let is_far = |span: &&Value| span["kind"] == 2 && span["parentSpanId"] == root["spanId"];
+    let far = spans.iter().find(is_far).unwrap();
+    let parent = format!("00-{TRACE}-{}-01", far["spanId"].as_str().unwrap());
+    assert!(
+        agent
+            .seen()
+            .iter()
+            .any(|seen| seen.header("traceparent") == parent)
+    );
+}
+
 #[test]
 #[ignore = "third-party"]
 fn the_collector_receives_one_trace_over_both_protocols() {
-    const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
     let (grpc, http, dir) = (free_address(), free_address(), tempfile::tempdir().unwrap());
     let _receiver = Killed::start(
         go("receiver").args([&grpc, &http]),
         &dir.path().join("spans"),
     );
     until("the receiver", || TcpStream::connect(&http).ok());
-    let variables = |protocol: &str, address: &str| {
-        vec![
-            (
-                "OTEL_EXPORTER_OTLP_PROTOCOL".to_owned(),
-                protocol.to_owned(),
-            ),
-            (
-                "OTEL_EXPORTER_OTLP_ENDPOINT".to_owned(),
-                format!("http://{address}"),
-            ),
-        ]
-    };
     let (provider, agent) = (Scripted::start(inference::generate), Agent::start());
     let mut setup = inference::serving(&[&provider], "tokens: 10000");
     setup.env = variables("grpc", &grpc);
@@ -161,37 +218,7 @@ fn the_collector_receives_one_trace_over_both_protocols() {
         .with("traceparent", seen.header("traceparent"))
         .post("/v1/chat/completions", &inference::chat("m-1", false));
 
-    let items = |value: &Value, name: &str| value[name].as_array().cloned().unwrap_or_default();
-    let spans = until("the spans of all three processes", || {
-        let text = fs::read_to_string(dir.path().join("spans")).unwrap();
-        assert!(!text.contains("private") && !text.contains("sk-very"));
-        let batches = text
-            .lines()
-            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        let spans = batches
-            .flat_map(|it| items(&it, "resourceSpans"))
-            .flat_map(|it| items(&it, "scopeSpans"))
-            .flat_map(|it| items(&it, "spans"));
-        let spans: Vec<Value> = spans.filter(|span| span["traceId"] == TRACE).collect();
-        (spans.iter().filter(|span| span["kind"] == 2).count() >= 3).then_some(spans)
-    });
-    let roots: Vec<_> = spans
-        .iter()
-        .filter(|span| {
-            spans
-                .iter()
-                .all(|other| other["spanId"] != span["parentSpanId"])
-        })
-        .collect();
-    assert_eq!(
-        roots
-            .iter()
-            .map(|span| &span["parentSpanId"])
-            .collect::<Vec<_>>(),
-        ["00f067aa0ba902b7"],
-        "{}",
-        json!(spans)
-    );
+    let (spans, root) = tree(&dir.path().join("spans"), 3);
     for text in [
         "agent.invoke",
         "agent.source",
@@ -200,7 +227,7 @@ fn the_collector_receives_one_trace_over_both_protocols() {
         "routing.score",
         "result.success",
     ] {
-        assert_has(roots[0].to_string(), text);
+        assert_has(root.to_string(), text);
     }
     for text in [
         "router.resolve",

@@ -62,3 +62,23 @@ fn a_stalled_collector_costs_no_request_and_lost_spans_are_counted() {
             .all(|request| request.path == "/v1/traces" && !request.body.contains("how many"))
     );
 }
+
+#[test]
+fn a_variable_that_would_be_ignored_stops_the_start() {
+    for (name, value) in [
+        ("OTEL_TRACES_SAMPLER", "sometimes"),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "authorization: Bearer sk-1"),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "5s"),
+    ] {
+        let mut setup = setup("", &[]);
+        setup.env = [
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:1"),
+            (name, value),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into();
+        let ran = Mesh::folders(setup).refuses_to_start();
+        let said = ran.stdout + &ran.stderr;
+        assert!(said.contains(name) && !said.contains("sk-1"), "{said}");
+    }
+}

@@ -32,12 +32,17 @@ fn setup_at(name: &str, listen: &str, more: &str) -> Setup {
 }
 
 fn cluster(name: &str, more: &str) -> Mesh {
+    Mesh::with(setup(name, more))
+}
+
+/// As [`setup_at`], at a free address.
+pub fn setup(name: &str, more: &str) -> Setup {
     // No other test binds this address, so the port stays free while the cluster is stopped.
     let free = TcpListener::bind("127.0.0.25:0")
         .unwrap()
         .local_addr()
         .unwrap();
-    Mesh::with(setup_at(name, &free.to_string(), more))
+    setup_at(name, &free.to_string(), more)
 }
 
 fn invite(mesh: &Mesh) -> String {
@@ -48,7 +53,7 @@ fn invite(mesh: &Mesh) -> String {
         .to_owned()
 }
 
-fn join(mesh: &Mesh, member: &Mesh) {
+pub fn join(mesh: &Mesh, member: &Mesh) {
     mesh.cli(&["federation", "join", &invite(member)]).ended(0);
 }
 
@@ -78,7 +83,7 @@ fn agent_of(mesh: &Mesh, name: &str) -> Option<Value> {
 }
 
 #[track_caller]
-fn until_health(mesh: &Mesh, name: &str, health: &str) -> Value {
+pub fn until_health(mesh: &Mesh, name: &str, health: &str) -> Value {
     until(&format!("`{name}` to be {health}"), || {
         agent_of(mesh, name).filter(|agent| agent["health"] == health)
     })

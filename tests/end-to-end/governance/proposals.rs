@@ -87,6 +87,33 @@ fn risk_decides_how_many_others_must_approve() {
 }
 
 #[test]
+#[cfg(unix)]
+fn a_merge_keeps_the_link_and_the_mode_of_its_file() {
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+    let mesh = start();
+    let (file, link) = (
+        mesh.scratch().join("ada.yaml"),
+        mesh.dir().join("budgets/ada.yaml"),
+    );
+    fs::write(&file, budget("ada", "tokens: 7")).unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
+    symlink(&file, &link).unwrap();
+    let proposal = propose(
+        &mesh.client_of("cyd"),
+        "Budget/ada",
+        &budget("ada", "tokens: 500"),
+    );
+    assert_eq!(
+        approve(&mesh.client_of("bob"), &proposal)["phase"],
+        "Merged",
+        "{proposal}"
+    );
+    assert_has(fs::read_to_string(&file).unwrap(), "500");
+    assert!(link.is_symlink());
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o640);
+}
+
+#[test]
 fn a_bad_or_overtaken_change_leaves_the_folder_as_it_was() {
     let mesh = start();
     let (ada, bob) = (mesh.client_of("ada"), mesh.client_of("bob"));
