@@ -160,18 +160,21 @@ fn written() -> PathBuf {
     root().join("docs/conformance.md")
 }
 
+/// The suites take minutes, so only `cargo xtask test third-party` runs them as tests.
 #[cfg(test)]
-mod tests {
+mod third_party {
     use std::io::Write as _;
 
     use super::*;
 
     #[test]
+    #[ignore = "third-party"]
     fn the_mesh_takes_nothing_away_from_a_server_of_tools() {
         check("mcp", mcp::run);
     }
 
     #[test]
+    #[ignore = "third-party"]
     fn the_mesh_takes_nothing_away_from_the_official_clients() {
         check("clients", clients::run);
     }

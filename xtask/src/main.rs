@@ -78,7 +78,7 @@ enum Command {
     Test {
         /// Run only tests whose name contains this; the other steps run too. `cluster` runs
         /// the Kubernetes scenarios instead, and `third-party` the tests with llama.cpp,
-        /// SeaweedFS and the OpenTelemetry Collector.
+        /// SeaweedFS, the OpenTelemetry Collector and the conformance suites.
         filter: Option<String>,
         /// After `cluster`: run only these scenarios.
         scenarios: Vec<String>,

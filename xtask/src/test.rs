@@ -47,7 +47,7 @@ pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> 
     run_and_report(workspace, commands)
 }
 
-/// Runs the tests that `run` ignores because their servers take long to install.
+/// Runs the tests that `run` ignores because they take long to install or to run.
 ///
 /// # Errors
 /// When a program cannot be started.
