@@ -218,7 +218,7 @@ fn the_collector_receives_one_trace_over_both_protocols() {
         .with("traceparent", seen.header("traceparent"))
         .post("/v1/chat/completions", &inference::chat("m-1", false));
 
-    let (spans, root) = tree(&dir.path().join("spans"), 3);
+    let (spans, root) = tree(&dir.path().join("spans"), 4);
     for text in [
         "agent.invoke",
         "agent.source",
