@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use kgents_tests::http::Client;
-use kgents_tests::{Agent, App, Mesh, Runtime, root};
+use kgents_tests::{Agent, App, Mesh, Runtime, Setup, root};
 
 use crate::table::Who;
 
@@ -35,7 +35,12 @@ impl Listeners {
     /// A mesh with the agent `parrot`, and the listeners to it.
     pub fn open() -> Self {
         let agent = Agent::start();
-        let mesh = Mesh::start();
+        // Refused requests are anomalies, whose pheromones would fade between two listeners.
+        let yaml = "upstreams: { allow: [loopback] }\naudit: { warn_of_anomalies: false }";
+        let mesh = Mesh::with(Setup {
+            yaml: yaml.to_owned(),
+            ..Setup::default()
+        });
         mesh.add(&agent);
         let gateway = mesh.token(&["--gateway", "edge"]);
         let mut runtimes = vec![Runtime::Ours];

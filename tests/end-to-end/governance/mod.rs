@@ -1,5 +1,6 @@
-//! Inference, policy tools, proposals, erasure and retention.
+//! Inference, policy tools, proposals, live anomalies, erasure and retention.
 
+mod anomalies;
 mod erasure;
 pub mod inference;
 mod policies;
