@@ -7,7 +7,7 @@ use crate::manifests::{policy, resource};
 use crate::process::{assert_has, eventually};
 
 pub fn run(cluster: &Cluster) {
-    cluster.deploy_agent(cluster.namespace("changes"), "adder");
+    cluster.deploy_agent(cluster.namespace("changes"), "abacus");
     cluster.helm(&["proposals.namespaces[0]=changes"]);
     let whoami = cluster.json("auth whoami");
     let me = whoami["status"]["userInfo"]["username"].as_str().unwrap();
@@ -31,18 +31,18 @@ pub fn run(cluster: &Cluster) {
         ))
     };
     assert_has(
-        propose("forged", "Scale/adder", "2", "eve").unwrap_err(),
+        propose("forged", "Scale/abacus", "2", "eve").unwrap_err(),
         "must be your user name",
     );
 
-    propose("more", "Scale/adder", "2", me).unwrap();
+    propose("more", "Scale/abacus", "2", me).unwrap();
     until("more", "Merged");
     assert_eq!(
-        cluster.json("-n changes get deployment adder")["status"]["availableReplicas"],
+        cluster.json("-n changes get deployment abacus")["status"]["availableReplicas"],
         2
     );
     assert_has(
-        propose("more", "Scale/adder", "9", me).unwrap_err(),
+        propose("more", "Scale/abacus", "9", me).unwrap_err(),
         "cannot change",
     );
     propose("foreign", "Scale/kgents/kgents-controller", "0", me).unwrap();
@@ -66,15 +66,16 @@ pub fn run(cluster: &Cluster) {
         )
     });
 
-    cluster
-        .kubectl(r#"-n changes patch deployment adder -p {"spec":{"progressDeadlineSeconds":10}}"#);
+    cluster.kubectl(
+        r#"-n changes patch deployment abacus -p {"spec":{"progressDeadlineSeconds":10}}"#,
+    );
     let image = || {
-        cluster.json("-n changes get deployment adder")["spec"]["template"]["spec"]["containers"][0]
-            ["image"]
+        cluster.json("-n changes get deployment abacus")["spec"]["template"]["spec"]["containers"]
+            [0]["image"]
             .clone()
     };
     let before = image();
-    propose("broken", "Image/adder", "localhost:1/none:1", me).unwrap();
+    propose("broken", "Image/abacus", "localhost:1/none:1", me).unwrap();
     let waiting = until("broken", "Reviewing");
     approve(&waiting);
     // The risk is high, so it needs a second approver.
@@ -91,7 +92,7 @@ pub fn run(cluster: &Cluster) {
     );
     // It exits with 1 if the rollback comes before its response.
     let (Ok(said) | Err(said)) = crate::process::run(&mut kubectl(&command), &token);
-    assert_has(said, "Image/changes/adder");
+    assert_has(said, "Image/changes/abacus");
     cluster.kubectl("-n kgents delete policy reviewer");
     assert_has(until("broken", "Failed").to_string(), "rolled back");
     assert_eq!(image(), before);
