@@ -18,7 +18,7 @@ const LOOKS: u64 = 10;
 /// # Errors
 /// When mesh or agent do not start, or answer wrongly.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
-    let requests: u64 = if settings.quick { 10_000 } else { 200_000 };
+    let requests: u64 = if settings.quick { 10_000 } else { 1_000_000 };
     let agent = Agent::start()?;
     let mesh = Place::new(&settings.work)?.up()?;
     let mut table = Table::new(
