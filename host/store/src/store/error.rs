@@ -13,10 +13,10 @@ pub enum Error {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What was found.
+        /// The cause.
         why: String,
     },
-    /// What is stored is not what was written.
+    /// The stored data is corrupt.
     #[error("the state store has an unreadable value under `{key}`")]
     Unreadable {
         /// Where.
