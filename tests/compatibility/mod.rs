@@ -1,5 +1,6 @@
 //! Checks the current binary against the fixtures of every earlier release. See `README.md`.
 
+mod expected;
 mod stored;
 mod surface;
 

@@ -1,6 +1,6 @@
 //! The current binary opens a data folder that an earlier release wrote, and loses nothing.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -8,83 +8,76 @@ use std::process::Command;
 
 use kgents_tests::http::message;
 use kgents_tests::scripted::Scripted;
-use kgents_tests::{Agent, Mesh, Setup, until};
-use serde::Deserialize;
+use kgents_tests::{Agent, Mesh, Setup, Sidecar, until};
 use serde_json::{Value, json};
 
-/// A release's `stored.json`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Expected {
-    operator: String,
-    agent_address: SocketAddr,
-    task: Task,
-    /// Fields of b-gent's balance, for an account whose window never ends.
-    account: Value,
-    token_key_id: String,
-    audit: Audit,
-    denied_by_reflex: Denial,
-    /// What a GET of each path must contain.
-    resources: BTreeMap<String, Value>,
-}
+use super::expected::{Denial, Expected, OpenErasure, OpenProposal, StoredSidecar, Task};
+use crate::sidecars::identity::now_ms;
 
-#[derive(Deserialize)]
-struct Task {
-    id: String,
-    owner: String,
-}
-
-#[derive(Deserialize)]
-struct Audit {
-    key: String,
-    events: usize,
-    root: String,
-}
-
-/// A request that the stored reflex denies, with the reason from the rule's own text.
-#[derive(Deserialize)]
-struct Denial {
-    agent: String,
-    header: (String, String),
-    reason: String,
-}
+/// Rights that the checks need, and the stored policies do not give.
+const POLICIES: &str = r#"
+@id("govern") permit (principal is Reflex, action in [Action::"govern"], resource);
+@id("review") permit (principal is User, action == Action::"approve", resource);
+"#;
 
 #[test]
 fn the_data_of_every_release_opens_and_can_be_written_to() {
     for release in super::releases() {
         println!("{}", release.display());
-        let expected = fs::read(release.join("stored.json")).unwrap();
-        let expected: Expected = serde_json::from_slice(&expected).unwrap();
-        let _agent = stored_agent(expected.agent_address);
-        let mut mesh = unpack(&release, &expected);
-
-        let report = verify_audit(&mesh, &expected.audit);
-        assert_eq!(report["events"], expected.audit.events, "{report}");
-        assert_eq!(report["head"]["root"], expected.audit.root, "{report}");
-        let old_events = mesh.trail();
-        assert_eq!(old_events.len(), expected.audit.events);
-
-        mesh.up();
-        check_state(&mesh, &expected);
-        check_reflex(&mesh, &expected.denied_by_reflex);
-        // The second start reads what the current binary wrote over the old data.
-        mesh.restart();
-        check_state(&mesh, &expected);
-        mesh.terminate();
-        assert!(mesh.ended().success());
-
-        let events = mesh.trail();
-        assert_eq!(verify_audit(&mesh, &expected.audit)["events"], events.len());
-        let (old, new) = events.split_at(old_events.len());
-        assert_eq!(old, old_events);
-        // The same input hashes to the same value only under the stored HMAC key.
-        assert_eq!(feedback_list_hash(new), feedback_list_hash(old));
+        check_release(&release);
     }
 }
 
-/// Listens at the stored agent's address, which the mesh probes. It serves no valid card, so
-/// the card that the mesh shows can only be the stored one.
-fn stored_agent(address: SocketAddr) -> Scripted {
+fn check_release(release: &Path) {
+    let expected = fs::read(release.join("stored.json")).unwrap();
+    let expected: Expected = serde_json::from_slice(&expected).unwrap();
+    let addresses = expected
+        .agent_address
+        .iter()
+        .chain(&expected.peer_addresses);
+    let _peers: Vec<Scripted> = addresses.copied().map(stored_peer).collect();
+    let mut mesh = unpack(release, &expected);
+
+    let report = verify_audit(&mesh, &expected);
+    assert_eq!(report["events"], expected.audit.events, "{report}");
+    assert_eq!(report["head"]["root"], expected.audit.root, "{report}");
+    let old_events = mesh.trail();
+    assert_eq!(old_events.len(), expected.audit.events);
+
+    mesh.up();
+    check_state(&mesh, &expected);
+    if let Some(denial) = &expected.denied_by_reflex {
+        check_reflex(&mesh, denial);
+    }
+    if let Some(sidecar) = &expected.sidecar {
+        resume_sidecar(&mesh, sidecar);
+    }
+    // The second start reads what the current binary wrote over the old data.
+    mesh.restart();
+    check_state(&mesh, &expected);
+    if let Some(proposal) = &expected.proposal {
+        merge_proposal(&mesh, proposal);
+    }
+    if let Some(erasure) = &expected.erasure {
+        resume_erasure(&mesh, erasure);
+    }
+    mesh.terminate();
+    assert!(mesh.ended().success());
+
+    let events = mesh.trail();
+    assert_eq!(verify_audit(&mesh, &expected)["events"], events.len());
+    let (old, new) = events.split_at(old_events.len());
+    assert_eq!(old, old_events);
+    // The same input hashes to the same value only under the stored HMAC key.
+    let hashes = |events| distinct(events, "/spec/action/input_hash");
+    assert!(!hashes(old).is_disjoint(&hashes(new)));
+    assert_eq!(distinct(&events, "/metadata/name").len(), events.len());
+    assert!(!distinct(new, "/spec/action/type").contains("GAP"));
+}
+
+/// Listens at a stored address, which the mesh calls. It serves no valid card, so the cards that
+/// the mesh shows can only be the stored ones.
+fn stored_peer(address: SocketAddr) -> Scripted {
     assert!(address.ip().is_loopback());
     let listener = until(&format!("{address} to be free"), || {
         TcpListener::bind(address).ok()
@@ -111,43 +104,57 @@ fn unpack(release: &Path, expected: &Expected) -> Mesh {
         .current_dir(mesh.scratch())
         .status();
     assert!(status.unwrap().success());
-    // The stored policies do not let the reflex deny requests.
-    let permit =
-        r#"@id("govern") permit (principal is Reflex, action in [Action::"govern"], resource);"#;
-    mesh.write("policies/govern.cedar", permit);
+    mesh.write("policies/checks.cedar", POLICIES);
+    if let Some(proposal) = &expected.proposal {
+        postpone_expiry(&mesh, proposal);
+    }
     mesh
 }
 
-/// Verifies the audit log against the public key that the release published.
-fn verify_audit(mesh: &Mesh, audit: &Audit) -> Value {
-    fs::write(mesh.scratch().join("audit.key"), &audit.key).unwrap();
+/// Dates a proposal now, because it expires a day after it was made. Its other bytes stay.
+fn postpone_expiry(mesh: &Mesh, proposal: &OpenProposal) {
+    let path = mesh.data().join(format!("proposals/{}.json", proposal.id));
+    let text = fs::read_to_string(&path).unwrap();
+    let stored: Value = serde_json::from_str(&text).unwrap();
+    let field = |ms: u64| format!("\"created_ms\":{ms}");
+    let created = field(stored["created_ms"].as_u64().unwrap());
+    assert!(text.contains(&created), "{text}");
+    fs::write(path, text.replace(&created, &field(now_ms()))).unwrap();
+}
+
+/// Verifies the audit log and the signed report against the public key that the release published.
+fn verify_audit(mesh: &Mesh, expected: &Expected) -> Value {
+    fs::write(mesh.scratch().join("audit.key"), &expected.audit.key).unwrap();
+    if let Some(report) = &expected.report {
+        mesh.json(&["compliance", "verify", report, "--key", "audit.key"]);
+    }
     let report = mesh.json(&["audit", "verify", "--key", "audit.key"]);
     assert_eq!(report["ok"], true, "{report}");
     assert_eq!(report["unknown"], 0, "{report}");
     report
 }
 
-fn feedback_list_hash(events: &[Value]) -> &str {
-    let mut actions = events.iter().map(|event| &event["spec"]["action"]);
-    let action = actions.find(|action| action["method"] == "ListFeedback");
-    action.unwrap()["input_hash"].as_str().unwrap()
+/// The strings that the events have at a JSON pointer.
+fn distinct<'a>(events: &'a [Value], pointer: &str) -> BTreeSet<&'a str> {
+    let fields = events.iter().filter_map(|event| event.pointer(pointer));
+    fields.filter_map(Value::as_str).collect()
 }
 
 fn check_state(mesh: &Mesh, expected: &Expected) {
     let token = jsonwebtoken::decode_header(mesh.token(&[])).unwrap();
     assert_eq!(token.kid.as_ref(), Some(&expected.token_key_id));
-
-    // The request names no agent: the mesh must know the task's agent and its owner.
-    let task = json!({"id": expected.task.id});
-    let get_task = |user| mesh.client_of(user).rpc("/", "GetTask", &task);
-    let found = get_task(&expected.task.owner).json();
-    assert_eq!(found["result"]["id"], expected.task.id, "{found}");
-    assert_eq!(get_task("stranger").refusal().reason, "TASK_NOT_FOUND");
+    if let Some(task) = &expected.task {
+        check_task(mesh, task);
+    }
 
     let operator = mesh.client();
     for (path, fields) in &expected.resources {
         let actual = operator.get(path).json();
         assert!(contains(&actual, fields), "{path}: {actual} lacks {fields}");
+    }
+    for (line, fields) in &expected.commands {
+        let actual = mesh.json(&line.split(' ').collect::<Vec<_>>());
+        assert!(contains(&actual, fields), "{line}: {actual} lacks {fields}");
     }
 
     let question = format!("balance {}", expected.account["account"].as_str().unwrap());
@@ -155,6 +162,61 @@ fn check_state(mesh: &Mesh, expected: &Expected) {
     let parts = &balance["result"]["message"]["parts"];
     let data = json!([{"data": expected.account}]);
     assert!(contains(parts, &data), "{balance} lacks {data}");
+}
+
+/// The request names no agent: the mesh must know the task's agent and its owner.
+fn check_task(mesh: &Mesh, task: &Task) {
+    let params = json!({"id": task.id});
+    let get_task = |user| mesh.client_of(user).rpc("/", "GetTask", &params);
+    let found = get_task(&task.owner).json();
+    assert_eq!(found["result"]["id"], task.id, "{found}");
+    assert_eq!(get_task("stranger").refusal().reason, "TASK_NOT_FOUND");
+}
+
+/// The sidecar starts without a join token, keeps its id, and ships what it records next.
+fn resume_sidecar(mesh: &Mesh, stored: &StoredSidecar) {
+    let mut sidecar = Sidecar::new(mesh, &[]);
+    fs::rename(mesh.scratch().join("sidecar"), sidecar.data()).unwrap();
+    let own_events = |sidecar: &Sidecar| {
+        let mut verify = Command::new(kgents_tests::binary());
+        verify.args(["audit", "verify", "-o", "json", "--data"]);
+        let report = kgents_tests::process::run(verify.arg(sidecar.data())).unwrap();
+        serde_json::from_str::<Value>(&report).unwrap()["events"].take()
+    };
+    assert_eq!(own_events(&sidecar), stored.events);
+    sidecar.up();
+    assert_eq!(sidecar.id(), stored.id);
+    let answer = sidecar.client().say("/agents/echo", "hello");
+    let event = mesh.event(answer.header("kgents-event").unwrap());
+    assert_eq!(event["metadata"]["recordedBy"], stored.id, "{event}");
+    sidecar.stop();
+    assert_eq!(own_events(&sidecar), stored.events + 1);
+}
+
+fn merge_proposal(mesh: &Mesh, proposal: &OpenProposal) {
+    let path = format!("/v1/proposals/{}", proposal.id);
+    for number in 0..proposal.approvals {
+        let reviewer = mesh.client_of(&format!("reviewer-{number}"));
+        let answer = reviewer.post(&format!("{path}/approve"), &json!({}));
+        assert_eq!(answer.status, 200, "{}", answer.text());
+    }
+    let operator = mesh.client();
+    let merged = until("the stored proposal to merge", || {
+        Some(operator.get(&path).json()).filter(|shown| shown["phase"] == "Merged")
+    });
+    let written = fs::read_to_string(mesh.dir().join(&proposal.file)).unwrap();
+    assert_eq!(merged["after"], written);
+}
+
+/// The stored hold blocks the erasure. After its release, the same request continues.
+fn resume_erasure(mesh: &Mesh, erasure: &OpenErasure) {
+    let request = json!({"subject": erasure.subject});
+    let erase = || mesh.client().post("/v1/compliance/erasures", &request);
+    let held = erase().text();
+    assert!(held.contains("legal hold"), "{held}");
+    mesh.json(&["compliance", "hold", &erasure.hold, "--release"]);
+    let resumed = erase().json();
+    assert_eq!(resumed["request"], erasure.request, "{resumed}");
 }
 
 fn check_reflex(mesh: &Mesh, denial: &Denial) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use kgents_tests::scripted::Scripted;
 use kgents_tests::{Agent, Client, Mesh, Setup, root, until};
 use serde_json::{Value, json};
 
@@ -22,6 +23,8 @@ struct Surface {
     functions: Groups,
     metrics: BTreeSet<String>,
     actions: BTreeSet<String>,
+    /// Dotted paths in the chart's values.
+    values: BTreeSet<String>,
 }
 
 impl Surface {
@@ -48,6 +51,7 @@ impl Surface {
             ["wit", package, function] => insert(&mut self.functions, package, function),
             ["metric", metric] => self.metrics.extend([metric.to_owned()]),
             ["action", action] => self.actions.extend([action.to_owned()]),
+            ["value", path] => self.values.extend([path.to_owned()]),
             _ => panic!("unknown kind of line: `{line}`"),
         }
     }
@@ -147,7 +151,15 @@ fn is_served(client: &Client, method: &str, template: &str) -> bool {
 
 #[test]
 fn every_metric_is_still_exported() {
-    let (mesh, agent) = (Mesh::start(), Agent::start());
+    let collector = Scripted::start(|_, reply| reply.head(200, &[]));
+    let mesh = Mesh::with(Setup {
+        env: vec![(
+            "OTEL_EXPORTER_OTLP_ENDPOINT".to_owned(),
+            collector.url.clone(),
+        )],
+        ..Setup::default()
+    });
+    let agent = Agent::start();
     // A family with labels is exported once it has a sample.
     mesh.add(&agent);
     mesh.json(&["call", "parrot", "use 5"]);
@@ -187,9 +199,11 @@ fn every_wit_function_is_still_exported() {
     check(&Surface::read().functions, |name| {
         let mut resolve = wit_parser::Resolve::default();
         let (package, _) = resolve.push_dir(root().join("wit").join(name)).unwrap();
-        let world = resolve.select_world(&[package], Some(name)).unwrap();
+        let worlds = &resolve.packages[package].worlds;
+        assert!(worlds.contains_key(name), "the world `{name}` is gone");
+        let exports = worlds.values().map(|world| &resolve.worlds[*world].exports);
         let mut functions = BTreeSet::new();
-        for export in resolve.worlds[world].exports.values() {
+        for export in exports.flat_map(|exports| exports.values()) {
             if let wit_parser::WorldItem::Interface { id, .. } = export {
                 let exported = resolve.interfaces[*id].functions.values();
                 functions.extend(exported.map(|function| function.item_name().to_owned()));
@@ -197,4 +211,31 @@ fn every_wit_function_is_still_exported() {
         }
         functions
     });
+}
+
+#[test]
+fn every_chart_value_still_has_a_default_and_passes_the_schema() {
+    let read = |name: &str| fs::read_to_string(root().join("spinkube/chart").join(name)).unwrap();
+    let defaults: Value = serde_saphyr::from_str(&read("values.yaml")).unwrap();
+    let schema: Value = serde_json::from_str(&read("values.schema.json")).unwrap();
+    let is_offered = |path: &str| {
+        let pointer = format!("/{}", path.replace('.', "/"));
+        defaults.pointer(&pointer).is_some() && accepts(&schema, path)
+    };
+    assert!(!accepts(&schema, "image.absent"));
+    let mut values = Surface::read().values;
+    assert!(!values.is_empty());
+    values.retain(|path| !is_offered(path));
+    assert!(values.is_empty(), "no longer offered: {values:#?}");
+}
+
+/// Whether a JSON Schema allows a member at this dotted path.
+fn accepts(mut schema: &Value, path: &str) -> bool {
+    for key in path.split('.') {
+        match schema["properties"].get(key) {
+            Some(member) => schema = member,
+            None => return schema["additionalProperties"] != false,
+        }
+    }
+    true
 }
