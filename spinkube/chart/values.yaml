@@ -15,10 +15,16 @@ mesh:
   upstreams:
     allow: [private]
 
-# The account `mesh`. A Budget for it in the mesh's namespace replaces this.
 budget:
+  # The account `mesh`, which users and the mesh's namespace pay from. A Budget for it in that
+  # namespace replaces this.
   tokens: 1000000
   window: day
+  # The account of each other namespace. `window` and `cost` default to those of `mesh`.
+  share:
+    tokens: 1000000
+  # Particular namespaces, such as `team-a: {tokens: 5000000, cost: 20}`.
+  shares: {}
 
 # The nucleus's data. The claim outlives `helm uninstall`. These cannot change after the install.
 persistence:

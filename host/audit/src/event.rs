@@ -112,9 +112,12 @@ pub struct Processing {
     /// Whether an agent was called with it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sent: bool,
-    /// The tokens that the agent reported.
+    /// The tokens that the agent reported, up to the limit of a claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<u64>,
+    /// The reported tokens, if they exceed that limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimed_tokens: Option<u64>,
     /// The task that it began, or was about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,

@@ -6,10 +6,12 @@
 //!
 //! Policies from Kubernetes form one more set per `namespace`.
 
+mod accounts;
 mod loaded_set;
 mod namespace;
 mod query;
 
+pub use accounts::AccountOwners;
 pub use namespace::{NamespacePolicies, PolicySources, Scope};
 
 use arc_swap::ArcSwap;
@@ -45,6 +47,7 @@ pub struct PolicyStore {
     next: AtomicU64,
     cluster: String,
     region: Option<String>,
+    account_owners: AccountOwners,
     trust_domain: String,
     answers: quick_cache::sync::Cache<AnswerKey, PolicyDecision>,
     problems: Mutex<Vec<String>>,
@@ -124,6 +127,7 @@ impl PolicyStore {
             next: AtomicU64::new(2),
             cluster: cluster.to_owned(),
             region: None,
+            account_owners: Arc::new(|_| None),
             trust_domain: trust_domain.to_owned(),
             answers: quick_cache::sync::Cache::new(ANSWERS),
             problems: Mutex::new(problems),
@@ -192,6 +196,7 @@ impl PolicyStore {
     /// Their problems, or the decider's failure.
     pub fn with_changed(&self, changed: &[PolicySources]) -> Result<Self, LoadError> {
         let other = Self::open(self.decider.clone(), &[], &self.cluster, &self.trust_domain)?
+            .with_account_owners(Arc::clone(&self.account_owners))
             .in_region(self.region.clone());
         let current = self.current.load();
         other.current.store(Arc::new(Generation::new(
@@ -223,6 +228,7 @@ impl PolicyStore {
         if !current.namespaces.is_empty() {
             self.apply_namespaces((current, with_shadows), who, asks, &mut decisions)?;
         }
+        self.apply_sources((current, with_shadows), who, asks, &mut decisions)?;
         Ok(decisions)
     }
 

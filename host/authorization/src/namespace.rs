@@ -96,7 +96,7 @@ impl PolicyStore {
     ) -> Result<(), Failure> {
         let mut by_scope: BTreeMap<Scope, Vec<usize>> = BTreeMap::new();
         for (index, ask) in asks.iter().enumerate() {
-            let tenant = tenant(&ask.resource).map(|name| Scope::Tenant(name.to_owned()));
+            let tenant = self.tenant(&ask.resource).map(Scope::Tenant);
             for scope in tenant.into_iter().chain([Scope::Mesh]) {
                 by_scope.entry(scope).or_default().push(index);
             }
@@ -121,14 +121,14 @@ impl PolicyStore {
         }
         Ok(())
     }
-}
 
-/// The namespace that owns a resource. A tenant's account is named `NAME.NAMESPACE`.
-fn tenant<'a>(resource: &Resource<'a>) -> Option<&'a str> {
-    match resource {
-        Resource::Agent(agent) => agent.origin.namespace(),
-        Resource::Account(name) => name.rsplit_once('.').map(|(_, namespace)| namespace),
-        Resource::AgentName(_) | Resource::Pheromone(_) | Resource::Mesh => None,
+    /// The namespace that owns a resource.
+    pub(super) fn tenant(&self, resource: &Resource<'_>) -> Option<String> {
+        match resource {
+            Resource::Agent(agent) => agent.origin.namespace().map(str::to_owned),
+            Resource::Account(name) => (self.account_owners)(name),
+            Resource::AgentName(_) | Resource::Pheromone(_) | Resource::Mesh => None,
+        }
     }
 }
 

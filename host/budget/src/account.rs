@@ -1,5 +1,6 @@
 //! One account of the ledger.
 
+use super::hierarchy::Role;
 use super::{Error, Terms, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ pub struct Account {
     /// account, and it is there only for what was moved to it.
     granted: Option<u64>,
     /// What others moved here.
-    moved_in: u64,
+    pub(super) moved_in: u64,
     /// What was moved from here.
     moved_out: u64,
     /// Used in this window.
@@ -40,6 +41,9 @@ pub struct Account {
     /// The tokens and money of `reserved` and `cost_reserved` that descendants hold.
     #[serde(default)]
     pub(super) below: (u64, u64),
+    /// Allocations to descendants that raise this limit, since their use counts here.
+    #[serde(default)]
+    pub(super) moved_below: u64,
 }
 
 impl Account {
@@ -59,13 +63,17 @@ impl Account {
             cost_spent: 0,
             cost_reserved: 0,
             below: (0, 0),
+            moved_below: 0,
         }
     }
 
-    /// Everything this account may use in the window, but never less than what
-    /// it has used and set aside already.
+    /// Its limit in each window.
     pub fn allocated(&self) -> u64 {
-        self.allocated_beside(self.spent)
+        let granted = self.granted.unwrap_or(0);
+        granted
+            .saturating_add(self.moved_in)
+            .saturating_add(self.moved_below)
+            .saturating_sub(self.moved_out)
     }
 
     /// What nobody has used or set aside.
@@ -73,9 +81,9 @@ impl Account {
         self.free_beside(self.spent)
     }
 
-    /// Whether more is spent and reserved than its budget allows, as after a cut.
+    /// Whether more is spent and reserved than its budget allows, as after a cut or an overrun.
     pub fn is_overdrawn(&self) -> bool {
-        self.allocated() > self.nominal()
+        self.spent.saturating_add(self.reserved) > self.allocated()
     }
 
     /// The number of the window that `now_ms` falls into.
@@ -87,6 +95,11 @@ impl Account {
     pub fn remaining_ms(&self, now_ms: u64) -> Option<u64> {
         self.window
             .remaining_ms(self.terms.time_zone.as_deref(), now_ms)
+    }
+
+    /// Whether a budget names it.
+    pub(super) const fn is_granted(&self) -> bool {
+        self.granted.is_some()
     }
 
     /// Whether a budget names it, or tokens were moved to it.
@@ -114,20 +127,8 @@ impl Account {
         self.free_beside(self.spent_at(now_ms))
     }
 
-    /// Its limit in each window.
-    pub fn nominal(&self) -> u64 {
-        let granted = self.granted.unwrap_or(0);
-        granted
-            .saturating_add(self.moved_in)
-            .saturating_sub(self.moved_out)
-    }
-
-    fn allocated_beside(&self, spent: u64) -> u64 {
-        self.nominal().max(spent.saturating_add(self.reserved))
-    }
-
     fn free_beside(&self, spent: u64) -> u64 {
-        self.allocated_beside(spent)
+        self.allocated()
             .saturating_sub(spent)
             .saturating_sub(self.reserved)
     }
@@ -185,25 +186,16 @@ impl Account {
         &mut self,
         change: fn(u64, u64) -> u64,
         (tokens, cost): (u64, u64),
-        is_own: bool,
+        role: Role,
     ) {
+        let tokens = if role.counts_tokens() { tokens } else { 0 };
         (self.reserved, self.cost_reserved) = (
             change(self.reserved, tokens),
             change(self.cost_reserved, cost),
         );
-        if !is_own {
+        if role != Role::Own {
             self.below = (change(self.below.0, tokens), change(self.below.1, cost));
         }
-    }
-
-    /// What can be charged once `reserved` is given back: all that was used, or
-    /// as much as that and what is free cover.
-    pub(super) fn chargeable(&self, reserved: u64, used: u64, now_ms: u64) -> u64 {
-        let spent = self.spent_at(now_ms);
-        // What is set aside is also allocated, so the charge may draw on it.
-        let left = self.allocated_beside(spent).saturating_sub(spent);
-        let kept = self.reserved.saturating_sub(reserved);
-        used.min(left.saturating_sub(kept))
     }
 
     pub(super) fn charge(&mut self, consumer: &str, tokens: u64, consumers_max: usize) {
@@ -252,5 +244,6 @@ impl Account {
             && self.moved_out == 0
             && self.spent == 0
             && self.reserved == 0
+            && self.cost_spent == 0
     }
 }

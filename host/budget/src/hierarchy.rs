@@ -1,6 +1,10 @@
 //! Accounts with parents. A reservation or charge counts against the account and every ancestor.
+//!
+//! An allocation moves tokens but no money. The mesh's account therefore counts only the money of
+//! an account that it allocated to, and the mesh's ancestors count both.
 
-use super::{Account, Error, Ledger};
+use super::shares::share_account;
+use super::{Account, Error, Ledger, MESH_ACCOUNT};
 use serde::{Deserialize, Serialize};
 
 /// The most accounts from one up to its root. It also bounds a cycle.
@@ -17,6 +21,26 @@ pub struct Terms {
     pub cost_micros: Option<u64>,
     /// Whether its limits are only reported.
     pub warn_only: bool,
+    /// The tenant namespace that owns the account; the operator if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+}
+
+/// How an account takes part in the use of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// It is that account.
+    Own,
+    /// It counts the tokens and the money.
+    Ancestor,
+    /// It counts only the money, since it gave the tokens away.
+    Source,
+}
+
+impl Role {
+    pub(super) fn counts_tokens(self) -> bool {
+        self != Self::Source
+    }
 }
 
 /// The amounts that an account can reserve.
@@ -31,46 +55,72 @@ pub struct Available {
 impl Ledger {
     /// The amounts that are free in the account and all its ancestors.
     pub fn available(&self, name: &str, now_ms: u64) -> Available {
-        let accounts = || self.enforced(name).map(|(_, account)| account);
+        let enforced = self.enforced(name);
+        let with_tokens = enforced.iter().filter(|(_, role)| role.counts_tokens());
         Available {
-            tokens: accounts()
-                .map(|account| account.free_at(now_ms))
+            tokens: with_tokens
+                .map(|(account, _)| account.free_at(now_ms))
                 .min()
                 .unwrap_or(u64::MAX),
-            cost_micros: accounts()
-                .filter_map(|account| account.cost_free_at(now_ms))
+            cost_micros: enforced
+                .iter()
+                .filter_map(|(account, _)| account.cost_free_at(now_ms))
                 .min(),
         }
     }
 
-    /// Whether a limit that binds the account is exceeded, as after a cut.
+    /// The accounts that count this one's tokens too, nearest first.
+    pub fn ancestors(&self, name: &str) -> impl Iterator<Item = String> + use<> {
+        let lineage = self.lineage(name).into_iter();
+        lineage.filter_map(|(name, role)| (role == Role::Ancestor).then_some(name))
+    }
+
+    /// Whether a token limit that binds the account is exceeded.
     pub(super) fn is_overdrawn(&self, name: &str, now_ms: u64) -> bool {
-        self.enforced(name).any(|(name, _)| {
-            self.account(name, now_ms)
-                .is_some_and(|account| account.is_overdrawn())
+        self.lineage(name).iter().any(|(name, role)| {
+            let account = self.account(name, now_ms).filter(|_| role.counts_tokens());
+            account.is_some_and(|account| !account.terms.warn_only && account.is_overdrawn())
         })
     }
 
-    /// The names from `name` up to its root.
-    fn chain<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        std::iter::successors(Some(name), |name| {
+    /// The account and all that count its use, each once.
+    fn lineage(&self, name: &str) -> Vec<(String, Role)> {
+        let mut lineage = Vec::new();
+        self.climb(name, Role::Own, &mut lineage);
+        let has_allocation = |(name, _): &(String, Role)| {
+            let account = self.accounts.get(name);
+            account.is_some_and(|account| account.moved_in > 0)
+        };
+        if let Some(namespace) = self.owner(name) {
+            self.climb(&share_account(namespace), Role::Ancestor, &mut lineage);
+        } else if lineage.iter().any(has_allocation) {
+            self.climb(MESH_ACCOUNT, Role::Source, &mut lineage);
+        }
+        lineage
+    }
+
+    /// Adds `first` and its parents, up to one that is there already or has another owner.
+    fn climb(&self, first: &str, mut role: Role, lineage: &mut Vec<(String, Role)>) {
+        let parents = std::iter::successors(Some(first), |name| {
             self.accounts.get(*name)?.terms.parent.as_deref()
-        })
-        .take(DEPTH_MAX)
+        });
+        for name in parents.take(DEPTH_MAX) {
+            let is_foreign =
+                self.accounts.contains_key(name) && self.owner(name) != self.owner(first);
+            if is_foreign || lineage.iter().any(|(known, _)| known == name) {
+                return;
+            }
+            lineage.push((name.to_owned(), role));
+            role = Role::Ancestor;
+        }
     }
 
-    pub(super) fn enforced<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> impl Iterator<Item = (&'a str, &'a Account)> {
-        self.chain(name).filter_map(|name| {
-            Some((
-                name,
-                self.accounts
-                    .get(name)
-                    .filter(|account| !account.terms.warn_only)?,
-            ))
-        })
+    fn enforced(&self, name: &str) -> Vec<(&Account, Role)> {
+        let lineage = self.lineage(name).into_iter();
+        lineage
+            .filter_map(|(name, role)| Some((self.accounts.get(&name)?, role)))
+            .filter(|(account, _)| !account.terms.warn_only)
+            .collect()
     }
 
     /// Fails unless the tokens and money are available. A missing parent covers nothing.
@@ -80,54 +130,55 @@ impl Ledger {
         (tokens, cost): (u64, u64),
         now_ms: u64,
     ) -> Result<(), Error> {
-        for name in self.chain(name) {
-            let account = self.known(name)?;
+        for (name, role) in self.lineage(name) {
+            let account = self.known(&name)?;
             if account.terms.warn_only {
                 continue;
             }
-            account.check(name, tokens, now_ms)?;
+            if role.counts_tokens() {
+                account.check(&name, tokens, now_ms)?;
+            }
             if account.cost_free_at(now_ms).is_some_and(|free| free < cost) {
-                return Err(Error::CostLimit {
-                    account: name.to_owned(),
-                });
+                return Err(Error::CostLimit { account: name });
             }
         }
         Ok(())
     }
 
-    /// Changes an account, with `true`, and then its ancestors.
-    pub(super) fn upwards(&mut self, name: &str, at_ms: u64, change: impl Fn(&mut Account, bool)) {
-        let own = self.entry(name, at_ms);
-        change(own, true);
-        let parent = own.terms.parent.clone();
-        self.ancestors(parent, at_ms, |account| change(account, false));
-    }
-
-    fn ancestors(&mut self, mut parent: Option<String>, at_ms: u64, change: impl Fn(&mut Account)) {
-        for _ in 1..DEPTH_MAX {
-            let Some(account) = parent.and_then(|name| self.accounts.get_mut(&name)) else {
-                return;
-            };
-            account.roll(at_ms);
-            change(account);
-            parent = account.terms.parent.clone();
+    /// Changes an account, which is made if it is missing, and all that count its use.
+    pub(super) fn upwards(&mut self, name: &str, at_ms: u64, change: impl Fn(&mut Account, Role)) {
+        self.entry(name, at_ms);
+        for (name, role) in self.lineage(name) {
+            if let Some(account) = self.accounts.get_mut(&name) {
+                account.roll(at_ms);
+                change(account, role);
+            }
         }
     }
 
-    /// Moves open reservations to the ancestors that the accounts have now.
-    pub(super) fn recount_reservations(&mut self, now_ms: u64) {
-        let mut held = Vec::new();
-        for account in self.accounts.values_mut() {
-            account.hold(u64::saturating_sub, account.below, false);
-            held.push((
-                account.terms.parent.clone(),
-                (account.reserved, account.cost_reserved),
-            ));
+    /// Moves open reservations and allocations to the ancestors that the accounts have now.
+    pub(super) fn recount(&mut self) {
+        let mut own = Vec::new();
+        for (name, account) in &mut self.accounts {
+            account.hold(u64::saturating_sub, account.below, Role::Ancestor);
+            account.moved_below = 0;
+            let held = (account.reserved, account.cost_reserved);
+            if held != (0, 0) || account.moved_in > 0 {
+                own.push((name.clone(), held, account.moved_in));
+            }
         }
-        for (parent, amounts) in held {
-            self.ancestors(parent, now_ms, |account| {
-                account.hold(u64::saturating_add, amounts, false)
-            });
+        for (name, held, moved) in own {
+            let owner = self.owner(&name);
+            let pool = owner.map_or_else(|| MESH_ACCOUNT.to_owned(), share_account);
+            for (name, role) in self.lineage(&name).into_iter().skip(1) {
+                let Some(account) = self.accounts.get_mut(&name) else {
+                    continue;
+                };
+                account.hold(u64::saturating_add, held, role);
+                if name == pool && role.counts_tokens() {
+                    account.moved_below = account.moved_below.saturating_add(moved);
+                }
+            }
         }
     }
 }
@@ -156,6 +207,7 @@ mod tests {
             consumer: account.into(),
             tokens,
             cost_micros,
+            namespace: None,
         }
     }
 
@@ -211,7 +263,8 @@ mod tests {
                 cost_micros: Some(10)
             }
         );
-        assert_eq!(ledger.top_consumers(5, 0), [("a".to_owned(), 20)]);
+        let all = ["tenant", "team", "a"].map(String::from);
+        assert_eq!(ledger.top_consumers(&all, 5, 0), [("a".to_owned(), 20)]);
     }
 
     #[test]
@@ -266,5 +319,28 @@ mod tests {
             )
             .unwrap();
         assert_eq!(ledger.account("a", 0).unwrap().spent, 50);
+    }
+
+    #[test]
+    fn an_allocated_account_stays_under_the_cost_limit_and_counts_its_tokens_once() {
+        for parent in [None, Some("mesh")] {
+            let mut mesh = budget("mesh", 1000, Some("company"));
+            mesh.terms.cost_micros = Some(10);
+            let mut ledger = Ledger::default();
+            let company = budget("company", 5000, None);
+            let (team, ada) = (budget("team", 1, parent), budget("ada", 900, Some("team")));
+            ledger.configure(&[company, mesh, team, ada], 0);
+            let (account, tokens) = ("team".to_owned(), 600);
+            let allocation = Entry::Allocate { account, tokens };
+            ledger.apply(allocation, 0).unwrap();
+            let reserved = held("ada", 600, 6);
+            ledger.apply(Entry::Reserve(reserved.clone()), 0).unwrap();
+            let refused = ledger.apply(Entry::Reserve(held("ada", 1, 5)), 0);
+            assert_eq!(refused.unwrap_err().code(), "cost-limit", "{parent:?}");
+            let used = 600;
+            ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
+            assert_eq!(ledger.available("mesh", 0).tokens, 400, "{parent:?}");
+            assert_eq!(ledger.account("company", 0).unwrap().spent, 600);
+        }
     }
 }

@@ -1,6 +1,10 @@
-//! The budget ledger: tokens are allocated to accounts, reserved before they
-//! are spent, settled on real usage. For every account, at every moment,
-//! `allocated = spent + reserved + free`. Pure: time comes in as an argument.
+//! The budget ledger: tokens are allocated to accounts, reserved before they are spent, and settled
+//! on real usage. Pure: time comes in as an argument.
+//!
+//! Invariants:
+//! - A reservation is granted only within every limit that binds its account.
+//! - Usage is recorded in full, also past a limit, once in the account and once in each ancestor.
+//! - An account's owner is stored with it, and never derived from its name.
 //!
 //! Source: escrow transactions (O'Neil 1986): what is reserved cannot be spent
 //! by another, so a ceiling holds without a lock held across the call.
@@ -10,16 +14,18 @@ mod entry;
 mod error;
 mod hierarchy;
 pub mod lease;
+mod shares;
 mod window;
 
 pub use account::Account;
 pub use entry::Entry;
 pub use error::Error;
 pub use hierarchy::{Available, DEPTH_MAX, Terms};
+pub use shares::{SHARE_NAME, Share, Shares};
 pub use window::{Window, is_time_zone};
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The account everything is carved out of, and that pays for callers without
 /// an account of their own.
@@ -45,40 +51,61 @@ pub struct Budget {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     accounts: BTreeMap<String, Account>,
+    /// From the configuration; `None` outside Kubernetes.
+    #[serde(skip)]
+    shares: Option<Shares>,
 }
 
 impl Ledger {
     /// Brings the accounts in line with what the operator grants now. What was
     /// spent, reserved and moved stays; an account no longer granted keeps what
-    /// was moved to it.
+    /// was moved to it, and its owner. A tenant's budget is left out if the operator has
+    /// allocated to an account of that name.
     pub fn configure(&mut self, budgets: &[Budget], now_ms: u64) {
+        let is_free = |budget: &&Budget| {
+            self.accounts.get(&budget.account).is_none_or(|account| {
+                account.terms.owner == budget.terms.owner
+                    || account.is_granted()
+                    || !account.is_funded()
+            })
+        };
+        let budgets: Vec<&Budget> = budgets.iter().filter(is_free).collect();
         for account in self.accounts.values_mut() {
             account.grant(None);
             account.terms = Terms {
                 time_zone: account.terms.time_zone.take(),
+                owner: account.terms.owner.take(),
                 ..Terms::default()
             };
         }
         for budget in budgets {
-            let account = self
-                .accounts
-                .entry(budget.account.clone())
-                .or_insert_with(|| Account::new(budget.window));
-            account.count_by(budget.window, budget.terms.clone(), now_ms);
-            account.grant(Some(budget.tokens));
+            self.grant(budget, now_ms);
         }
-        self.recount_reservations(now_ms);
+        // No window is advanced here, since records of an earlier one may be replayed next.
+        self.accounts.retain(|_, account| {
+            let mut current = account.clone();
+            current.roll(now_ms);
+            // The share of a deleted namespace goes with its last window.
+            account.terms.owner.is_none() || !current.is_void()
+        });
+        let owners = self.accounts.values().map(|one| one.terms.owner.clone());
+        let mut tenants: BTreeSet<String> = owners.flatten().collect();
+        let listed = self.shares.iter().flat_map(|all| all.by_namespace.keys());
+        tenants.extend(listed.cloned());
+        for namespace in tenants {
+            self.open_share(&namespace, now_ms);
+        }
+        self.recount();
         self.accounts.retain(|_, account| !account.is_void());
     }
 
-    /// The account that pays for `consumer`: its own when there is one, else
-    /// the mesh's.
-    pub fn payer<'a>(&self, consumer: &'a str) -> &'a str {
-        if self.accounts.get(consumer).is_some_and(Account::is_funded) {
-            consumer
-        } else {
-            MESH_ACCOUNT
-        }
+    fn grant(&mut self, budget: &Budget, now_ms: u64) {
+        let account = self
+            .accounts
+            .entry(budget.account.clone())
+            .or_insert_with(|| Account::new(budget.window));
+        account.count_by(budget.window, budget.terms.clone(), now_ms);
+        account.grant(Some(budget.tokens));
     }
 
     /// One account, as of `now_ms`.
@@ -94,7 +121,7 @@ impl Ledger {
     /// with the next window. A budget without windows waits for its operator, so a minute.
     pub fn retry_after_seconds(&self, name: &str, tokens: u64, now_ms: u64) -> u64 {
         match self.account(name, now_ms) {
-            Some(account) if account.free().saturating_add(account.reserved) >= tokens => 1,
+            Some(account) if account.allocated().saturating_sub(account.spent) >= tokens => 1,
             account => {
                 let remaining_ms = account.and_then(|one| one.remaining_ms(now_ms));
                 remaining_ms.map_or(60, |ms| ms.div_ceil(1000))
@@ -109,15 +136,14 @@ impl Ledger {
             .map(|(name, account)| (name.as_str(), account))
     }
 
-    /// The callers that used most in the current windows, most first.
-    pub fn top_consumers(&self, limit: usize, now_ms: u64) -> Vec<(String, u64)> {
+    /// The callers that used most of these accounts in the current windows, most first. An account
+    /// counts the consumers of its descendants too.
+    pub fn top_consumers(&self, of: &[String], limit: usize, now_ms: u64) -> Vec<(String, u64)> {
         let mut used: BTreeMap<String, u64> = BTreeMap::new();
-        for name in self.accounts.keys() {
-            // A parent counts its children's consumers too.
-            if let Some(account) = self
-                .account(name, now_ms)
-                .filter(|account| account.terms.parent.is_none())
-            {
+        let of: BTreeSet<&String> = of.iter().collect();
+        for name in &of {
+            let is_counted = self.ancestors(name).any(|above| of.contains(&above));
+            if let Some(account) = self.account(name, now_ms).filter(|_| !is_counted) {
                 for (consumer, tokens) in account.consumers {
                     let sum = used.entry(consumer).or_default();
                     *sum = sum.saturating_add(tokens);
@@ -130,74 +156,57 @@ impl Ledger {
         used
     }
 
-    /// Applies what is asked for, and returns what was done, which is what has
-    /// to be recorded: a settlement charges no more than is covered.
+    /// Applies a change, and returns it to be recorded. A settlement is never refused.
     ///
     /// # Errors
     /// When the account is missing or has not enough; nothing is changed then,
     /// so what is refused leaves no trace that a replay would lack.
     pub fn apply(&mut self, asked: Entry, now_ms: u64) -> Result<Entry, Error> {
-        let done = match asked {
-            Entry::Reserve(reservation) => {
-                self.check(
-                    &reservation.account,
-                    (reservation.tokens, reservation.cost_micros),
-                    now_ms,
-                )?;
-                Entry::Reserve(reservation)
+        self.open_share_of(&asked, now_ms);
+        match &asked {
+            Entry::Reserve(held) => {
+                self.check(&held.account, (held.tokens, held.cost_micros), now_ms)?;
             }
-            Entry::Settle { reserved, used } => {
-                self.known(&reserved.account)?;
-                let used = self
-                    .enforced(&reserved.account)
-                    .fold(used, |used, (_, account)| {
-                        account.chargeable(reserved.tokens, used, now_ms)
-                    });
-                Entry::Settle { reserved, used }
-            }
-            spend @ Entry::Spend { .. } => spend,
             Entry::Allocate { account, tokens } => {
-                self.check_allocation(&account, tokens, now_ms)?;
-                Entry::Allocate { account, tokens }
+                self.check_allocation(account, *tokens, now_ms)?;
             }
             Entry::Charge {
-                account,
-                consumer,
-                tokens,
-            } => {
-                self.check(&account, (tokens, 0), now_ms)?;
-                Entry::Charge {
-                    account,
-                    consumer,
-                    tokens,
-                }
+                account, tokens, ..
+            } => self.check(account, (*tokens, 0), now_ms)?,
+            Entry::Settle { .. } | Entry::Spend { .. } => {}
+        }
+        self.replay(&asked, now_ms);
+        Ok(asked)
+    }
+
+    fn open_share_of(&mut self, entry: &Entry, now_ms: u64) {
+        if let Entry::Reserve(reserved) | Entry::Settle { reserved, .. } = entry
+            && let Some(namespace) = &reserved.namespace
+        {
+            self.open_share(namespace, now_ms);
+            // Its budget was deleted meanwhile. The use still counts against the share.
+            if !self.accounts.contains_key(&reserved.account) {
+                self.entry(&reserved.account, now_ms).terms.owner = Some(namespace.clone());
             }
-        };
-        self.replay(&done, now_ms);
-        Ok(done)
+        }
     }
 
     /// Does again what was done at `at_ms`. It was covered then, so nothing is
     /// checked: not even a budget that was cut since changes the past.
     pub fn replay(&mut self, done: &Entry, at_ms: u64) {
+        self.open_share_of(done, at_ms);
         match done {
-            Entry::Reserve(reserved) => {
-                self.upwards(&reserved.account, at_ms, |account, is_own| {
-                    account.hold(
-                        u64::saturating_add,
-                        (reserved.tokens, reserved.cost_micros),
-                        is_own,
-                    )
-                });
-            }
+            Entry::Reserve(reserved) => self.upwards(&reserved.account, at_ms, |account, role| {
+                let held = (reserved.tokens, reserved.cost_micros);
+                account.hold(u64::saturating_add, held, role);
+            }),
             Entry::Settle { reserved, used } => {
-                self.upwards(&reserved.account, at_ms, |account, is_own| {
-                    account.hold(
-                        u64::saturating_sub,
-                        (reserved.tokens, reserved.cost_micros),
-                        is_own,
-                    );
-                    account.charge(&reserved.consumer, *used, CONSUMERS_MAX);
+                self.upwards(&reserved.account, at_ms, |account, role| {
+                    let held = (reserved.tokens, reserved.cost_micros);
+                    account.hold(u64::saturating_sub, held, role);
+                    if role.counts_tokens() {
+                        account.charge(&reserved.consumer, *used, CONSUMERS_MAX);
+                    }
                 })
             }
             Entry::Spend { account, micros } => self.upwards(account, at_ms, |account, _| {
@@ -208,14 +217,17 @@ impl Ledger {
                 if account != MESH_ACCOUNT && *tokens > 0 {
                     self.entry(MESH_ACCOUNT, at_ms).give_out(*tokens);
                     self.entry(account, at_ms).take_in(*tokens);
+                    self.recount();
                 }
             }
             Entry::Charge {
                 account,
                 consumer,
                 tokens,
-            } => self.upwards(account, at_ms, |account, _| {
-                account.charge(consumer, *tokens, CONSUMERS_MAX)
+            } => self.upwards(account, at_ms, |account, role| {
+                if role.counts_tokens() {
+                    account.charge(consumer, *tokens, CONSUMERS_MAX);
+                }
             }),
         }
     }
@@ -227,15 +239,16 @@ impl Ledger {
             Entry::Allocate { account, tokens } if account != MESH_ACCOUNT => {
                 self.entry(account, at_ms).give_back(*tokens);
                 self.entry(MESH_ACCOUNT, at_ms).take_back(*tokens);
+                self.recount();
                 self.accounts.retain(|_, account| !account.is_void());
             }
             Entry::Charge {
                 account,
                 consumer,
                 tokens,
-            } => self.upwards(account, at_ms, |account, _| {
+            } => self.upwards(account, at_ms, |account, role| {
                 // A window that has passed has forgotten the charge already.
-                if account.window_number() <= account.window_at(at_ms) {
+                if role.counts_tokens() && account.window_number() <= account.window_at(at_ms) {
                     account.refund(consumer, *tokens);
                 }
             }),
@@ -306,6 +319,7 @@ mod tests {
     fn reserve(tokens: u64) -> Reservation {
         Reservation {
             cost_micros: 0,
+            namespace: None,
             account: MESH_ACCOUNT.into(),
             consumer: "ada".into(),
             tokens,
@@ -342,7 +356,10 @@ mod tests {
             .unwrap();
         let mesh = ledger.account("mesh", 0).unwrap();
         assert_eq!((mesh.spent, mesh.reserved, mesh.free()), (10, 0, 90));
-        assert_eq!(ledger.top_consumers(5, 0), [("ada".to_owned(), 10)]);
+        assert_eq!(
+            ledger.top_consumers(&["mesh".into()], 5, 0),
+            [("ada".to_owned(), 10)]
+        );
     }
 
     #[test]
@@ -381,7 +398,7 @@ mod tests {
         ledger.apply(Entry::Reserve(reserve(20)), 0).unwrap();
         let mesh = ledger.account("mesh", DAY_MS).unwrap();
         assert_eq!((mesh.spent, mesh.reserved, mesh.free()), (0, 20, 80));
-        assert!(ledger.top_consumers(5, DAY_MS).is_empty());
+        assert!(ledger.top_consumers(&["mesh".into()], 5, DAY_MS).is_empty());
     }
 
     #[test]
@@ -428,9 +445,11 @@ mod tests {
             tokens: 30,
         };
         let done = ledger.apply(give, 0).unwrap();
-        assert_eq!(ledger.payer("ada"), "ada");
+        let ada =
+            kgents_exchange::principal::Principal::parse("spiffe://x/users/ada", "x").unwrap();
+        assert_eq!(ledger.payer(&ada), "ada");
         ledger.undo(&done, 0);
-        assert_eq!(ledger.payer("ada"), MESH_ACCOUNT);
+        assert_eq!(ledger.payer(&ada), MESH_ACCOUNT);
         assert_eq!(ledger, before);
     }
 
@@ -491,6 +510,7 @@ mod tests {
         let entry = (account, 0u64..200, 0u64..300, 0u8..4).prop_map(|(account, n, used, kind)| {
             let reserved = Reservation {
                 cost_micros: 0,
+                namespace: None,
                 account: account.clone(),
                 consumer: "ada".into(),
                 tokens: n,
@@ -535,13 +555,6 @@ mod tests {
                 prop_assert_eq!(&replayed, &ledger);
                 let total: u64 = ledger.accounts().map(|(_, a)| a.allocated()).sum();
                 prop_assert_eq!(total, 1_000);
-                for (_, account) in ledger.accounts() {
-                    prop_assert!(account.spent + account.reserved <= account.allocated());
-                    prop_assert_eq!(
-                        account.allocated(),
-                        account.spent + account.reserved + account.free()
-                    );
-                }
             }
         }
     }

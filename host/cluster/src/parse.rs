@@ -42,6 +42,7 @@ pub(crate) fn budget(content: &Content, tenancy: Tenancy<'_>) -> Result<Budget, 
         account: tenancy.qualify(account),
         ..budget.for_ledger()
     };
+    budget.terms.owner = tenancy.is_tenant().then(|| tenancy.namespace.to_owned());
     if let Some(parent) = &mut budget.terms.parent {
         tenancy.check_account(parent)?;
         *parent = tenancy.qualify(parent);

@@ -16,7 +16,7 @@ use kgents_pheromone_store::DeclaredBy;
 use crate::offload::{Connect, Offloaded};
 use crate::reflexes::Reflexes;
 use crate::store::{self, Record, Store};
-use crate::tenancy::Tenancy;
+use crate::tenancy::{Tenancy, check_owner};
 use crate::{cards, parse, policies};
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -72,13 +72,17 @@ impl Stored {
 
     /// All budgets. The ledger needs them before it replays the audit log.
     pub fn budgets(&self) -> Vec<Budget> {
-        self.merged_budgets().0
+        self.merged_budgets(|_| Ok(())).0
     }
 
-    fn merged_budgets(&self) -> (Vec<Budget>, Problems) {
+    fn merged_budgets(
+        &self,
+        check: impl Fn(&Budget) -> Result<(), Problem>,
+    ) -> (Vec<Budget>, Problems) {
         let mut accounts = BTreeSet::new();
         let (mut budgets, problems) = self.collect(Kind::Budget, |_, content, tenancy| {
             let budget = parse::budget(content, tenancy)?;
+            check(&budget)?;
             if !accounts.insert(budget.account.clone()) {
                 let message = format!("an older Budget sets the account `{}`", budget.account);
                 return Err(Problem::new("AccountConflict", message));
@@ -278,8 +282,13 @@ impl Resources {
     }
 
     fn activate(&mut self, changed: &BTreeSet<Key>) {
-        let (budgets, problems) = self.stored.merged_budgets();
-        self.nucleus.journal.configure(&budgets);
+        let keys = self.stored.records.keys();
+        let namespaces: Vec<&str> = keys.map(|key| key.namespace.as_str()).collect();
+        let journal = &self.nucleus.journal;
+        journal.configure(&self.stored.budgets(), &namespaces);
+        let (_, problems) = self
+            .stored
+            .merged_budgets(|budget| journal.ledger(|ledger| check_owner(budget, ledger)));
         self.problems.insert(Kind::Budget, problems);
         let agents = self.nucleus.registry.directory().len();
         cards::withdraw_orphans(&self.nucleus, &self.stored.records);

@@ -2,6 +2,7 @@
 //! a tenant.
 
 use kgents_a2a::Card;
+use kgents_budget::{Budget, Ledger};
 use kgents_client::sync::Problem;
 use kgents_config::kubernetes::Kubernetes;
 use kgents_directory::Directory;
@@ -9,8 +10,8 @@ use kgents_resources::Credentials;
 use url::{Host, Url};
 
 const FORBIDDEN: &str = "Forbidden";
-/// Users are named `k8s.NAME` and `oauth.NAME`, and pay from an account of their name.
-const USER_PREFIXES: [&str; 2] = ["k8s", "oauth"];
+/// Users are named `k8s.NAME` and `oauth.NAME`, and a namespace's share `namespace.NAME`.
+const RESERVED_ACCOUNTS: [&str; 3] = ["k8s", "oauth", kgents_budget::SHARE_NAME];
 
 /// The rules for one namespace.
 #[derive(Clone, Copy)]
@@ -34,7 +35,7 @@ impl Tenancy<'_> {
     }
 
     pub fn check_account(self, account: &str) -> Result<(), Problem> {
-        if self.is_tenant() && USER_PREFIXES.contains(&account) {
+        if self.is_tenant() && RESERVED_ACCOUNTS.contains(&account) {
             let message = format!("spec.account: `{account}` is reserved; choose another name");
             return Err(Problem::new(FORBIDDEN, message));
         }
@@ -102,6 +103,18 @@ impl Tenancy<'_> {
         );
         Err(Problem::new("AgentNotInNamespace", message))
     }
+}
+
+/// Fails if the ledger left a budget out, because its account has another owner.
+pub(crate) fn check_owner(budget: &Budget, ledger: &Ledger) -> Result<(), Problem> {
+    if ledger.owner(&budget.account) == budget.terms.owner.as_deref() {
+        return Ok(());
+    }
+    let message = format!(
+        "spec.account: `{}` is an account of the operator; choose another name",
+        budget.account
+    );
+    Err(Problem::new("AccountConflict", message))
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub(crate) const NAMED_MAX: usize = 10;
 pub struct Anomaly {
     /// Its day.
     pub date: String,
-    /// `rate`, `first_seen`, `blocked_caller` or `denial_burst`.
+    /// `rate`, `first_seen`, `blocked_caller`, `denial_burst` or `excess_claim`.
     pub kind: String,
     /// The caller.
     pub caller: String,
@@ -61,6 +61,8 @@ struct Caller {
     allowed: HashMap<String, (Date, BTreeMap<Date, Tally>)>,
     denied: BTreeMap<Date, Tally>,
     denied_by_minute: BTreeMap<(Date, i64), Tally>,
+    /// Reports of more tokens than a call may claim, by day and target.
+    excess_claims: BTreeMap<(Date, String), Tally>,
 }
 
 #[derive(Default)]
@@ -69,13 +71,27 @@ pub(crate) struct Detector {
 }
 
 impl Detector {
-    /// Takes in an interaction of the period, or from before it.
+    /// Whether an event can be part of an anomaly: an interaction, or a lease with an excess claim.
+    pub fn reads(row: &Row<'_>) -> bool {
+        let spec = &row.event.spec;
+        row.is_interaction
+            || (spec.action.kind == "LEASE" && spec.processing.claimed_tokens.is_some())
+    }
+
+    /// Takes in such an event of the period, or from before it.
     pub fn add(&mut self, row: &Row<'_>, day: Date, period: &Period) {
         let spec = &row.event.spec;
         let caller = entry(&mut self.callers, row.caller(), || Caller {
             name: spec.agent.name.clone(),
             ..Caller::default()
         });
+        if spec.processing.claimed_tokens.is_some() && period.has(day) {
+            let key = (day, spec.action.target.clone());
+            caller.excess_claims.entry(key).or_default().add(row, true);
+        }
+        if !row.is_interaction {
+            return;
+        }
         if spec.decision.outcome == DecisionOutcome::Allowed || spec.processing.sent {
             let (first, days) = entry(&mut caller.allowed, &spec.action.target, || {
                 (day, BTreeMap::new())
@@ -102,6 +118,7 @@ impl Detector {
     /// Drops the counts that no day from `start` on depends on.
     pub fn forget_before(&mut self, start: Date) {
         for caller in self.callers.values_mut() {
+            caller.excess_claims.retain(|(day, _), _| *day >= start);
             caller.denied.retain(|day, _| *day >= start);
             caller.denied_by_minute.retain(|(day, _), _| *day >= start);
             caller
@@ -126,6 +143,7 @@ impl Detector {
                 allowed,
                 denied,
                 denied_by_minute,
+                excess_claims,
             },
         ) in ids.filter_map(|id| self.callers.get_key_value(id))
         {
@@ -175,6 +193,10 @@ impl Detector {
                         format!("{name} accessed {target} {text}"),
                     );
                 }
+            }
+            for ((day, target), tally) in excess_claims {
+                let text = format!("a call of {name} to {target} claimed too many tokens");
+                note(day, "excess_claim", Some(target), tally, text);
             }
             let first_allowed = allowed.values().map(|(first, _)| first).min();
             for (day, tally) in denied

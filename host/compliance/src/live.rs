@@ -35,7 +35,7 @@ impl LiveDetector {
     pub fn add(&mut self, row: &Row<'_>) {
         let day = self.period.day_of(row.time);
         self.first_day = self.first_day.min(day);
-        if row.is_interaction {
+        if Detector::reads(row) {
             self.detector.add(row, day, &self.period);
             if !self.active.contains(row.caller()) {
                 self.active.insert(row.caller().to_owned());

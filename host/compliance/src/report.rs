@@ -120,7 +120,7 @@ impl Report {
             let day = period.day_of(row.time);
             first_day = first_day.min(day);
             erasures.add(row, period.has(day));
-            if row.is_interaction && day <= period.end {
+            if Detector::reads(row) && day <= period.end {
                 detector.add(row, day, &period);
             }
             if period.has(day) {

@@ -1,12 +1,18 @@
 //! `kubernetes` in mesh.yaml.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::resources::{Window, micros};
 use crate::values::Label;
 
+/// As much as the chart gives the mesh's own account.
+const SHARE_TOKENS: u64 = 1_000_000;
+
 /// The mesh's place in a Kubernetes cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Kubernetes {
     /// The mesh's namespace. Its resources apply to the whole mesh; other namespaces are tenants.
@@ -20,6 +26,57 @@ pub struct Kubernetes {
     /// The namespaces whose Proposals are read, and whose resources proposals may change.
     #[serde(default)]
     pub proposals: Vec<Label>,
+    /// The budget of each tenant namespace, apart from the account `mesh`.
+    #[serde(default = "share")]
+    pub share: Share,
+    /// The budgets of particular namespaces, in place of `share`.
+    #[serde(default)]
+    #[schemars(extend("propertyNames" = {"format": "kgents-label"}))]
+    pub shares: BTreeMap<Label, Share>,
+}
+
+/// The budget that all pods, sidecars and reflexes of a namespace pay from.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Share {
+    /// Tokens per window: 0 to 10^15.
+    #[schemars(range(max = 1_000_000_000_000_000_u64))]
+    pub tokens: u64,
+    /// When it resets; with the account `mesh` by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<Window>,
+    /// Money per window for language models; by default as much as the account `mesh` has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0.0, max = 1e12))]
+    pub cost: Option<f64>,
+}
+
+impl Kubernetes {
+    /// The shares as the ledger takes them.
+    pub fn shares_for_ledger(&self) -> kgents_budget::Shares {
+        let convert = |share: &Share| kgents_budget::Share {
+            tokens: share.tokens,
+            window: share.window.map(Window::for_ledger),
+            cost_micros: share.cost.map(micros),
+        };
+        kgents_budget::Shares {
+            operator: self.namespace.get().to_owned(),
+            default: convert(&self.share),
+            by_namespace: self
+                .shares
+                .iter()
+                .map(|(namespace, share)| (namespace.get().to_owned(), convert(share)))
+                .collect(),
+        }
+    }
+}
+
+const fn share() -> Share {
+    Share {
+        tokens: SHARE_TOKENS,
+        window: None,
+        cost: None,
+    }
 }
 
 fn controller() -> Label {

@@ -49,6 +49,8 @@ const HISTORY_DAYS: u32 = 7;
 const HISTORY_BYTES: u64 = 256 * 1024 * 1024;
 /// 4 MiB: a long document as text; pictures travel by URL.
 const BODY_BYTES: u64 = 4 * 1024 * 1024;
+/// A long answer with a full context, and a tenth of the budget that `init` writes.
+const CLAIM_TOKENS: u64 = 100_000;
 
 /// The settings of a mesh: its identity, listeners and allowed upstreams.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -279,6 +281,10 @@ pub struct Limits {
     /// The maximum size of a request body in bytes: 1 KiB to 64 MiB.
     #[schemars(range(min = 1024, max = 67_108_864))]
     pub body: u64,
+    /// The most tokens that one call of an agent reserves or is charged. A report of more raises
+    /// an anomaly. The usage that a model's provider reports has no such limit.
+    #[schemars(range(min = 1))]
+    pub claim_tokens: u64,
 }
 
 impl Default for MeshFile {
@@ -379,7 +385,10 @@ impl Default for History {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { body: BODY_BYTES }
+        Self {
+            body: BODY_BYTES,
+            claim_tokens: CLAIM_TOKENS,
+        }
     }
 }
 

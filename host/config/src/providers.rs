@@ -39,6 +39,28 @@ pub struct Provider {
     /// The time limit of a whole call; `10m` by default.
     #[serde(default)]
     pub timeout: Option<Span>,
+    /// Request features to admit under a limit although the mesh cannot bound or price them, by the
+    /// name in their refusal, such as `service_tier=priority`; `*` matches any text.
+    #[serde(default)]
+    pub features: BTreeMap<String, Feature>,
+    /// Ids of files, vector stores, prompts and other stored state that every caller may use; `*`
+    /// matches any text.
+    #[serde(default)]
+    pub shared_ids: Vec<String>,
+}
+
+/// The surcharge of a request feature; none by default.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Feature {
+    /// Multiplies the model's prices.
+    #[serde(default)]
+    #[schemars(range(min = 0.0))]
+    pub price_factor: Option<f64>,
+    /// Money for each request, in the currency of `prices`.
+    #[serde(default)]
+    #[schemars(range(min = 0.0))]
+    pub fee: f64,
 }
 
 /// The price of a million tokens, in a currency of your choice.

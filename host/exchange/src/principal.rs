@@ -42,6 +42,7 @@ struct Facts {
     entity: String,
     trust_domain: String,
     groups: Vec<String>,
+    namespace: Option<String>,
     visiting: Option<HomeCluster>,
     data_class: Option<String>,
     subject: Option<String>,
@@ -131,6 +132,7 @@ impl Principal {
             entity: entity.to_owned(),
             trust_domain: trust_domain.to_owned(),
             groups: Vec::new(),
+            namespace: None,
             visiting: None,
             data_class: None,
             subject: None,
@@ -148,6 +150,7 @@ impl Principal {
             entity: ANONYMOUS.to_owned(),
             trust_domain: home.to_owned(),
             groups: Vec::new(),
+            namespace: None,
             visiting: None,
             data_class: None,
             subject: None,
@@ -171,6 +174,20 @@ impl Principal {
             policy_key,
             ..Arc::unwrap_or_clone(self.0)
         }))
+    }
+
+    /// The same caller as a pod or reflex of this Kubernetes namespace.
+    #[must_use]
+    pub fn in_namespace(self, namespace: &str) -> Self {
+        Self(Arc::new(Facts {
+            namespace: Some(namespace.to_owned()),
+            ..Arc::unwrap_or_clone(self.0)
+        }))
+    }
+
+    /// The Kubernetes namespace that it belongs to.
+    pub fn namespace(&self) -> Option<&str> {
+        self.0.namespace.as_deref()
     }
 
     /// The same caller, as another cluster vouches for it.

@@ -21,8 +21,11 @@ const CONSUMERS_MAX: usize = 5;
 pub struct BudgetView {
     /// Its name.
     pub account: String,
-    /// Its parent.
+    /// The nearest account that counts its tokens too.
     pub parent: Option<String>,
+    /// The tenant namespace that owns it; absent for the operator's.
+    #[serde(default)]
+    pub owner: Option<String>,
     /// When it resets.
     pub window: Window,
     /// The time until then.
@@ -73,12 +76,16 @@ impl Budgets {
         }
     }
 
+    /// The funded accounts, each with its nearest ancestor as the parent.
     fn accounts(&self, now_ms: u64) -> Vec<(String, Account)> {
         self.mesh.nucleus.journal.ledger(|ledger| {
             let funded = ledger.accounts().filter(|(_, account)| account.is_funded());
-            funded
-                .filter_map(|(name, _)| Some((name.to_owned(), ledger.account(name, now_ms)?)))
-                .collect()
+            let current = |(name, _): (&str, _)| {
+                let mut account = ledger.account(name, now_ms)?;
+                account.terms.parent = ledger.ancestors(name).next();
+                Some((name.to_owned(), account))
+            };
+            funded.filter_map(current).collect()
         })
     }
 
@@ -95,7 +102,7 @@ impl Budgets {
                 .chain(resets_in_ms)
                 .min()
                 .unwrap_or(0);
-            let limit = account.nominal();
+            let limit = account.allocated();
             let mut top_consumers: Vec<_> = account
                 .consumers
                 .into_iter()
@@ -106,6 +113,7 @@ impl Budgets {
             BudgetView {
                 account: name,
                 parent: account.terms.parent,
+                owner: account.terms.owner,
                 window: account.window,
                 resets_in_ms,
                 warn_only: account.terms.warn_only,

@@ -78,7 +78,8 @@ fn service_account(claims: &Map<String, Value>, trust_domain: &str) -> Result<Pr
     let svid = format!("spiffe://{trust_domain}/agents/{name}.{namespace}");
     let principal = Principal::parse(&svid, trust_domain)
         .map_err(|_| refuse("the ServiceAccount's name and namespace exceed 127 characters"))?;
-    Ok(principal.in_groups(vec![format!("namespace.{namespace}")]))
+    let groups = vec![format!("namespace.{namespace}")];
+    Ok(principal.in_namespace(namespace).in_groups(groups))
 }
 
 #[cfg(test)]
@@ -95,6 +96,7 @@ mod tests {
         let pod = map("system:serviceaccount:team-a:planner").unwrap();
         assert_eq!(pod.svid(), "spiffe://mesh.local/agents/planner.team-a");
         assert_eq!(pod.groups(), ["namespace.team-a"]);
+        assert_eq!(pod.namespace(), Some("team-a"));
         assert!(map("ada").is_err());
         assert!(map("system:serviceaccount:a:../users/ada").is_err());
     }

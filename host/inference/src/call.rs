@@ -15,9 +15,11 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
+use crate::admission::Candidate;
 use crate::client::Client;
 use crate::provider::Provider;
 use crate::request::{Bound, Request};
+use crate::stored;
 use crate::usage::{self, Usage};
 
 /// A whole response, or one event.
@@ -31,7 +33,7 @@ const REST_MAX: Duration = Duration::from_secs(300);
 /// An admitted call.
 pub(crate) struct Call {
     pub request: Request,
-    pub providers: Vec<Provider>,
+    pub candidates: Vec<Candidate>,
     pub bound: Bound,
 }
 
@@ -51,10 +53,11 @@ impl Call {
         mut it: Interaction,
         reply: oneshot::Sender<Reply>,
     ) {
-        let (provider, response, deadline) = match self.connect(&client, &mut it).await {
+        let (candidate, response, deadline) = match self.connect(&client, &mut it).await {
             Ok(connected) => connected,
             Err(failure) => return drop(reply.send(finish(&mut it, Err(failure)).await)),
         };
+        let provider = &candidate.provider;
         if !self.request.stream {
             let body = timeout_at(deadline, read(response))
                 .await
@@ -62,7 +65,8 @@ impl Call {
             let result = body.and_then(|body| {
                 let value: Value =
                     serde_json::from_slice(&body).map_err(|_| invalid("is not JSON"))?;
-                self.charge(&mut it, provider, usage::of(&value));
+                self.charge(&mut it, candidate, usage::of(&value));
+                self.own_ids(&mut it, provider, &value);
                 Ok(Payload::trusted(without_key(provider, &value, body)))
             });
             return drop(reply.send(finish(&mut it, result).await));
@@ -76,12 +80,15 @@ impl Call {
         let mut used = None;
         let ended = timeout_at(
             deadline,
-            self.relay((provider, response), &events, &mut used),
+            self.relay(&mut it, (provider, response), &events, &mut used),
         )
         .await
         .unwrap_or_else(|_| Err(late(provider)));
         // A running total of a stream that broke off may be too low.
-        self.charge(&mut it, provider, used.filter(|_| ended.is_ok()));
+        let reserved = self.bound.input.saturating_add(self.bound.output);
+        let is_whole =
+            |(input, output): &Usage| ended.is_ok() || input.saturating_add(*output) > reserved;
+        self.charge(&mut it, candidate, used.filter(is_whole));
         let last = ended.as_ref().ok().cloned().flatten();
         let ReplyBody::Once(end) = finish(&mut it, ended.map(|_| InferenceCall::end()))
             .await
@@ -106,21 +113,22 @@ impl Call {
         &self,
         client: &Client,
         it: &mut Interaction,
-    ) -> Result<(&Provider, Response, Instant), Failure> {
+    ) -> Result<(&Candidate, Response, Instant), Failure> {
         let mut last = bug();
-        for provider in &self.providers {
+        for candidate in &self.candidates {
+            let provider = &candidate.provider;
             // From here on, an end without usage costs the whole reservation.
-            self.charge(it, provider, None);
+            self.charge(it, candidate, None);
             let (deadline, start) = (Instant::now() + provider.timeout, it.start_step());
-            let sent = timeout_at(deadline, self.send(client, provider, it))
+            let sent = timeout_at(deadline, self.send(client, candidate, it))
                 .await
                 .map_err(|_| late(provider))?;
             it.end_step("provider.request", start);
             let (failure, rest) = match sent? {
-                Ok(response) => return Ok((provider, response, deadline)),
+                Ok(response) => return Ok((candidate, response, deadline)),
                 Err(refusal) => refusal,
             };
-            self.charge(it, provider, Some((0, 0)));
+            self.charge(it, candidate, Some((0, 0)));
             let Some(rest) = rest else {
                 return Err(failure);
             };
@@ -143,9 +151,10 @@ impl Call {
     async fn send(
         &self,
         client: &Client,
-        provider: &Provider,
+        candidate: &Candidate,
         it: &Interaction,
     ) -> Result<Result<Response, (Failure, Option<Duration>)>, Failure> {
+        let provider = &candidate.provider;
         let name = &provider.name;
         let unreachable = |why: &str| {
             Failure::new(
@@ -161,7 +170,7 @@ impl Call {
             .header("content-type", "application/json")
             .header("traceparent", it.trace.traceparent());
         let response = match request
-            .body(self.request.body(provider, self.bound))
+            .body(self.request.body(candidate, self.bound))
             .send()
             .await
         {
@@ -226,6 +235,7 @@ impl Call {
     /// wait for the outcome's record.
     async fn relay(
         &self,
+        it: &mut Interaction,
         (provider, mut response): (&Provider, Response),
         events: &mpsc::Sender<Result<Payload, Failure>>,
         used: &mut Option<Usage>,
@@ -243,6 +253,7 @@ impl Call {
                 let value: Value = serde_json::from_slice(&data)
                     .map_err(|_| invalid("has an event that is not JSON"))?;
                 *used = usage::of(&value).or(*used);
+                self.own_ids(it, provider, &value);
                 let event = InferenceCall::chunk(&without_key(provider, &value, data));
                 if usage::ends_response(&value) {
                     return Ok(Some(event));
@@ -255,17 +266,32 @@ impl Call {
         Err(invalid("broke off"))
     }
 
+    /// Makes the ids in a response its caller's, before the caller sees them.
+    fn own_ids(&self, it: &mut Interaction, provider: &Provider, value: &Value) {
+        for id in stored::issued(self.request.api, value) {
+            let owner = it
+                .who
+                .as_ref()
+                .and_then(|who| stored::owner(who, provider, id));
+            if let Some(owner) = owner {
+                it.own_state(owner);
+            }
+        }
+    }
+
     /// Sets what the outcome will charge: the usage, else the bound.
-    fn charge(&self, it: &mut Interaction, provider: &Provider, usage: Option<Usage>) {
+    fn charge(&self, it: &mut Interaction, candidate: &Candidate, usage: Option<Usage>) {
         let (input, output) = usage.unwrap_or((self.bound.input, self.bound.output));
         it.used(input.saturating_add(output));
         it.processing.sent = true;
         if let Some(call) = &mut it.processing.inference {
-            call.provider = Some(provider.name.clone());
+            call.provider = Some(candidate.provider.name.clone());
             (call.input_tokens, call.output_tokens) = usage.unzip();
-            call.cost_micros = provider
-                .price(&self.request.model)
-                .map(|price| price.micros(input, output));
+            call.cost_micros = candidate.price.map(|price| match usage {
+                // A refused call has no fee.
+                Some((0, 0)) => 0,
+                _ => price.micros(input, output),
+            });
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Authorizes and reserves a call, and lists models.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use kgents_exchange::exchange::{Inference, Interaction, Reply, ReplyBody, bug};
-use kgents_exchange::ports::{Action, PolicyRequest, Reservation};
+use kgents_exchange::exchange::{Inference, Interaction, Reply, ReplyBody, blocking, bug};
+use kgents_exchange::ports::{Action, Catalog, PolicyRequest, Reservation};
 use kgents_exchange::principal::Principal;
 use kgents_store::journal::Journal;
 use kgents_types::{Failure, FailureKind, InferenceApi, InferenceCall, Payload};
@@ -15,10 +15,12 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
+use crate::admission::{self, Offer};
 use crate::call::{self, Call};
 use crate::client::Client;
 use crate::provider::{Price, Provider};
 use crate::request::Request;
+use crate::stored;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Other calls can take tokens between the look at the ledger and the reservation.
@@ -82,60 +84,37 @@ impl Gateway {
                 .get(&provider.name)
                 .is_some_and(|until| *until > now)
         });
-        let first = providers.first().ok_or_else(|| {
-            Failure::new(
-                FailureKind::UnknownAgent,
-                format!("no provider serves the model `{model}`"),
-            )
-            .hint("add it to `providers` in mesh.yaml")
-        })?;
-        let prices: Vec<Option<Price>> = providers
-            .iter()
-            .map(|provider| provider.price(model))
-            .collect();
-        let highest = prices
-            .iter()
-            .flatten()
-            .fold(Price::default(), |most, one| Price {
-                input: most.input.max(one.input),
-                output: most.output.max(one.output),
-            });
+        if providers.is_empty() {
+            let message = format!("no provider serves the model `{model}`");
+            return Err(Failure::new(FailureKind::UnknownAgent, message)
+                .hint("add it to `providers` in mesh.yaml"));
+        }
+        let offers = offers(&exchange.evidence, who, &request, providers).await?;
         let mut attempts = 1;
         loop {
-            let (account, available) = self.journal.ledger(|ledger| {
-                let account = ledger.payer(who.entity());
-                (
-                    account.to_owned(),
-                    ledger.available(account, exchange.clock.now_ms()),
-                )
-            });
-            if available.cost_micros.is_some() && prices.contains(&None) {
-                return Err(Failure::new(
-                    FailureKind::Refused,
-                    format!("`{account}` has a cost limit, and `{model}` has no price"),
-                )
-                .hint("add it to `prices` of each of its providers in mesh.yaml"));
-            }
+            let (payer, now_ms) = (self.journal.payer(who), exchange.clock.now_ms());
+            let account = payer.account.as_str();
+            let available = self
+                .journal
+                .ledger(|ledger| ledger.available(account, now_ms));
+            let candidates = admission::candidates(&request, &offers, (account, available))?;
+            let prices = candidates.iter().filter_map(|one| one.price);
+            let highest = prices.fold(Price::default(), Price::max);
+            let first = &candidates.first().ok_or_else(bug)?.provider;
             let bound = request.bound(first, highest, available);
-            let (tokens, cost_micros) = (
-                bound.input.saturating_add(bound.output),
-                highest.micros(bound.input, bound.output),
-            );
-            match exchange.audit.intend(
-                it.intent(),
-                Some(Reservation {
-                    account,
-                    consumer: who.entity().to_owned(),
-                    tokens,
-                    cost_micros,
-                }),
-            ) {
+            let tokens = bound.input.saturating_add(bound.output);
+            let reservation = Reservation {
+                tokens,
+                cost_micros: highest.micros(bound.input, bound.output),
+                ..payer
+            };
+            match exchange.audit.intend(it.intent(), Some(reservation)) {
                 Ok(place) => {
                     it.reserved = Some(tokens);
                     exchange.intended(it, place).await?;
                     return Ok(Call {
                         request,
-                        providers,
+                        candidates,
                         bound,
                     });
                 }
@@ -231,6 +210,37 @@ impl Gateway {
                 .collect(),
         )
     }
+}
+
+/// Looks up which ids of the request each provider gave to the caller.
+async fn offers(
+    catalog: &Arc<dyn Catalog>,
+    who: &Principal,
+    request: &Request,
+    providers: Vec<Provider>,
+) -> Result<Vec<Offer>, Failure> {
+    let ids: BTreeSet<String> = request.references.iter().map(|it| it.id.clone()).collect();
+    let mut offers: Vec<Offer> = providers
+        .into_iter()
+        .map(|provider| (provider, BTreeSet::new()))
+        .collect();
+    if ids.is_empty() {
+        return Ok(offers);
+    }
+    let (catalog, who) = (Arc::clone(catalog), who.clone());
+    blocking(move || {
+        for (provider, owned) in &mut offers {
+            for owner in ids
+                .iter()
+                .filter_map(|id| stored::owner(&who, provider, id))
+            {
+                let holders = catalog.owners(&owner.caller, &owner.task)?;
+                owned.extend(holders.contains(&owner.agent).then_some(owner.task));
+            }
+        }
+        Ok(offers)
+    })
+    .await
 }
 
 impl Inference for Gateway {

@@ -24,6 +24,28 @@ pub struct Provider {
     pub context_tokens: u64,
     /// The time limit of a whole call.
     pub timeout: Duration,
+    /// The request features that it admits beyond the allowlist, by pattern.
+    pub features: Vec<(String, Surcharge)>,
+    /// Patterns of the ids of stored state that every caller may use.
+    pub shared_ids: Vec<String>,
+}
+
+/// The price of a request feature.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Surcharge {
+    /// Multiplies the prices of tokens.
+    pub price_factor: f64,
+    /// For each request, in millionths.
+    pub fee_micros: u64,
+}
+
+impl Default for Surcharge {
+    fn default() -> Self {
+        Self {
+            price_factor: 1.0,
+            fee_micros: 0,
+        }
+    }
 }
 
 /// Per million tokens, and so in millionths per token.
@@ -33,12 +55,32 @@ pub struct Price {
     pub input: f64,
     /// For output.
     pub output: f64,
+    /// For each request, in millionths.
+    pub fee_micros: u64,
 }
 
 impl Price {
     /// The cost in millionths, rounded up.
     pub(crate) fn micros(self, input: u64, output: u64) -> u64 {
-        (input as f64 * self.input + output as f64 * self.output).ceil() as u64
+        let tokens = (input as f64 * self.input + output as f64 * self.output).ceil() as u64;
+        tokens.saturating_add(self.fee_micros)
+    }
+
+    pub(crate) fn with(self, surcharge: Surcharge) -> Self {
+        Self {
+            input: self.input * surcharge.price_factor,
+            output: self.output * surcharge.price_factor,
+            fee_micros: self.fee_micros.saturating_add(surcharge.fee_micros),
+        }
+    }
+
+    /// The higher of each part.
+    pub(crate) fn max(self, other: Self) -> Self {
+        Self {
+            input: self.input.max(other.input),
+            output: self.output.max(other.output),
+            fee_micros: self.fee_micros.max(other.fee_micros),
+        }
     }
 }
 
@@ -58,14 +100,29 @@ impl Provider {
     }
 
     pub(crate) fn price(&self, model: &str) -> Option<Price> {
-        let fitting = self
-            .prices
-            .iter()
-            .filter(|(pattern, _)| matches(pattern, model));
-        fitting
-            .max_by_key(|(pattern, _)| pattern.len())
-            .map(|(_, price)| *price)
+        longest_match(&self.prices, model)
     }
+
+    pub(crate) fn feature(&self, name: &str) -> Option<Surcharge> {
+        longest_match(&self.features, name)
+    }
+
+    /// Whether it admits a feature by its very name.
+    pub(crate) fn lists_feature(&self, name: &str) -> bool {
+        self.features.iter().any(|(pattern, _)| pattern == name)
+    }
+
+    pub(crate) fn shares(&self, id: &str) -> bool {
+        self.shared_ids.iter().any(|pattern| matches(pattern, id))
+    }
+}
+
+fn longest_match<T: Copy>(by_pattern: &[(String, T)], text: &str) -> Option<T> {
+    by_pattern
+        .iter()
+        .filter(|(pattern, _)| matches(pattern, text))
+        .max_by_key(|(pattern, _)| pattern.len())
+        .map(|(_, value)| *value)
 }
 
 /// Whether `text` fits a pattern in which `*` stands for any text.
@@ -81,7 +138,30 @@ fn matches(pattern: &str, text: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use super::{Price, Provider};
+
+    pub fn provider(name: &str) -> Provider {
+        let price = Price {
+            input: 1.0,
+            output: 4.0,
+            fee_micros: 0,
+        };
+        Provider {
+            name: name.into(),
+            url: String::new(),
+            models: Vec::new(),
+            key_file: None,
+            prices: vec![("*".into(), price)],
+            output_tokens_max: 4096,
+            cap_field: "max_tokens",
+            context_tokens: 9000,
+            timeout: Default::default(),
+            features: Vec::new(),
+            shared_ids: Vec::new(),
+        }
+    }
+
     #[test]
     fn a_star_matches_any_text() {
         for (pattern, text, expected) in [

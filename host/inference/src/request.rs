@@ -1,11 +1,16 @@
 //! Reads a request, bounds what it can use, and writes it with a lower cap. Pure.
 
+use std::collections::BTreeSet;
+
 use kgents_budget::Available;
 use kgents_types::validate::invalid;
 use kgents_types::{Failure, InferenceApi, InferenceCall};
 use serde_json::{Map, Value, json};
 
+use crate::admission::Candidate;
+use crate::features::{Features, each};
 use crate::provider::{Price, Provider};
+use crate::stored::{self, Reference};
 
 /// Tokens that a chat template may add, and more for the instructions that come with tools.
 const TEMPLATE_TOKENS: u64 = 64;
@@ -15,7 +20,7 @@ const OUTPUT_TOKENS_MIN: u64 = 16;
 const MODEL_BYTES_MAX: usize = 128;
 const CAP_FIELDS: [&str; 3] = ["max_completion_tokens", "max_tokens", "max_output_tokens"];
 /// Fields by which a server would generate beyond the cap, or after the response has ended.
-const REFUSED: [&str; 7] = [
+pub(crate) const REFUSED: [&str; 7] = [
     "background",
     "best_of",
     "n_predict",
@@ -25,7 +30,8 @@ const REFUSED: [&str; 7] = [
     "models",
 ];
 /// Fields that bring in input which the request does not hold.
-const HIDDEN_INPUT: [&str; 4] = [
+const HIDDEN_INPUT: [&str; 5] = [
+    "context_management",
     "previous_response_id",
     "conversation",
     "prompt",
@@ -38,6 +44,8 @@ pub(crate) struct Request {
     pub stream: bool,
     /// Whether the caller asked for a chat stream's chunk with the usage.
     pub wants_usage: bool,
+    pub features: Features,
+    pub references: BTreeSet<Reference>,
     fields: Map<String, Value>,
     bytes: u64,
     cap: Option<u64>,
@@ -115,6 +123,8 @@ impl Request {
                 .flatten()
                 .min(),
             choices: count("n")?.unwrap_or(1),
+            features: Features::of(&fields),
+            references: stored::references(&fields),
             fields,
         })
     }
@@ -128,7 +138,8 @@ impl Request {
                 .iter()
                 .filter_map(|name| self.fields.get(*name))
                 .any(has_media)
-            || self.has_hosted_tool();
+            || self.has_hosted_tool()
+            || self.has_stored_item();
         // A token is at least one byte.
         let input = self.bytes
             + TEMPLATE_TOKENS
@@ -149,6 +160,9 @@ impl Request {
                 output: 0,
             };
         }
+        // Rejected tokens of a prediction are billed as output, beyond the cap.
+        let predicted = self.fields.get("prediction").filter(|it| !it.is_null());
+        let predicted = predicted.map_or(0, |it| it.to_string().len() as u64);
         let by_cost = available
             .cost_micros
             .filter(|_| price.output > 0.0)
@@ -160,6 +174,7 @@ impl Request {
             .saturating_sub(input)
             .min(by_cost.unwrap_or(u64::MAX))
             / self.choices;
+        let affordable = affordable.saturating_sub(predicted);
         let cap = self
             .cap
             .unwrap_or(provider.output_tokens_max)
@@ -168,16 +183,27 @@ impl Request {
         Bound {
             input,
             cap,
-            output: cap.saturating_mul(self.choices),
+            output: (cap + predicted).saturating_mul(self.choices),
         }
     }
 
+    /// Whether an input item is only an id, or a message only the id of its audio.
+    fn has_stored_item(&self) -> bool {
+        let items = self.fields.get("input").into_iter().flat_map(each);
+        let mut untyped = items.filter(|item| item.get("type").is_none_or(Value::is_null));
+        untyped.any(|item| item.is_object() && item.get("content").is_none())
+            || self
+                .references
+                .iter()
+                .any(|it| it.path == "messages.audio.id")
+    }
+
     fn has_hosted_tool(&self) -> bool {
-        let mut tools = self
-            .fields
-            .get("tools")
-            .and_then(Value::as_array)
-            .into_iter()
+        let items = self.fields.get("input").into_iter().flat_map(each);
+        let added = items.filter_map(|item| item.get("tools"));
+        let mut tools = added
+            .chain(self.fields.get("tools"))
+            .filter_map(Value::as_array)
             .flatten();
         tools.any(|tool| {
             !matches!(
@@ -188,8 +214,9 @@ impl Request {
     }
 
     /// The body for a provider.
-    pub fn body(&self, provider: &Provider, bound: Bound) -> Vec<u8> {
-        let mut fields = self.fields.clone();
+    pub fn body(&self, to: &Candidate, bound: Bound) -> Vec<u8> {
+        let (provider, mut fields) = (&to.provider, self.fields.clone());
+        stored::remove_ids(&mut fields, &to.foreign_ids);
         fields.retain(|name, _| !CAP_FIELDS.contains(&name.as_str()));
         match self.api {
             InferenceApi::Chat => {
@@ -245,21 +272,8 @@ mod tests {
 
     #[test]
     fn the_cap_is_what_tokens_and_money_cover() {
-        let provider = Provider {
-            name: "p".into(),
-            url: String::new(),
-            models: Vec::new(),
-            key_file: None,
-            prices: Vec::new(),
-            output_tokens_max: 4096,
-            cap_field: "max_tokens",
-            context_tokens: 9000,
-            timeout: Default::default(),
-        };
-        let price = Price {
-            input: 1.0,
-            output: 4.0,
-        };
+        let provider = crate::provider::tests::provider("p");
+        let price = provider.price("m").unwrap();
         let bound = |body, tokens, cost_micros| {
             parse(body).unwrap().bound(
                 &provider,
@@ -291,6 +305,17 @@ mod tests {
             bound(json!({"model": "m", "max_tokens": 5}), 0, None).cap,
             5
         );
+        assert_eq!(
+            bound(
+                json!({"model": "m", "max_tokens": 5, "prediction": "abc"}),
+                1000,
+                None
+            )
+            .output,
+            10
+        );
+        let stored = json!({"model": "m", "input": [{"id": "x"}]});
+        assert!(bound(stored, 0, None).input > 9000);
         assert!(
             bound(
                 json!({"model": "m", "messages": [{"content": [{"type": "image_url"}]}]}),

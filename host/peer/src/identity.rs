@@ -10,9 +10,13 @@ pub fn principal(id: &str, trust_domain: &str) -> Option<Principal> {
     if who.kind() != PrincipalKind::Agent || who.trust_domain() != trust_domain {
         return None;
     }
-    let namespace = who.name().rsplit_once('.');
-    let groups = namespace.map(|(_, namespace)| format!("namespace.{namespace}"));
-    Some(who.in_groups(groups.into_iter().collect()))
+    Some(match who.name().rsplit_once('.') {
+        Some((_, namespace)) => who
+            .clone()
+            .in_namespace(namespace)
+            .in_groups(vec![format!("namespace.{namespace}")]),
+        None => who,
+    })
 }
 
 /// The name of the agent that a sidecar with this identity can serve.
@@ -43,6 +47,7 @@ mod tests {
             (agent_name(&pod), pod.groups()),
             ("planner", &["namespace.team".to_owned()][..])
         );
+        assert_eq!(pod.namespace(), Some("team"));
         for id in [
             "spiffe://other/agents/a",
             "spiffe://mesh.local/users/a",

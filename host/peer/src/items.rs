@@ -61,6 +61,9 @@ pub struct Settings {
     pub strict: bool,
     /// `limits.body`.
     pub body_bytes_max: usize,
+    /// `limits.claim_tokens`; absent from a nucleus that has no such limit.
+    #[serde(default)]
+    pub claim_tokens_max: Option<u64>,
     /// `upstreams.timeout`.
     pub timeout_ms: u64,
     /// `sidecars.max_age`.

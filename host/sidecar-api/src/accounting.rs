@@ -4,6 +4,7 @@ use crate::sidecars::Sidecars;
 use bytes::Bytes;
 use kgents_audit::{DecisionOutcome, Record};
 use kgents_budget::Entry;
+use kgents_budget::lease::{LeaseLimits, Renewal};
 use kgents_exchange::exchange::{blocking, bug};
 use kgents_exchange::ownership::{TaskOwner, caller, conversations_with};
 use kgents_exchange::principal::Principal;
@@ -31,15 +32,22 @@ impl Sidecars {
         };
         to_completion(async move {
             let journal = &self.nucleus.journal;
-            let event = |entries: &[Entry]| {
-                self.event("LEASE", (who.svid(), &id), &described(entries), None)
+            let event = |renewal: &Renewal| {
+                let described = described(&renewal.entries);
+                let mut event = self.event("LEASE", (who.svid(), &id), &described, None);
+                event.spec.processing.claimed_tokens = renewal.claimed_tokens;
+                event
+            };
+            let limits = LeaseLimits {
+                holders,
+                claim_tokens_max: self.nucleus.exchange.limits.claim_tokens_max,
             };
             let answer = journal
-                .renew_lease(&id, (who.entity(), report), holders, event)
+                .renew_lease(&id, (&who, report), limits, event)
                 .await?;
             let now_ms = self.nucleus.exchange.clock.now_ms();
             Ok(journal.ledger(|ledger| {
-                let account = ledger.payer(who.entity()).to_owned();
+                let account = ledger.payer(&who);
                 let retry_after_seconds =
                     ledger.retry_after_seconds(&account, report.needed, now_ms);
                 json(&LeaseAnswer {

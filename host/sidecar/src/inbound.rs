@@ -241,6 +241,7 @@ impl Budget for Inbound {
     fn quote(&self, _who: &Principal, _agent: &Agent) -> Reservation {
         Reservation {
             cost_micros: 0,
+            namespace: None,
             account: String::new(),
             consumer: String::new(),
             tokens: 0,

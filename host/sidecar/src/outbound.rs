@@ -82,6 +82,7 @@ impl Budget for Outbound {
             .unwrap_or_default();
         Reservation {
             cost_micros: 0,
+            namespace: None,
             account,
             consumer: String::new(),
             tokens: agent.reserve_tokens(),

@@ -161,6 +161,7 @@ impl Wiring {
             limits: Limits {
                 answer: timeout,
                 idle: timeout,
+                claim_tokens_max: settings.claim_tokens_max.unwrap_or(u64::MAX),
             },
             cluster: settings.cluster.clone(),
             region: settings.locality.region.clone(),

@@ -69,6 +69,7 @@ capabilities: { drop: [ALL] }
 
 {{- define "kgents.meshFile" -}}
 {{- $fixed := dict "listen" "0.0.0.0:8420" "admin" "0.0.0.0:8421" "kubernetes" (dict "namespace" .Release.Namespace "domain" .Values.clusterDomain "proposals" .Values.proposals.namespaces) -}}
+{{- $_ := merge $fixed.kubernetes (pick .Values.budget "share" "shares") -}}
 {{- $defaults := dict "public_url" (printf "http://kgents.%s:8420" (include "kgents.domain" .)) -}}
 {{- if .Values.federation.enabled -}}
 {{- $advertise := required "set federation.advertise to the HOST:PORT at which other clusters reach this one" .Values.federation.advertise -}}

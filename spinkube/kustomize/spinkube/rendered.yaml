@@ -85,7 +85,11 @@ data:
       "kubernetes": {
         "domain": "cluster.local",
         "namespace": "kgents",
-        "proposals": []
+        "proposals": [],
+        "share": {
+          "tokens": 1000000
+        },
+        "shares": {}
       },
       "listen": "0.0.0.0:8420",
       "public_url": "http://kgents.kgents.svc.cluster.local:8420",
@@ -730,7 +734,7 @@ spec:
         app.kubernetes.io/component: nucleus
       annotations:
         # The other files are reloaded without a restart.
-        checksum/mesh: 46ba5ad619b0ee002099dc3b2501760ad485f101c5f73652e7bb113a322aa1ea
+        checksum/mesh: f9b8a6c638b634d894b9b4c9a97e71670aa30fd7f93b51a3b3ddf2dba0ccbf70
     spec:
       serviceAccountName: kgents
       enableServiceLinks: false

@@ -3,6 +3,7 @@
 mod anomalies;
 mod erasure;
 pub mod inference;
+mod ledger;
 mod policies;
 mod proposals;
 pub mod retention;

@@ -1,6 +1,7 @@
 //! The ledger's side of a lease.
 
 use kgents_exchange::ports::Reservation;
+use kgents_exchange::principal::Principal;
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, Report};
@@ -16,32 +17,58 @@ pub struct Grant {
     granted: u64,
     used: u64,
     returned: u64,
+    #[serde(default)]
+    calls: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+}
+
+/// The limits of a renewal.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseLimits {
+    /// The number of sidecars that may ask too.
+    pub holders: usize,
+    /// The most tokens that one call may claim.
+    pub claim_tokens_max: u64,
+}
+
+/// The changes of a renewal, for its record.
+#[derive(Debug, Default)]
+pub struct Renewal {
+    /// The entries that were applied.
+    pub entries: Vec<Entry>,
+    /// The tokens that the report claimed, if its calls may not claim that many.
+    pub claimed_tokens: Option<u64>,
 }
 
 impl Grant {
-    /// Applies a report of `consumer` to its grant and the ledger. Returns the answer and the
-    /// entries that were applied. `holders` is the number of sidecars that may ask too.
+    /// Applies a report of `who` to its grant and the ledger.
     pub fn renew(
         &mut self,
         ledger: &mut Ledger,
-        (consumer, report): (&str, Report),
-        holders: usize,
+        (who, report): (&Principal, Report),
+        limits: LeaseLimits,
         now_ms: u64,
-    ) -> (Answer, Vec<Entry>) {
+    ) -> (Answer, Renewal) {
+        let mut renewal = Renewal::default();
         let is_known = self.lease == report.lease && self.granted >= report.granted;
         if !is_known && report.granted > 0 {
-            return (Answer::Closed, Vec::new());
+            return (Answer::Closed, renewal);
         }
-        let mut entries = Vec::new();
         if !is_known {
-            entries.extend(self.forfeit(ledger, now_ms));
+            renewal.entries.extend(self.forfeit(ledger, now_ms));
             self.lease = report.lease;
         }
-        let payer = ledger.payer(consumer).to_owned();
+        let quote = ledger.quote(who, now_ms);
+        let payer = quote.account;
+        (self.consumer, self.namespace) = (quote.consumer, quote.namespace);
         if self.held() == 0 {
-            (self.account, self.consumer) = (payer.clone(), consumer.to_owned());
+            self.account.clone_from(&payer);
         }
-        entries.extend(self.settle(ledger, report, now_ms));
+        let (settled, claimed_tokens) = self.settle(report, limits.claim_tokens_max);
+        renewal.claimed_tokens = claimed_tokens;
+        let settled = settled.inspect(|entry| ledger.replay(entry, now_ms));
+        renewal.entries.extend(settled);
         if self.held() == 0 {
             self.account.clone_from(&payer);
         }
@@ -57,7 +84,7 @@ impl Grant {
         } else {
             0
         };
-        let share = reachable / (2 * holders.max(1) as u64);
+        let share = reachable / (2 * limits.holders.max(1) as u64);
         let keep = share.max(report.needed).min(reachable);
         let more = keep
             .min(report.wanted.max(report.needed))
@@ -66,10 +93,10 @@ impl Grant {
             && let Ok(entry) = ledger.apply(Entry::Reserve(self.reservation(more)), now_ms)
         {
             self.granted = self.granted.saturating_add(more);
-            entries.push(entry);
+            renewal.entries.push(entry);
         }
         let granted = self.granted;
-        (Answer::Open { granted, keep }, entries)
+        (Answer::Open { granted, keep }, renewal)
     }
 
     /// Counts what the holder still has as spent, and ends the lease.
@@ -89,17 +116,24 @@ impl Grant {
             .saturating_sub(self.returned)
     }
 
-    fn settle(&mut self, ledger: &mut Ledger, report: Report, now_ms: u64) -> Option<Entry> {
-        let used = report.used.saturating_sub(self.used);
+    /// Takes in the totals. Returns their settlement, and their claim if that was cut.
+    fn settle(&mut self, report: Report, claim_tokens_max: u64) -> (Option<Entry>, Option<u64>) {
+        let claimed = report.used.saturating_sub(self.used);
         let returned = report.returned.saturating_sub(self.returned);
-        let reserved = self.reservation(used.saturating_add(returned).min(self.held()));
+        // Earlier releases count no calls. Their lease still covers what they reserved.
+        let calls = report.calls.saturating_sub(self.calls).max(1);
+        let used = claimed.min(claim_tokens_max.saturating_mul(calls).max(self.held()));
+        let reserved = self.reservation(claimed.saturating_add(returned).min(self.held()));
         self.used = self.used.max(report.used);
         self.returned = self.returned.max(report.returned);
-        // Usage beyond the lease is charged as far as the account covers it, as for any call.
+        self.calls = self.calls.max(report.calls);
+        // Usage beyond the lease is charged too, as for any call.
         self.granted = self.granted.max(self.used.saturating_add(self.returned));
         let is_change = used > 0 || reserved.tokens > 0;
-        let entry = is_change.then_some(Entry::Settle { reserved, used })?;
-        ledger.apply(entry, now_ms).ok()
+        (
+            is_change.then_some(Entry::Settle { reserved, used }),
+            (claimed > used).then_some(claimed),
+        )
     }
 
     fn reservation(&self, tokens: u64) -> Reservation {
@@ -107,6 +141,7 @@ impl Grant {
             cost_micros: 0,
             account: self.account.clone(),
             consumer: self.consumer.clone(),
+            namespace: self.namespace.clone(),
             tokens,
         }
     }

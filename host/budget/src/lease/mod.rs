@@ -9,7 +9,7 @@ mod grant;
 mod simulation;
 mod wallet;
 
-pub use grant::Grant;
+pub use grant::{Grant, LeaseLimits, Renewal};
 pub use wallet::Wallet;
 
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,9 @@ pub struct Report {
     pub granted: u64,
     /// The total spent.
     pub used: u64,
+    /// The number of calls that spent it.
+    #[serde(default)]
+    pub calls: u64,
     /// The total given back.
     pub returned: u64,
     /// How many it needs to hold for its calls in flight and waiting.

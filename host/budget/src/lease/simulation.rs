@@ -1,6 +1,8 @@
 //! Seeded simulations of sidecars that share one budget.
 
-use super::{Answer, Grant, Report, Wallet};
+use kgents_exchange::principal::Principal;
+
+use super::{Answer, Grant, LeaseLimits, Report, Wallet};
 use crate::{Budget, Ledger, MESH_ACCOUNT, Window};
 
 const SIDECARS: usize = 30;
@@ -18,6 +20,17 @@ struct Sidecar {
     cut_off_until_ms: u64,
     /// A report that is stuck in the network.
     delayed: Option<Report>,
+}
+
+fn agent() -> Principal {
+    Principal::parse("spiffe://local/agents/agent", "local").unwrap()
+}
+
+fn limits(holders: usize) -> LeaseLimits {
+    LeaseLimits {
+        holders,
+        claim_tokens_max: 10_000,
+    }
 }
 
 fn ledger(tokens: u64) -> Ledger {
@@ -79,14 +92,15 @@ fn simulate(seed: u64, has_faults: bool) -> u64 {
                 sidecar.delayed = Some(report);
                 continue;
             }
-            let (answer, _) = grant.renew(&mut ledger, ("agent", report), SIDECARS, now_ms);
+            let (answer, _) =
+                grant.renew(&mut ledger, (&agent(), report), limits(SIDECARS), now_ms);
             *seen_ms = now_ms;
             if let Some(late) = sidecar
                 .delayed
                 .take()
                 .filter(|late| late.lease == report.lease)
             {
-                grant.renew(&mut ledger, ("agent", late), SIDECARS, now_ms);
+                grant.renew(&mut ledger, (&agent(), late), limits(SIDECARS), now_ms);
             }
             // One answer in ten is lost.
             if !has_faults || random.u8(..10) > 0 {
@@ -128,7 +142,7 @@ fn a_cut_budget_recalls_the_lease() {
     let (mut ledger, mut grant, mut wallet) = (ledger(TOKENS), Grant::default(), Wallet::new(1));
     let mut renew = |ledger: &mut Ledger, wallet: &mut Wallet| {
         let report = wallet.report(0);
-        let (answer, _) = grant.renew(ledger, ("agent", report), 1, 0);
+        let (answer, _) = grant.renew(ledger, (&agent(), report), limits(1), 0);
         wallet.answered(&report, answer);
         answer
     };
@@ -150,4 +164,23 @@ fn a_cut_budget_recalls_the_lease() {
     ));
     renew(&mut ledger, &mut wallet);
     assert_eq!(wallet.available(), 50);
+}
+
+#[test]
+fn a_report_is_charged_no_more_than_its_calls_may_claim() {
+    let (mut ledger, mut grant) = (ledger(25_000), Grant::default());
+    for (used, calls, spent, claimed) in [
+        (30_000, 3, 30_000, None),
+        (30_000, 3, 30_000, None),
+        (2_030_000, 4, 40_000, Some(2_000_000)),
+    ] {
+        let report = Report {
+            used,
+            calls,
+            ..Report::default()
+        };
+        let (_, renewal) = grant.renew(&mut ledger, (&agent(), report), limits(1), 0);
+        let account = ledger.account(MESH_ACCOUNT, 0).unwrap();
+        assert_eq!((account.spent, renewal.claimed_tokens), (spent, claimed));
+    }
 }

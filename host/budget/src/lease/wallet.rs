@@ -55,6 +55,7 @@ impl Wallet {
         self.reserved = self.reserved.saturating_sub(reserved);
         if used > 0 {
             self.totals.used = self.totals.used.saturating_add(used);
+            self.totals.calls = self.totals.calls.saturating_add(1);
             self.recent = (self.recent(now_ms) + used as f64, now_ms);
         }
     }

@@ -114,16 +114,28 @@ impl Budget {
                     .as_ref()
                     .map(|parent| parent.get().to_owned()),
                 time_zone: self.spec.time_zone.clone(),
-                cost_micros: self.spec.cost.map(|cost| (cost * 1e6).round() as u64),
+                cost_micros: self.spec.cost.map(micros),
+                owner: None,
                 warn_only: self.spec.warn_only,
             },
-            window: match self.spec.window {
-                Window::Day => kgents_budget::Window::Day,
-                Window::Hour => kgents_budget::Window::Hour,
-                Window::Week => kgents_budget::Window::Week,
-                Window::Month => kgents_budget::Window::Month,
-                Window::Total => kgents_budget::Window::Total,
-            },
+            window: self.spec.window.for_ledger(),
         }
     }
+}
+
+impl Window {
+    pub(crate) const fn for_ledger(self) -> kgents_budget::Window {
+        match self {
+            Self::Day => kgents_budget::Window::Day,
+            Self::Hour => kgents_budget::Window::Hour,
+            Self::Week => kgents_budget::Window::Week,
+            Self::Month => kgents_budget::Window::Month,
+            Self::Total => kgents_budget::Window::Total,
+        }
+    }
+}
+
+/// An amount of money in millionths.
+pub(crate) fn micros(cost: f64) -> u64 {
+    (cost * 1e6).round() as u64
 }

@@ -13,6 +13,7 @@ pub use kgents_resources::AgentCard;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use budget::micros;
 pub use budget::{Budget, BudgetKind, BudgetSpec, BudgetVersion, Window};
 pub use pheromone::Pheromone;
 pub use policy::Policy;

@@ -79,9 +79,11 @@ history:
   bytes: 268435456
   text: false
 
-# Maximum request body size, in bytes.
+# The maximum request body size in bytes, and the most tokens that an agent may report
+# for one call.
 limits:
   body: 4194304
+  claim_tokens: 100000
 
 # `shipped` lists the enabled built-in reflexes; [] disables them all. Put your own
 # reflexes in reflexes/.

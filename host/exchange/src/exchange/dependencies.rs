@@ -49,13 +49,15 @@ pub enum ReplyBody {
     Events(EventStream),
 }
 
-/// How long an interaction may take.
+/// How long an interaction may take, and what it may claim.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// From arrival to the answer, or to the first event of a stream.
     pub answer: Duration,
     /// Between two events of a stream.
     pub idle: Duration,
+    /// The most tokens that one call of an agent is charged, or reserves.
+    pub claim_tokens_max: u64,
 }
 
 /// The ports and settings of the exchange.

@@ -70,6 +70,21 @@ impl Interaction {
         self.tokens = Some(tokens);
     }
 
+    /// The part of a reported usage that is believed. A larger claim is noted in the audit event,
+    /// where it raises an anomaly.
+    pub fn bound_claim(&mut self, claimed: u64) -> u64 {
+        let tokens_max = self.exchange.limits.claim_tokens_max;
+        self.case.processing.claimed_tokens = (claimed > tokens_max).then_some(claimed);
+        claimed.min(tokens_max)
+    }
+
+    /// Notes the owner of an id of stored state. The outcome's record makes it durable.
+    pub fn own_state(&mut self, owner: TaskOwner) {
+        if self.exchange.evidence.own(&owner) {
+            self.conversations.push(owner);
+        }
+    }
+
     /// An agent is called from here on.
     pub fn dial(&mut self, span: Span) {
         self.dialled = true;
@@ -83,7 +98,9 @@ impl Interaction {
             return;
         }
         // An agent may tell its usage more than once; the last is the total.
-        self.tokens = facts.tokens.or(self.tokens);
+        if let Some(claimed) = facts.tokens {
+            self.tokens = Some(self.bound_claim(claimed));
+        }
         if !self.has_context
             && let Some(context) = &facts.context_id
         {

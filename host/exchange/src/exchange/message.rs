@@ -179,7 +179,9 @@ impl Exchange {
     ) -> Result<crate::ports::LogPosition, Failure> {
         let span = tracing::debug_span!("budget.reserve", tokens = tracing::field::Empty);
         let _entered = span.enter();
-        let reservation = self.budget.quote(who, agent);
+        let mut reservation = self.budget.quote(who, agent);
+        // The card names the amount, and a call that is cut off is charged all of it.
+        reservation.tokens = reservation.tokens.min(self.limits.claim_tokens_max);
         let tokens = reservation.tokens;
         span.record("tokens", tokens);
         let place = self.audit.intend(it.intent(), Some(reservation))?;

@@ -112,7 +112,7 @@ pub trait Budget: Send + Sync {
 }
 
 /// Tokens set aside for one interaction.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
     /// Who pays.
     pub account: String,
@@ -123,6 +123,9 @@ pub struct Reservation {
     /// Their price at most, in millionths of the currency.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub cost_micros: u64,
+    /// The tenant namespace of the consumer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -158,7 +161,7 @@ pub trait Audit: Send + Sync {
     ) -> Result<LogPosition, Failure>;
 
     /// Writes how it ended, settles what its intent had set aside, and applies
-    /// its effects. More than was set aside is charged as far as it is covered.
+    /// its effects. More than was set aside is charged in full.
     ///
     /// # Errors
     /// `Unavailable` when the log cannot take it; the effects hold nevertheless,

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use kgents_federation::Federation;
 use kgents_governance::{Governance, MeshFolder, Settings};
-use kgents_inference::{Gateway, Price, Provider};
+use kgents_inference::{Gateway, Price, Provider, Surcharge};
 use kgents_nucleus::nucleus::Nucleus;
 
 use super::reflexes::ReflexLoader;
-use crate::config::providers::CapField;
+use crate::config::providers::{CapField, Feature};
 use crate::config::{Config, MeshFile, folder};
 use crate::exit::{Exit, Failure};
 
@@ -98,6 +98,7 @@ fn providers(config: &Config) -> Vec<Provider> {
                         Price {
                             input: price.input,
                             output: price.output,
+                            fee_micros: 0,
                         },
                     )
                 })
@@ -116,7 +117,17 @@ fn providers(config: &Config) -> Vec<Provider> {
             },
             context_tokens: provider.context_tokens.unwrap_or(CONTEXT_TOKENS).into(),
             timeout: provider.timeout.map_or(TIMEOUT, |span| span.get()),
+            features: provider.features.iter().map(surcharge).collect(),
+            shared_ids: provider.shared_ids.clone(),
         }
     };
     all.into_iter().map(convert).collect()
+}
+
+fn surcharge((name, feature): (&String, &Feature)) -> (String, Surcharge) {
+    let surcharge = Surcharge {
+        price_factor: feature.price_factor.unwrap_or(1.0),
+        fee_micros: (feature.fee * 1e6).round() as u64,
+    };
+    (name.clone(), surcharge)
 }

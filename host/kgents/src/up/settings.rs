@@ -1,7 +1,9 @@
 //! Converts the configuration to the settings of the nucleus.
 
 use super::{cards, deciders, encoder, oauth, watch};
-use crate::config::{Config, MeshFile, mesh_file::Anonymous, values::Range};
+use crate::config::{
+    Config, MeshFile, kubernetes::Kubernetes, mesh_file::Anonymous, values::Range,
+};
 use kgents_nucleus::nucleus::{HistorySettings, Settings};
 use kgents_upstream::dial::{Allow, Timeouts};
 use std::net::SocketAddr;
@@ -63,6 +65,12 @@ pub fn of(config: &Config, own: [SocketAddr; 2]) -> anyhow::Result<Settings> {
         cards: cards::settings(config, own_address)?,
         policies: deciders::sources(&config.policies),
         budgets: watch::budgets(&config.budgets),
+        shares: config
+            .mesh
+            .kubernetes
+            .as_ref()
+            .map(Kubernetes::shares_for_ledger),
+        claim_tokens_max: config.mesh.limits.claim_tokens,
         encoder: encoder::open(config)?,
         decisions: decisions(config),
         history: history(config),

@@ -70,6 +70,7 @@ pub fn settings(config: &Config, listen: SocketAddr) -> Result<Settings, Failure
             fallback: mesh.fallback.as_ref().map(|name| name.get().to_owned()),
             strict: mesh.audit.strict,
             body_bytes_max: usize::try_from(mesh.limits.body).unwrap_or(usize::MAX),
+            claim_tokens_max: Some(mesh.limits.claim_tokens),
             timeout_ms: millis(mesh.upstreams.timeout.get()),
             age_ms_max: millis(age_max),
             encoder: None,

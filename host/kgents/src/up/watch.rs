@@ -182,7 +182,7 @@ pub fn reload(dir: &Path, nucleus: &Nucleus, mesh: &MeshFile, cluster: Option<&C
     match folder::read_budgets(dir) {
         Ok(files) => match cluster {
             Some(cluster) => cluster.update_folder(|folder| folder.budgets = budgets(&files)),
-            None => nucleus.journal.configure(&budgets(&files)),
+            None => nucleus.journal.configure(&budgets(&files), &[]),
         },
         Err(mistakes) => {
             tracing::error!(

@@ -10,7 +10,7 @@ use kgents_exchange::exchange::Interaction;
 use kgents_exchange::exchange::denied;
 use kgents_exchange::ports::RouteRequest;
 use kgents_exchange::principal::Principal;
-use kgents_types::{Failure, Message};
+use kgents_types::{Failure, FailureKind, Message};
 use std::sync::Arc;
 
 impl Admin {
@@ -37,12 +37,25 @@ impl Admin {
             let action = ask.action;
             it.operation = Some(format!("{} {}", action.name(), subject(operation)));
             if !self.judge(it, who, ask)? {
-                return Err(denied(
-                    who,
-                    action,
-                    subject(operation),
-                    it.judgement.as_ref(),
-                ));
+                let failure = denied(who, action, subject(operation), it.judgement.as_ref());
+                return Err(match operation {
+                    Operation::Allocate(_) => failure.hint(
+                        "policies must permit `allocate` on this account and on its source, \
+                         `Account::\"mesh\"`",
+                    ),
+                    _ => failure,
+                });
+            }
+        }
+        if let Operation::Settle(amount) = operation {
+            let believed = it.bound_claim(amount.tokens);
+            if believed < amount.tokens {
+                let message = format!(
+                    "one call may claim {believed} tokens, but {} were reported",
+                    amount.tokens
+                );
+                return Err(Failure::new(FailureKind::Refused, message)
+                    .hint("the operator can raise `limits.claim_tokens` in mesh.yaml"));
             }
         }
         if let Operation::Find(text) = operation {

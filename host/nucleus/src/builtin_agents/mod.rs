@@ -184,7 +184,10 @@ impl BuiltinAgents {
             }
             Operation::TopConsumers(limit) => {
                 let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
-                let top = self.journal.ledger(|l| l.top_consumers(limit, now_ms));
+                let shown = self.accounts_with_visible_consumers(who)?;
+                let top = self
+                    .journal
+                    .ledger(|ledger| ledger.top_consumers(&shown, limit, now_ms));
                 let named = |(name, tokens)| Consumer { name, tokens };
                 Outcome::TopConsumers(top.into_iter().map(named).collect())
             }
@@ -239,6 +242,20 @@ impl BuiltinAgents {
     /// `Unavailable` when it is lost.
     pub async fn keep(&self, changed: Changed) -> Result<(), Failure> {
         self.journal.keep(changed).await
+    }
+
+    fn accounts_with_visible_consumers(&self, who: &Principal) -> Result<Vec<String>, Failure> {
+        let names: Vec<String> = self.journal.ledger(|ledger| {
+            let names = ledger.accounts().map(|(name, _)| name.to_owned());
+            names.collect()
+        });
+        let asks: Vec<_> = names
+            .iter()
+            .map(|name| PolicyRequest::new(Action::TopConsumers, Resource::Account(name)))
+            .collect();
+        let judged = self.policy.judge(who, &asks)?;
+        let visible = names.into_iter().zip(judged).filter(|(_, it)| it.allowed);
+        Ok(visible.map(|(name, _)| name).collect())
     }
 
     fn balance(&self, name: &str, now_ms: u64) -> Outcome {

@@ -14,7 +14,7 @@ use crate::admin::{Admin, Services};
 use crate::telemetry::{HistoryMetrics, RoutingMetrics};
 use kgents_audit::Log;
 use kgents_authorization::PolicyStore;
-use kgents_budget::Budget;
+use kgents_budget::{Budget, Shares};
 use kgents_directory::Origin;
 use kgents_engine::Deciders;
 use kgents_engine::deciders::policy::Source;
@@ -89,6 +89,10 @@ pub struct Settings {
     pub policies: Vec<Source>,
     /// Budgets.
     pub budgets: Vec<Budget>,
+    /// The shares of tenant namespaces; none outside Kubernetes.
+    pub shares: Option<Shares>,
+    /// The most tokens that one call of an agent may claim.
+    pub claim_tokens_max: u64,
     /// How decisions are remembered.
     pub decisions: decisions::Settings,
     /// What is kept of questions, to try changes on; none: nothing.
@@ -271,6 +275,7 @@ impl Nucleus {
             limits: Limits {
                 answer: settings.timeouts.answer,
                 idle: settings.timeouts.answer,
+                claim_tokens_max: settings.claim_tokens_max,
             },
             cluster: settings.cluster,
             region: settings.locality.region,

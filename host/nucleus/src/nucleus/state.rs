@@ -68,8 +68,13 @@ impl State {
             Arc::clone(&store),
             Arc::clone(&tasks),
             &settings.budgets,
+            settings.shares.take(),
             Arc::clone(clock),
         )?);
+        let accounts = Arc::clone(&journal);
+        let policies = policies.with_account_owners(Arc::new(move |account| {
+            accounts.ledger(|ledger| ledger.owner(account).map(str::to_owned))
+        }));
         let evidence = Arc::new(LocalCatalog::new(
             Arc::clone(&registry),
             tasks,

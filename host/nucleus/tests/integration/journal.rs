@@ -24,7 +24,7 @@ const START_MS: u64 = 1_795_500_000_000;
 const DAY_MS: u64 = 86_400_000;
 
 #[derive(Default)]
-struct Hands(AtomicU64);
+pub struct Hands(pub AtomicU64);
 
 impl Clock for Hands {
     fn now_ms(&self) -> u64 {
@@ -49,11 +49,11 @@ enum Step {
     BringUp,
 }
 
-struct Bench {
-    journal: Arc<Journal>,
-    log: Log,
-    store: Arc<Store>,
-    clock: Arc<Hands>,
+pub struct Bench {
+    pub journal: Arc<Journal>,
+    pub log: Log,
+    pub store: Arc<Store>,
+    pub clock: Arc<Hands>,
     _dir: tempfile::TempDir,
 }
 
@@ -74,11 +74,11 @@ fn open_log(disk: &SimDisk) -> Log {
 
 fn open(log: Log, store: Arc<Store>, clock: Arc<Hands>, tokens: u64) -> Arc<Journal> {
     let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
-    Arc::new(Journal::open(log, store, tasks, &budgets(tokens), clock).unwrap())
+    Arc::new(Journal::open(log, store, tasks, &budgets(tokens), None, clock).unwrap())
 }
 
 impl Bench {
-    fn new(disk: &SimDisk) -> Self {
+    pub fn new(disk: &SimDisk) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
         let (log, clock) = (open_log(disk), Arc::new(Hands::default()));
@@ -98,7 +98,7 @@ impl Bench {
     }
 }
 
-fn event(name: &str) -> AgentAuditEvent {
+pub fn event(name: &str) -> AgentAuditEvent {
     AgentAuditEvent::new(
         name,
         kgents_audit::event::Spec {
@@ -134,7 +134,7 @@ fn event(name: &str) -> AgentAuditEvent {
     )
 }
 
-fn intent(name: &str) -> Intent {
+pub fn intent(name: &str) -> Intent {
     Intent {
         event: name.into(),
         timestamp_ms: START_MS,
@@ -156,6 +156,7 @@ fn owner(task: &str) -> TaskOwner {
 fn reservation(tokens: u64, account: &str) -> Reservation {
     Reservation {
         cost_micros: 0,
+        namespace: None,
         account: account.into(),
         consumer: "ada".into(),
         tokens,
@@ -380,7 +381,8 @@ fn owners_reach_the_store_and_are_found_after_a_restart() {
         let tasks = Arc::new(Tasks::new(Arc::clone(&bench.store) as Arc<dyn TaskStore>));
         let (log, store) = (bench.log.clone(), Arc::clone(&bench.store));
         let clock = Arc::clone(&bench.clock);
-        let journal = Journal::open(log, store, Arc::clone(&tasks), &budgets(1), clock).unwrap();
+        let journal =
+            Journal::open(log, store, Arc::clone(&tasks), &budgets(1), None, clock).unwrap();
         assert_eq!(tasks.agents("user/ada", "t1").unwrap(), ["x"]);
         assert_eq!(tasks.agents("context/x", "c1").unwrap(), ["user/ada"]);
         assert_eq!(journal.bring_up().await.unwrap(), 1);

@@ -13,6 +13,7 @@ mod encoder;
 mod exchange;
 mod journal;
 mod learning;
+mod ledger;
 mod notify;
 mod nucleus;
 mod routing;

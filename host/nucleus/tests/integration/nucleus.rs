@@ -67,6 +67,8 @@ fn start(dir: &Path) -> Nucleus {
             tokens: 1_000,
             window: Window::Total,
         }],
+        shares: None,
+        claim_tokens_max: 100_000,
         cards: kgents_registry::cards::Settings::default(),
         decisions: kgents_routing::route_cache::Settings::default(),
         history: None,
@@ -86,7 +88,10 @@ async fn say(nucleus: &Nucleus, who: &str, agent: &str, text: &str) -> Result<Pa
     let message = Message {
         params: Payload::of(&serde_json::json!({ "message": {} })),
         text: text.into(),
-        data: None,
+        data: serde_json::from_str::<serde_json::Value>(text)
+            .ok()
+            .as_ref()
+            .map(Payload::of),
         task_id: None,
         context_id: None,
         message_id: "m".into(),
@@ -201,4 +206,79 @@ async fn an_agent_that_is_gone_is_found_out_and_a_new_card_starts_anew() {
     drop(listener);
     nucleus.health.round().await;
     assert_ne!(status(), Status::Failed, "old failures are another card's");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenants_policy_reaches_only_the_accounts_that_it_owns() {
+    let dir = tempfile::tempdir().unwrap();
+    let nucleus = start(dir.path());
+    let budget = |account: &str, owner: Option<&str>| Budget {
+        account: account.into(),
+        tokens: 1_000,
+        window: Window::Total,
+        terms: kgents_budget::Terms {
+            owner: owner.map(Into::into),
+            ..Default::default()
+        },
+    };
+    let budgets = [
+        budget(MESH_ACCOUNT, None),
+        budget("secret", None),
+        budget("crew.alice", Some("alice")),
+    ];
+    nucleus.journal.configure(&budgets, &[]);
+    let order = |operation: &str, account: &str, tokens: u64| {
+        serde_json::json!({ "operation": operation, "account": account, "tokens": tokens })
+            .to_string()
+    };
+    let source = |text: &str| {
+        let (name, text) = ("test.cedar".into(), text.into());
+        [Source { name, text }]
+    };
+    let permit = |more: &str| {
+        let text = format!(
+            r#"{OPERATOR} {more}
+            permit (principal, action in Action::"use", resource);
+            permit (principal, action == Action::"top-consumers", resource == Account::"mesh");
+            permit (principal, action == Action::"allocate", resource == Account::"research");"#
+        );
+        nucleus.policies.reload(&source(&text)).unwrap();
+    };
+    permit("");
+    let all = source("permit (principal, action, resource);");
+    let tenant = nucleus.policies.load_namespace("alice", &all).unwrap();
+    let scope = kgents_authorization::Scope::Tenant("alice".into());
+    nucleus.policies.install(scope, Some(tenant));
+    for text in [
+        order("allocate", "k8s.alice", 100),
+        order("settle", "secret", 7),
+    ] {
+        say(&nucleus, "ada", "b-gent", &text).await.unwrap();
+    }
+    let is_allowed = async |text: String| match say(&nucleus, "eve", "b-gent", &text).await {
+        Ok(_) => true,
+        Err(failure) if failure.kind == FailureKind::Denied => false,
+        Err(failure) => panic!("{failure:?}"),
+    };
+    for (text, expected) in [
+        ("balance of crew.alice".to_owned(), true),
+        ("balance of k8s.alice".to_owned(), false),
+        (order("settle", "k8s.alice", 1), false),
+        (order("allocate", "crew.alice", 1), false),
+        (order("allocate", "new.alice", 1), false),
+        (order("allocate", "research", 1), true),
+    ] {
+        assert_eq!(is_allowed(text.clone()).await, expected, "{text}");
+    }
+    for (who, expected) in [("ada", true), ("eve", false)] {
+        let top = say(&nucleus, who, "b-gent", "top consumers").await.unwrap();
+        let top = String::from_utf8_lossy(top.as_bytes()).into_owned();
+        assert_eq!(top.contains("ada"), expected, "{top}");
+    }
+    let on_source = r#"(principal, action == Action::"allocate", resource == Account::"mesh");"#;
+    permit(&format!("permit {on_source}"));
+    assert!(is_allowed(order("allocate", "crew.alice", 1)).await);
+    permit(&format!("forbid {on_source}"));
+    assert!(!is_allowed(order("allocate", "research", 1)).await);
+    nucleus.close().await;
 }

@@ -14,13 +14,13 @@ mod state;
 
 pub use sidecars::Shipped;
 
-use crate::store::{self, LedgerAt, Store};
+use crate::store::{self, Store};
 use crate::tasks::Tasks;
 use failures::{exhausted, unavailable};
 use futures_util::future::BoxFuture;
 use kgents_audit::{AgentAuditEvent, Intent, Log, Outcome, Record};
 use kgents_budget as ledger;
-use kgents_budget::{Account, Budget, Entry, Ledger};
+use kgents_budget::{Account, Budget, Entry, Ledger, Shares};
 use kgents_directory::Agent;
 use kgents_exchange::clock::Clock;
 use kgents_exchange::ports;
@@ -111,6 +111,7 @@ impl Journal {
         store: Arc<Store>,
         tasks: Arc<Tasks>,
         budgets: &[Budget],
+        shares: Option<Shares>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, Error> {
         let at = store.ledger()?;
@@ -128,7 +129,7 @@ impl Journal {
             );
         }
         let mut state = JournalState {
-            ledger: at.ledger,
+            ledger: at.ledger.with_shares(shares),
             open: at.open,
             sidecars: at.sidecars,
             last: None,
@@ -139,9 +140,17 @@ impl Journal {
             state.replay(place.index(), &record, &tasks)?;
             state.last = Some(place);
         }
+        let is_interrupted = !state.open.is_empty();
         state.interrupt(now_ms);
         // Accounts that the replay passed through and that nothing is left of.
         state.ledger.configure(budgets, now_ms);
+        // No record says when interrupted calls were charged, so another start would charge them
+        // again, in the window that is current then.
+        if is_interrupted
+            && let Err(error) = store.bring_up(&state.snapshot(position), &tasks.fresh())
+        {
+            tracing::warn!(code = error.code(), %error, "cannot store the ledger");
+        }
         Ok(Self {
             log,
             store,
@@ -162,10 +171,20 @@ impl Journal {
         self.brought.load(Ordering::Relaxed)
     }
 
-    /// Applies the budgets anew, when their files changed.
-    pub fn configure(&self, budgets: &[Budget]) {
+    /// Applies the budgets anew, when their files or resources changed. The shares of `namespaces`
+    /// are opened, so that they show before their first use.
+    pub fn configure(&self, budgets: &[Budget], namespaces: &[&str]) {
+        let (now_ms, ledger) = (self.clock.now_ms(), &mut self.state.lock().ledger);
+        ledger.configure(budgets, now_ms);
+        for namespace in namespaces {
+            ledger.open_share(namespace, now_ms);
+        }
+    }
+
+    /// An empty reservation on the account that pays for a caller.
+    pub fn payer(&self, who: &Principal) -> Reservation {
         let now_ms = self.clock.now_ms();
-        self.state.lock().ledger.configure(budgets, now_ms);
+        self.state.lock().ledger.quote(who, now_ms)
     }
 
     /// Changes the ledger for one of the mesh's own agents, and appends the
@@ -246,13 +265,7 @@ impl Journal {
             let Some(last) = state.last.filter(|last| last.index() >= brought) else {
                 return Ok(0);
             };
-            let at = LedgerAt {
-                position: last.next().index(),
-                ledger: state.ledger.clone(),
-                open: state.open.clone(),
-                sidecars: state.sidecars.clone(),
-            };
-            (at, last)
+            (state.snapshot(brought), last)
         };
         let owners = self.tasks.fresh();
         // The store must never know more than the log.
@@ -359,14 +372,9 @@ impl Audit for Journal {
 
 impl ports::Budget for Journal {
     fn quote(&self, who: &Principal, agent: &Agent) -> Reservation {
-        let tokens = agent.reserve_tokens();
-        let consumer = who.entity().to_owned();
-        let account = self.ledger(|ledger| ledger.payer(&consumer).to_owned());
         Reservation {
-            cost_micros: 0,
-            account,
-            consumer,
-            tokens,
+            tokens: agent.reserve_tokens(),
+            ..self.payer(who)
         }
     }
 }

@@ -5,9 +5,10 @@ use super::state::{JournalState, RecordEffects, SidecarChange};
 use crate::store::SidecarAccount;
 use kgents_audit::{AgentAuditEvent, Outcome, Record};
 use kgents_budget::Entry;
-use kgents_budget::lease::{Answer, Report};
+use kgents_budget::lease::{Answer, LeaseLimits, Renewal, Report};
 use kgents_exchange::ownership::TaskOwner;
 use kgents_exchange::ports::{Audit as _, LogPosition};
+use kgents_exchange::principal::Principal;
 use kgents_types::Failure;
 
 /// One record from a sidecar's log.
@@ -32,7 +33,7 @@ impl Journal {
         sidecars.retain(|id, account| account.grant.held() > 0 || keep(id));
     }
 
-    /// Renews a lease of `consumer`, durably. `event` makes the record of a change.
+    /// Renews the lease of a sidecar, durably. `event` makes the record of a change.
     /// The future must run to its end.
     ///
     /// # Errors
@@ -40,19 +41,19 @@ impl Journal {
     pub async fn renew_lease(
         &self,
         id: &str,
-        asked: (&str, Report),
-        holders: usize,
-        event: impl FnOnce(&[Entry]) -> AgentAuditEvent,
+        asked: (&Principal, Report),
+        limits: LeaseLimits,
+        event: impl FnOnce(&Renewal) -> AgentAuditEvent,
     ) -> Result<Answer, Failure> {
         let (answer, appended) = {
             let (now_ms, state) = (self.clock.now_ms(), &mut *self.state.lock());
             let grant = &mut state.sidecars.entry(id.to_owned()).or_default().grant;
-            let (answer, entries) = grant.renew(&mut state.ledger, asked, holders, now_ms);
-            let appended = match entries.is_empty() {
+            let (answer, renewal) = grant.renew(&mut state.ledger, asked, limits, now_ms);
+            let appended = match renewal.entries.is_empty() {
                 // A repeated report must not be answered before the first is durable.
                 true => Ok(state.last),
                 false => self
-                    .append_lease(state, id, event(&entries), entries)
+                    .append_lease(state, id, event(&renewal), renewal.entries)
                     .map(Some),
             };
             (answer, appended)

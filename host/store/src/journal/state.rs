@@ -2,7 +2,7 @@
 //! appends and replay update it.
 
 use super::{Error, unavailable};
-use crate::store::SidecarAccount;
+use crate::store::{LedgerAt, SidecarAccount};
 use crate::tasks::Tasks;
 use kgents_audit::{Log, Record};
 use kgents_budget::lease::Grant;
@@ -65,6 +65,16 @@ impl JournalState {
         Ok(place)
     }
 
+    /// A checkpoint. `stored` is its position if nothing was appended or replayed.
+    pub fn snapshot(&self, stored: u64) -> LedgerAt {
+        LedgerAt {
+            position: self.last.map_or(stored, |last| last.next().index()),
+            ledger: self.ledger.clone(),
+            open: self.open.clone(),
+            sidecars: self.sidecars.clone(),
+        }
+    }
+
     /// Settles what is set aside for an interaction, if anything is, on its tokens and cost.
     pub fn settle(&mut self, event: &str, (used, micros): (u64, u64), at_ms: u64) -> Vec<Entry> {
         let Some(reserved) = self.open.remove(event) else {
@@ -74,17 +84,10 @@ impl JournalState {
             account: reserved.account.clone(),
             micros,
         });
-        let settled = self
-            .ledger
-            .apply(Entry::Settle { reserved, used }, at_ms)
-            .inspect_err(|error| {
-                let code = error.code();
-                tracing::error!(code, %error, event, "failed to settle a reservation");
-            })
-            .ok();
-        settled
+        [Entry::Settle { reserved, used }]
             .into_iter()
-            .chain(spend.inspect(|spend| self.ledger.replay(spend, at_ms)))
+            .chain(spend)
+            .inspect(|entry| self.ledger.replay(entry, at_ms))
             .collect()
     }
 

@@ -42,7 +42,7 @@ async fn at_a_change_of_the_ledger_which_is_then_taken_back() {
     );
     assert_eq!(failed.kind, FailureKind::Unavailable);
     assert_eq!(world.mesh().free(), BUDGET);
-    assert_eq!(world.journal.ledger(|l| l.payer("ada").to_owned()), "mesh");
+    assert_eq!(world.journal.ledger(|l| l.account("ada", 0)), None);
     served_again(&world).await;
 }
 

@@ -17,6 +17,7 @@ fn watching(answer: Duration) -> World {
         limits: Limits {
             answer,
             idle: PATIENCE,
+            claim_tokens_max: 100_000,
         },
         ask: PATIENCE,
         ..Setup::default()

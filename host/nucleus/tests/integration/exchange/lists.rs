@@ -115,6 +115,7 @@ async fn who_does_not_answer_is_named_and_holds_up_nobody_for_long() {
     let limits = Limits {
         answer: Duration::from_secs(4),
         idle: PATIENCE,
+        claim_tokens_max: 100_000,
     };
     let setup = Setup {
         limits,

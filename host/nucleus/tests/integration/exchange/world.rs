@@ -102,6 +102,7 @@ impl Default for Setup {
             limits: Limits {
                 answer: PATIENCE,
                 idle: PATIENCE,
+                claim_tokens_max: 100_000,
             },
             disk: SimDisk::new(1),
             left: None,
@@ -143,6 +144,7 @@ impl World {
         let limits = Limits {
             answer: HASTE,
             idle: HASTE,
+            claim_tokens_max: 100_000,
         };
         Self::with(Setup {
             limits,
@@ -171,6 +173,7 @@ impl World {
             Arc::clone(&store),
             Arc::clone(&tasks),
             &budgets(),
+            None,
             Arc::clone(&clock),
         );
         let journal = Arc::new(journal.unwrap());

@@ -1,0 +1,248 @@
+//! Chooses the paying account. In Kubernetes, each tenant namespace pays from a share of its own.
+//!
+//! A share is no child of the mesh's account, so nothing that a tenant uses counts against anyone
+//! else. Every other account of the tenant is below its share.
+
+use std::collections::BTreeMap;
+
+use kgents_exchange::ports::Reservation;
+use kgents_exchange::principal::Principal;
+
+use crate::{Budget, Ledger, MESH_ACCOUNT, Terms, Window};
+
+/// The share of a namespace is the account `namespace.NAMESPACE`.
+pub const SHARE_NAME: &str = "namespace";
+
+/// The limits of one namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Share {
+    /// Tokens in each window.
+    pub tokens: u64,
+    /// The window; that of the mesh's account if absent.
+    pub window: Option<Window>,
+    /// Money in each window, in millionths; the amount that limits the mesh's account if absent.
+    pub cost_micros: Option<u64>,
+}
+
+/// The shares of all namespaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shares {
+    /// The mesh's own namespace, which is no tenant.
+    pub operator: String,
+    /// The share of a namespace that `by_namespace` does not list.
+    pub default: Share,
+    /// The shares of particular namespaces.
+    pub by_namespace: BTreeMap<String, Share>,
+}
+
+pub(crate) fn share_account(namespace: &str) -> String {
+    format!("{SHARE_NAME}.{namespace}")
+}
+
+impl Ledger {
+    /// The same ledger with these shares. Call [`Self::configure`] next.
+    #[must_use]
+    pub fn with_shares(self, shares: Option<Shares>) -> Self {
+        Self { shares, ..self }
+    }
+
+    /// The tenant namespace that owns an account; `None` for the operator's and unknown ones.
+    pub fn owner(&self, account: &str) -> Option<&str> {
+        self.accounts.get(account)?.terms.owner.as_deref()
+    }
+
+    /// The account that pays for a caller: the one with its name and its owner, else its
+    /// namespace's share, else the mesh's.
+    pub fn payer(&self, who: &Principal) -> String {
+        let tenant = self.tenant(who);
+        let named = self.accounts.get(who.entity());
+        if named.is_some_and(|one| one.is_funded() && one.terms.owner.as_deref() == tenant) {
+            return who.entity().to_owned();
+        }
+        tenant.map_or_else(|| MESH_ACCOUNT.to_owned(), share_account)
+    }
+
+    /// An empty reservation on the account that pays for a caller. Opens the caller's share.
+    pub fn quote(&mut self, who: &Principal, now_ms: u64) -> Reservation {
+        let namespace = self.tenant(who).map(str::to_owned);
+        if let Some(namespace) = &namespace {
+            self.open_share(namespace, now_ms);
+        }
+        Reservation {
+            account: self.payer(who),
+            consumer: who.entity().to_owned(),
+            namespace,
+            ..Reservation::default()
+        }
+    }
+
+    /// Grants a tenant namespace its share, unless it has it. This needs no record, since it
+    /// follows from the configuration.
+    pub fn open_share(&mut self, namespace: &str, now_ms: u64) {
+        let Some(shares) = self.shares.as_ref().filter(|all| all.operator != namespace) else {
+            return;
+        };
+        let account = share_account(namespace);
+        let known = self.accounts.get(&account);
+        if known.is_some_and(|one| one.is_granted() && one.terms.owner.is_some()) {
+            return;
+        }
+        let share = shares.by_namespace.get(namespace);
+        let share = share.unwrap_or(&shares.default);
+        let mesh = self.accounts.get(MESH_ACCOUNT);
+        let binding = mesh.filter(|mesh| !mesh.terms.warn_only);
+        let budget = Budget {
+            account,
+            tokens: share.tokens,
+            window: share
+                .window
+                .or(mesh.map(|mesh| mesh.window))
+                .unwrap_or_default(),
+            terms: Terms {
+                owner: Some(namespace.to_owned()),
+                time_zone: mesh.and_then(|mesh| mesh.terms.time_zone.clone()),
+                cost_micros: share
+                    .cost_micros
+                    .or(binding.and_then(|mesh| mesh.terms.cost_micros)),
+                ..Terms::default()
+            },
+        };
+        self.grant(&budget, now_ms);
+    }
+
+    fn tenant<'a>(&self, who: &'a Principal) -> Option<&'a str> {
+        let shares = self.shares.as_ref()?;
+        who.namespace().filter(|name| *name != shares.operator)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Entry;
+
+    fn budget(account: &str, tokens: u64, owner: Option<&str>, parent: Option<&str>) -> Budget {
+        Budget {
+            account: account.into(),
+            tokens,
+            window: Window::Day,
+            terms: Terms {
+                owner: owner.map(Into::into),
+                parent: parent.map(Into::into),
+                ..Terms::default()
+            },
+        }
+    }
+
+    fn mesh() -> Budget {
+        let mut mesh = budget(MESH_ACCOUNT, 1000, None, None);
+        mesh.terms.cost_micros = Some(70);
+        mesh
+    }
+
+    fn ledger(budgets: &[Budget]) -> Ledger {
+        let share = |tokens| Share {
+            tokens,
+            window: None,
+            cost_micros: None,
+        };
+        let mut ledger = Ledger::default().with_shares(Some(Shares {
+            operator: "kgents".into(),
+            default: share(100),
+            by_namespace: [("large".to_owned(), share(5000))].into(),
+        }));
+        ledger.configure(&[&[mesh()], budgets].concat(), 0);
+        ledger
+    }
+
+    fn caller(path: &str) -> Principal {
+        Principal::parse(&format!("spiffe://local/{path}"), "local").unwrap()
+    }
+
+    fn pod(name: &str, namespace: &str) -> Principal {
+        caller(&format!("agents/{name}.{namespace}")).in_namespace(namespace)
+    }
+
+    fn available(ledger: &mut Ledger, who: &Principal) -> (u64, Option<u64>) {
+        let account = ledger.quote(who, 0).account;
+        let available = ledger.available(&account, 0);
+        (available.tokens, available.cost_micros)
+    }
+
+    fn allocate(ledger: &mut Ledger, account: &str, tokens: u64) {
+        let account = account.to_owned();
+        let entry = Entry::Allocate { account, tokens };
+        ledger.apply(entry, 0).unwrap();
+    }
+
+    #[test]
+    fn a_namespace_that_overdraws_its_share_leaves_all_others_whole() {
+        let mut ledger = ledger(&[]);
+        let (reserved, used) = (ledger.quote(&pod("x", "a"), 0), 9000);
+        ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
+        for (who, tokens) in [
+            (pod("y", "a"), 0),
+            (caller("reflexes/a--watch").in_namespace("a"), 0),
+            (pod("x", "b"), 100),
+            (pod("x", "large"), 5000),
+            (pod("x", "kgents"), 1000),
+            (caller("users/x.a"), 1000),
+            (caller("users/namespace.a"), 1000),
+        ] {
+            assert_eq!(available(&mut ledger, &who), (tokens, Some(70)), "{who:?}");
+        }
+    }
+
+    #[test]
+    fn no_budget_of_a_tenant_leaves_its_share() {
+        let own = |name: &str, parent: Option<&str>| budget(name, 900, Some("a"), parent);
+        let mut silent = own("x.a", None);
+        silent.terms.warn_only = true;
+        let link = |n: u32| own(&format!("{n}.a"), Some(&format!("{}.a", n + 1)));
+        let deep = (0..20).map(link).chain([own("x.a", Some("0.a"))]);
+        for budgets in [
+            vec![silent],
+            vec![own("x.a", Some(MESH_ACCOUNT))],
+            vec![own("x.a", Some("y.a")), own("y.a", Some("x.a"))],
+            deep.collect(),
+        ] {
+            let mut ledger = ledger(&budgets);
+            assert_eq!(available(&mut ledger, &pod("x", "a")).0, 100);
+            let (reserved, used) = (ledger.quote(&pod("x", "a"), 0), 7);
+            ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
+            let spent = ["x.a", "namespace.a", MESH_ACCOUNT]
+                .map(|name| ledger.account(name, 0).unwrap().spent);
+            assert_eq!(spent, [7, 7, 0], "{budgets:?}");
+        }
+    }
+
+    #[test]
+    fn deleting_a_budget_does_not_hide_a_call_from_the_share() {
+        let mut ledger = ledger(&[budget("x.a", 50, Some("a"), None)]);
+        let (reserved, used) = (ledger.quote(&pod("x", "a"), 0), 30);
+        ledger.configure(&[mesh()], 0);
+        ledger.apply(Entry::Settle { reserved, used }, 0).unwrap();
+        assert_eq!(available(&mut ledger, &pod("x", "a")).0, 70);
+    }
+
+    #[test]
+    fn a_tenant_cannot_take_over_an_account_by_its_name() {
+        let mut ledger = ledger(&[]);
+        allocate(&mut ledger, "john.doe", 500);
+        ledger.configure(&[mesh(), budget("john.doe", 1, Some("doe"), None)], 0);
+        assert_eq!(ledger.owner("john.doe"), None);
+        assert_eq!(ledger.payer(&pod("john", "doe")), "namespace.doe");
+        assert_eq!(available(&mut ledger, &caller("users/john.doe")).0, 500);
+    }
+
+    #[test]
+    fn an_allocation_to_a_tenants_account_raises_its_share() {
+        let mut ledger = ledger(&[budget("x.a", 50, Some("a"), None)]);
+        allocate(&mut ledger, "x.a", 300);
+        assert_eq!(available(&mut ledger, &pod("x", "a")).0, 350);
+        // The owner outlasts the budget.
+        ledger.configure(&[mesh()], 0);
+        assert_eq!(ledger.owner("x.a"), Some("a"));
+        assert_eq!(available(&mut ledger, &pod("x", "a")).0, 300);
+    }
+}

@@ -1,0 +1,190 @@
+//! The ledger records what was used, limits bind, and stored state stays its caller's.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use kgents_tests::scripted::Scripted;
+use kgents_tests::{Agent, Answer, Mesh, Sidecar, until};
+use serde_json::{Value, json};
+
+use super::{assert_has, budget, setup};
+
+const POLICY: &str = r#"permit (principal, action == Action::"infer", resource);
+    permit (principal is Agent, action in Action::"use", resource);"#;
+
+/// A Responses API that numbers its ids, and reports `metadata.tokens` as its input.
+fn provider() -> Scripted {
+    let count = AtomicU32::new(0);
+    Scripted::start(move |request, reply| {
+        let (body, number) = (request.json(), count.fetch_add(1, Ordering::Relaxed));
+        let item = json!({ "id": format!("msg_{number}"), "type": "message" });
+        let tokens = body["metadata"]["tokens"].as_u64().unwrap_or(10);
+        let response = json!({
+            "id": format!("resp_{number}"), "output": [item], "usage": { "input_tokens": tokens },
+        });
+        if body["stream"] != true {
+            return reply.json(&response);
+        }
+        reply.head(200, &[("content-type", "text/event-stream")]);
+        let kind = match body["input"] == "break off" {
+            true => "response.in_progress",
+            false => "response.completed",
+        };
+        let event = json!({ "type": kind, "response": response });
+        reply.write(&format!("data: {event}\n\n"));
+    })
+}
+
+fn serving(provider: &Scripted, keys: &str, budgets: &[(&str, &str)]) -> Mesh {
+    let (url, prices) = (&provider.url, "{ m: { input: 2 } }");
+    let yaml =
+        format!("providers: {{ p: {{ url: '{url}', models: [m], prices: {prices}, {keys} }} }}");
+    let mut setup = setup(&yaml, &[("policies/all.cedar", POLICY)]);
+    let file = |(name, spec): &(&str, &str)| (format!("budgets/{name}.yaml"), budget(name, spec));
+    setup.files.extend(budgets.iter().map(file));
+    Mesh::with(setup)
+}
+
+fn ask(mesh: &Mesh, user: &str, mut body: Value) -> Answer {
+    body["model"] = "m".into();
+    mesh.client_of(user).post("/v1/responses", &body)
+}
+
+fn used(mesh: &Mesh, account: &str) -> (u64, f64) {
+    let shown = mesh.json(&["budget", "show", account]);
+    let number = |field: &str| shown[field].as_f64().unwrap();
+    (number("used") as u64, number("cost_used"))
+}
+
+#[test]
+fn an_overrun_is_recorded_in_full_in_every_ancestor_also_after_a_kill() {
+    let provider = provider();
+    let budgets = [
+        ("mesh", "tokens: 200000"),
+        ("ada", "tokens: 9000, parent: mesh"),
+        ("bob", "tokens: 9000, parent: mesh"),
+    ];
+    let mut mesh = serving(&provider, "", &budgets);
+    let cut = json!({ "input": "break off", "stream": true, "metadata": { "tokens": 50_000 } });
+    assert_has(ask(&mesh, "bob", cut).text(), "broke off");
+    let overrun = json!({ "metadata": { "tokens": 200_000 } });
+    assert_eq!(ask(&mesh, "ada", overrun).status, 200);
+    mesh.kill();
+    mesh.up();
+    assert_eq!(
+        ["ada", "bob", "mesh"].map(|account| used(&mesh, account)),
+        [(200_000, 0.4), (50_000, 0.1), (250_000, 0.5)]
+    );
+    assert_eq!(ask(&mesh, "eve", json!({})).status, 429);
+    let balance = mesh.cli(&["call", "b-gent", "balance of ada"]).ended(0);
+    assert_has(
+        balance.stdout,
+        "0 of 9,000 tokens left today (0%): 200,000 spent",
+    );
+    assert_eq!(mesh.json(&["status"])["tokens"]["used"], 250_000);
+}
+
+#[test]
+fn a_cost_limit_binds_allocated_accounts_and_refuses_what_has_no_price() {
+    let provider = provider();
+    let features =
+        "features: { service_tier=priority: { price_factor: 2, fee: 0.1 }, plugins: {} }";
+    let mesh = serving(
+        &provider,
+        features,
+        &[("mesh", "tokens: 1000000, cost: 0.5")],
+    );
+    mesh.cli(&["call", "b-gent", "allocate 900000 tokens to ada"])
+        .ended(0);
+    for (body, name) in [
+        (json!({ "service_tier": "scale" }), "`service_tier=scale`"),
+        (
+            json!({ "tools": [{ "type": "file_search" }] }),
+            "`tools=file_search`",
+        ),
+        (json!({ "thinking_budget": 9 }), "`thinking_budget`"),
+    ] {
+        let refused = ask(&mesh, "ada", body);
+        assert_eq!(refused.status, 422);
+        assert_has(refused.text(), &format!("{name} to `providers.p.features`"));
+    }
+    assert!(provider.received().is_empty());
+    let priced =
+        json!({ "service_tier": "priority", "plugins": [], "metadata": { "tokens": 100_000 } });
+    assert_eq!(ask(&mesh, "ada", priced).status, 200);
+    assert_eq!(
+        [used(&mesh, "ada"), used(&mesh, "mesh")],
+        [(100_000, 0.5), (0, 0.5)]
+    );
+    assert_has(
+        ask(&mesh, "ada", json!({})).text(),
+        "`mesh` has too little left of its cost limit",
+    );
+}
+
+#[test]
+fn stored_state_stays_with_the_caller_that_got_its_id_also_after_a_kill() {
+    let provider = provider();
+    let mut mesh = serving(&provider, "shared_ids: [handbook]", &[]);
+    for stream in [false, true] {
+        assert_has(
+            ask(&mesh, "ada", json!({ "stream": stream })).text(),
+            "resp_",
+        );
+    }
+    mesh.kill();
+    mesh.up();
+    for number in 0..2 {
+        let (response, item) = (format!("resp_{number}"), format!("msg_{number}"));
+        for body in [
+            json!({ "previous_response_id": response }),
+            json!({ "input": [{ "id": item }], "stream": true }),
+        ] {
+            let before = provider.received().len();
+            assert_eq!(ask(&mesh, "bob", body.clone()).status, 400, "{body}");
+            assert_eq!(provider.received().len(), before);
+            assert_eq!(ask(&mesh, "ada", body.clone()).status, 200, "{body}");
+        }
+    }
+    let message = json!({ "input": [{ "id": "msg_0", "role": "user", "content": "hi" }] });
+    for (user, id) in [("ada", json!("msg_0")), ("bob", Value::Null)] {
+        assert_eq!(ask(&mesh, user, message.clone()).status, 200);
+        assert_eq!(
+            provider.received().last().unwrap().json()["input"][0]["id"],
+            id
+        );
+    }
+    let status = |id: &str| ask(&mesh, "bob", json!({ "conversation": id })).status;
+    assert_eq!([status("unknown"), status("handbook")], [400, 200]);
+}
+
+#[test]
+fn a_claim_is_bounded_and_raises_an_anomaly_wherever_it_is_made() {
+    let files = [("policies/all.cedar", POLICY)];
+    let mesh = Mesh::with(setup("limits: { claim_tokens: 500 }", &files));
+    let agent = Agent::start();
+    let _parrot = Sidecar::join(&mesh, "parrot", Some(&agent.card_url()));
+    let mut planner = Sidecar::join(&mesh, "planner", None);
+    for client in [mesh.client(), planner.client()] {
+        let say = |text| {
+            client
+                .say("/agents/parrot", text)
+                .json()
+                .get("result")
+                .cloned()
+        };
+        until("the agent", || say("use 0"));
+        assert!(say("use 2000000").is_some());
+    }
+    planner.stop();
+    let order = r#"{"operation":"settle","account":"mesh","tokens":501}"#;
+    let settled = mesh.cli(&["call", "b-gent", "settle", "--json", order]);
+    assert_has(settled.stderr, "limits.claim_tokens");
+    assert_eq!(used(&mesh, "mesh").0, 1000);
+    until("three anomalies", || {
+        let counted = r#"kgents_anomalies_total{kind="excess_claim"} 3"#;
+        mesh.metrics()
+            .lines()
+            .any(|line| line == counted)
+            .then_some(())
+    });
+}
