@@ -48,6 +48,13 @@ pub(super) struct Training<'a> {
     current: Option<Arc<Model>>,
 }
 
+/// The result of an incremental update.
+struct Updated {
+    model: Arc<TrainedModel>,
+    /// Whether it routes the changed examples well, so that no full training is needed.
+    is_enough: bool,
+}
+
 impl<'a> Training<'a> {
     pub(super) fn new(shared: &'a Shared, table: Arc<Table>) -> Self {
         Self {
@@ -110,13 +117,29 @@ impl<'a> Training<'a> {
         shared.status.lock().state = State::Learning;
         self.policy.missing(missing);
         let sentences = sentences.as_ref().map(|stored| stored as &dyn Sentences);
-        if strategy == Strategy::Change && self.change(&directory, &lesson, sentences) {
+        let updated = match strategy {
+            Strategy::Change => self.change(&lesson, sentences),
+            _ => None,
+        };
+        let mark_current = |model: &TrainedModel| {
+            model.revision.store(directory.revision, Ordering::Relaxed);
+        };
+        if let Some(Updated {
+            model,
+            is_enough: true,
+        }) = &updated
+        {
+            mark_current(model);
             if !self.policy.is_due(&lesson) {
+                shared.set_state(State::Learnt, None);
                 return;
             }
-            shared.status.lock().state = State::Learning;
         }
         self.train(&directory, lesson, sentences);
+        // The update stays in force if the full training was rejected.
+        if let Some(updated) = &updated {
+            mark_current(&updated.model);
+        }
     }
 
     /// There is nobody to lead anybody to.
@@ -137,45 +160,36 @@ impl<'a> Training<'a> {
         self.shared.set_state(State::Learnt, None);
     }
 
-    /// Changes the model in force; false when it takes a training in full. Until that
-    /// is done the change may be in force.
+    /// Updates the model incrementally; `None` if that fails or loses accuracy. The new model
+    /// keeps the old one's revision, so routing does not yet rely on it for the changed cards.
     fn change(
         &mut self,
-        directory: &Directory,
         lesson: &TrainingSet,
         sentences: Option<&dyn Sentences>,
-    ) -> bool {
-        let Some(old) = self.shared.learnt.load_full() else {
-            return false;
-        };
-        let Some(current) = self.current.clone() else {
-            return false;
-        };
+    ) -> Option<Updated> {
+        let old = self.shared.learnt.load_full()?;
+        let current = self.current.clone()?;
         let began = Instant::now();
         let judge = RouterJudge::until(&self.shared.router, self.shared.debouncer.stopped());
         match current.change(lesson.clone(), sentences, &judge) {
             Ok(model) if keeps(model.report()) => {
                 let report = model.report().clone();
                 let base = Arc::clone(&old.base);
-                if !self.activate(directory, model, base, began) {
-                    return false;
-                }
+                let revision = old.revision.load(Ordering::Relaxed);
+                let model = self.activate(revision, model, base, began)?;
                 self.policy.changed(lesson.clone(), &report);
                 let is_enough = self.is_enough(current.lesson(), lesson, sentences);
-                if is_enough {
-                    self.shared.set_state(State::Learnt, None);
-                }
-                is_enough
+                Some(Updated { model, is_enough })
             }
             Ok(model) => {
                 let lost = model.report().lost;
                 tracing::info!(lost, "incremental update lost accuracy; retraining in full");
-                false
+                None
             }
             Err(error) => {
                 let code = error.code();
                 tracing::info!(code, %error, "incremental update failed; retraining in full");
-                false
+                None
             }
         }
     }
@@ -215,7 +229,7 @@ impl<'a> Training<'a> {
         // What is wrong with the lesson is said of the training that follows.
         if let Ok(model) = self.train_with(lesson, None) {
             let base = model.report().version.as_str().into();
-            self.activate(directory, model, base, began);
+            self.activate(directory.revision, model, base, began);
         }
     }
 
@@ -254,7 +268,10 @@ impl<'a> Training<'a> {
             return self.policy.refused(lesson);
         }
         let base = model.report().version.as_str().into();
-        if self.activate(directory, model, base, began) {
+        if self
+            .activate(directory.revision, model, base, began)
+            .is_some()
+        {
             self.policy.trained(lesson);
             self.shared.set_state(State::Learnt, None);
         } else {
@@ -272,20 +289,19 @@ impl<'a> Training<'a> {
         Model::train(lesson.clone(), table, sentences, &judge, self.shared)
     }
 
-    /// Replaces the model in force in one step; false when the decider did not
-    /// take it.
+    /// Replaces the model atomically; `None` if the decider refuses it.
     fn activate(
         &mut self,
-        directory: &Directory,
+        revision: u64,
         model: Model,
         base: Arc<str>,
         began: Instant,
-    ) -> bool {
+    ) -> Option<Arc<TrainedModel>> {
         let router = match load(&self.shared.router, model.tables()) {
             Ok(router) => router,
             Err(error) => {
                 self.not_loaded(&error);
-                return false;
+                return None;
             }
         };
         self.number += 1;
@@ -301,15 +317,10 @@ impl<'a> Training<'a> {
         );
         let classifier = Arc::clone(model.classifier());
         self.current = Some(Arc::new(model));
-        let learnt = TrainedModel::new(
-            classifier,
-            router,
-            (self.number, directory.revision),
-            base,
-            took,
-        );
-        self.shared.learnt.store(Some(Arc::new(learnt)));
-        true
+        let learnt = TrainedModel::new(classifier, router, (self.number, revision), base, took);
+        let learnt = Arc::new(learnt);
+        self.shared.learnt.store(Some(Arc::clone(&learnt)));
+        Some(learnt)
     }
 
     fn not_loaded(&self, error: &LoadModelError) {

@@ -17,7 +17,7 @@ use kgents_learning::learning::{ExampleFile, Feedback, FeedbackContext, Trainer}
 use kgents_nucleus::catalog::LocalCatalog;
 use kgents_registry::registry;
 use kgents_registry::registry::{Embedder, EncodeError, Entry, Registry};
-use kgents_routing::model::ModelSource;
+use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
 use kgents_routing::route_cache::{Encode, QuantizedVector, RouteCache};
 use kgents_routing::routing::history_record::{RouteRecord, Why};
 use kgents_routing::routing::{HistoryConfig, Parts, Routed, Routing, method_name};
@@ -210,6 +210,97 @@ fn a_name_decides_with_certainty() {
     assert_eq!((agent.name.as_str(), decision.confidence), ("tax", 1.0));
     let failed = world.routing.named("nobody").unwrap_err();
     assert_eq!(failed.kind, FailureKind::UnknownAgent);
+}
+
+/// A trainer that never finishes its next training.
+struct Stalled(Arc<TrainedModel>);
+
+impl ModelSource for Stalled {
+    fn learnt(&self) -> Option<Arc<TrainedModel>> {
+        Some(Arc::clone(&self.0))
+    }
+
+    fn rejections(&self) -> Arc<Overrides> {
+        Arc::default()
+    }
+
+    fn says(&self) -> Arc<[u8; 32]> {
+        Arc::default()
+    }
+
+    fn is_settled(&self) -> bool {
+        false
+    }
+}
+
+#[test]
+fn a_new_agent_gets_its_queries_before_the_classifier_is_retrained() {
+    let with_examples = |name: &str, description: &str, examples: &[&str]| {
+        let mut entry = entry(name, name, description);
+        entry.card.skills[0].examples = examples.iter().map(|one| (*one).to_owned()).collect();
+        entry
+    };
+    let world = world_of(kgents_nucleus::builtin_agents::cards().unwrap(), None, None);
+    let examples = [
+        "book a flight to Rome",
+        "book me a trip to Paris",
+        "find a flight for Monday",
+    ];
+    let flights = with_examples("flights", "Books flights", &examples);
+    world.registry.put(vec![flights]).unwrap();
+    let cases = [
+        ("repeat after me: parrot", "echo", "parrot"),
+        ("book a hotel room in Rome", "flights", "hotels"),
+        ("book me a flight to Paris", "flights", "flights"),
+        ("I need to fly to Rome on Monday", "flights", "flights"),
+    ];
+    for (text, before, _) in cases {
+        let decision = world.decide(text).decision;
+        assert_eq!(
+            decision.agent.as_deref(),
+            Some(before),
+            "{text}: {decision:?}"
+        );
+    }
+    let model = Arc::new(Stalled(world.trainer.learnt().unwrap()));
+    let parrot = with_examples(
+        "parrot",
+        "Repeats what it is told",
+        &["repeat after me: hello"],
+    );
+    let hotels = with_examples(
+        "hotels",
+        "Books hotel rooms",
+        &["book a hotel room in Paris"],
+    );
+    world.registry.put(vec![parrot, hotels]).unwrap();
+    let routing = Routing::new(Parts {
+        router: DOORS.router.clone(),
+        evidence: world.evidence.clone(),
+        policy: world.policies.clone(),
+        model,
+        decisions: Arc::clone(&world.decisions),
+        trust_domain: "mesh.local".into(),
+        cluster: "local".into(),
+        accept: 0.5,
+    });
+    for ((text, _, after), explain) in cases
+        .into_iter()
+        .flat_map(|one| [(one, false), (one, true)])
+    {
+        let request = RouteRequest {
+            text,
+            explain,
+            ..RouteRequest::default()
+        };
+        let mut state = routing.ask(&user("ada"), &request);
+        let decision = routing.decide(&mut state).unwrap().decision;
+        assert_eq!(
+            decision.agent.as_deref(),
+            Some(after),
+            "{text}: {decision:?}"
+        );
+    }
 }
 
 #[test]

@@ -97,8 +97,12 @@ impl TrainedModel {
 
     /// Whether the model was taught some skill of an agent by examples of its card of now.
     pub fn is_taught(&self, agent: &Agent) -> bool {
-        let is_known = agent.revision <= self.revision.load(Ordering::Relaxed);
-        is_known && self.taught.contains(agent.name.as_str())
+        self.covers(agent.revision) && self.taught.contains(agent.name.as_str())
+    }
+
+    /// Whether the model was trained on all cards up to this revision of the directory.
+    pub fn covers(&self, revision: u64) -> bool {
+        revision <= self.revision.load(Ordering::Relaxed)
     }
 
     /// The agents behind its routes, as this directory has them.

@@ -141,6 +141,9 @@ impl Routing {
             Some(_) if rung == Rung::Classifier && state.learnt.is_none() => {
                 "nothing is learnt from the cards yet".to_owned()
             }
+            Some(_) if rung == Rung::Classifier && state.asked.is_model_stale => {
+                "the classifier is being trained on a new or changed card".to_owned()
+            }
             Some(silent) => silent.to_owned(),
             None if by_name && rung != Rung::Exact => "the name had decided".to_owned(),
             None if rung == Rung::Similar && !decided => unlike(all),
@@ -253,8 +256,8 @@ impl Routing {
     }
 }
 
-/// Evidence of which every rung was asked in vain.
-fn empty_evidence() -> Evidence {
+/// Evidence in which every stage found nothing.
+pub(super) fn empty_evidence() -> Evidence {
     Evidence {
         exact: Some(Vec::new()),
         rule: Some(None),

@@ -20,7 +20,10 @@ impl Routing {
         state: &mut RoutingState,
     ) -> Result<Option<Step>, Failure> {
         let is_here = self.parts.router.origin() != Origin::Remote;
-        let learnt = state.learnt.clone().filter(|_| is_here);
+        let learnt = state
+            .learnt
+            .clone()
+            .filter(|_| is_here && !state.asked.is_model_stale);
         let is_by_words = |learnt: &TrainedModel| learnt.model.tables.sentences.is_none();
         let is_by_words = learnt.as_deref().is_some_and(is_by_words);
         if state.evidence.similar.is_none() {

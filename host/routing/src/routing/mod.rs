@@ -19,6 +19,7 @@ mod outage;
 mod pipeline;
 mod port;
 mod routed;
+mod stale_model;
 
 pub use candidates::CANDIDATES;
 pub use eligibility::NEEDED;
@@ -28,7 +29,7 @@ pub use locality::Locality;
 pub use pipeline::RoutingState;
 pub use routed::{Routed, ShownDecision, method_name};
 
-use crate::model::ModelSource;
+use crate::model::{ModelSource, TrainedModel};
 use crate::route_cache::{Flight, Key, RouteCache, Scope, ScopeInputs};
 use authz_cache::AuthzCaches;
 use embedding_cache::EmbeddingCache;
@@ -73,6 +74,8 @@ pub struct RoutingInput {
     without: Option<String>,
     /// Whether it is decided among the agents of other clusters, and not this one's.
     is_remote: bool,
+    /// Whether a training is pending, and the model lacks some of the directory's cards.
+    is_model_stale: bool,
 }
 
 /// What routing is made of.
@@ -133,6 +136,8 @@ impl Routing {
         let text = tidy(asking.text);
         let key = Key::new(scope, &text).filter(|_| asking.without.is_none());
         let known = key.as_ref().map(|key| key.text().to_owned());
+        let lacks_cards = |learnt: &TrainedModel| !learnt.covers(directory.revision);
+        let is_model_stale = !is_settled && learnt.as_deref().is_some_and(lacks_cards);
         let asked = RoutingInput {
             who: who.clone(),
             normal: known.unwrap_or_else(|| normalise(&text)),
@@ -149,6 +154,7 @@ impl Routing {
             event: asking.event.to_owned(),
             without: asking.without.map(str::to_owned),
             is_remote: false,
+            is_model_stale,
         };
         RoutingState::new(asked, learnt, parts.model.rejections())
     }

@@ -112,7 +112,7 @@ impl Routing {
             Rung::Cache => state.evidence.cache = Some(self.cache(state, flight)?),
             Rung::Similar => state.evidence.similar = Some(self.similar(state)?),
             Rung::Fallback => state.evidence.fallback = Some(self.fallback(state)?),
-            Rung::Classifier => match self.classifier(state)? {
+            Rung::Classifier => match self.current_classifier(state)? {
                 Some(classified) => state.evidence.classifier = Some(classified),
                 None => return Ok(Gathered::Later),
             },
