@@ -116,7 +116,10 @@ impl Service<Name> for FilteringResolver {
 
     fn call(&mut self, name: Name) -> Self::Future {
         let host = name.as_str().to_owned();
-        let resolving = self.resolver.call(name);
+        // RFC 6761: names below `localhost` mean this machine, whatever a DNS server says.
+        let is_local = host.trim_end_matches('.').ends_with(".localhost");
+        let local = is_local.then(|| "localhost".parse().ok()).flatten();
+        let resolving = self.resolver.call(local.unwrap_or(name));
         let allow = Arc::clone(&self.allow);
         Box::pin(async move {
             let found: Vec<SocketAddr> = resolving
