@@ -53,7 +53,13 @@ impl Call {
         mut it: Interaction,
         reply: oneshot::Sender<Reply>,
     ) {
-        let (candidate, response, deadline) = match self.connect(&client, &mut it).await {
+        let reauthorization = it.reauthorization.clone();
+        reauthorization.calls_model(&self.request.model);
+        let connected = tokio::select! {
+            connected = self.connect(&client, &mut it) => connected,
+            revocation = reauthorization.revoked() => Err(it.revoke(revocation)),
+        };
+        let (candidate, response, deadline) = match connected {
             Ok(connected) => connected,
             Err(failure) => return drop(reply.send(finish(&mut it, Err(failure)).await)),
         };
@@ -78,12 +84,11 @@ impl Call {
             body: ReplyBody::Events(EventStream::detached(stream.boxed())),
         });
         let mut used = None;
-        let ended = timeout_at(
-            deadline,
-            self.relay(&mut it, (provider, response), &events, &mut used),
-        )
-        .await
-        .unwrap_or_else(|_| Err(late(provider)));
+        let relaying = self.relay(&mut it, (provider, response), &events, &mut used);
+        let ended = tokio::select! {
+            ended = timeout_at(deadline, relaying) => ended.unwrap_or_else(|_| Err(late(provider))),
+            revocation = reauthorization.revoked() => Err(it.revoke(revocation)),
+        };
         // A running total of a stream that broke off may be too low.
         let reserved = self.bound.input.saturating_add(self.bound.output);
         let is_whole =

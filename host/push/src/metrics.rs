@@ -24,7 +24,7 @@ impl PushMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "kgents_notifications",
-            "Push notifications by outcome: delivered, retried, unreachable, refused, forbidden",
+            "Push notifications by outcome: delivered, retried, unreachable, refused, forbidden, denied",
             self.notifications.clone(),
         );
         registry.register(

@@ -5,6 +5,7 @@ mod calls;
 pub mod identity;
 mod injection;
 mod outages;
+mod streams;
 
 use std::net::TcpListener;
 

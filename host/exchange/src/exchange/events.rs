@@ -1,6 +1,5 @@
 //! The events of a streamed response.
 
-use super::reauthorize::StreamAuthorization;
 use super::stream::Relay;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
@@ -22,12 +21,6 @@ impl EventStream {
     /// The events of a task that records the outcome itself, before it sends the last one.
     pub fn detached(events: BoxStream<'static, Result<Payload, Failure>>) -> Self {
         Self(Source::Detached(events))
-    }
-
-    pub(super) fn reauthorize(&mut self, standing: Option<StreamAuthorization>) {
-        if let Source::Relayed(relay) = &mut self.0 {
-            relay.standing = standing.map(Box::new);
-        }
     }
 
     /// The next event; `None` at the end. A failure is the last event. Dropping the future loses

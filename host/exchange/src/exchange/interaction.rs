@@ -3,6 +3,7 @@
 
 use super::Exchange;
 use super::audit_context::AuditContext;
+use super::reauthorize::{Reauthorization, Revocation};
 use crate::metrics::Interaction as Labels;
 use crate::ownership::TaskOwner;
 use crate::ports::{Effects, LogPosition};
@@ -20,6 +21,8 @@ const CANCELLED: &str = "CANCELLED";
 pub struct Interaction {
     pub(super) exchange: Exchange,
     case: AuditContext,
+    /// Tells when its stream must end.
+    pub reauthorization: Reauthorization,
     /// Tokens used in all, once the agent has told.
     tokens: Option<u64>,
     /// Tokens that count as used although nobody told of them.
@@ -47,6 +50,7 @@ impl Interaction {
         Self {
             exchange: exchange.clone(),
             case,
+            reauthorization: Reauthorization::default(),
             tokens: None,
             untold: 0,
             task: None,
@@ -174,6 +178,15 @@ impl Interaction {
         }
         let outcome = outcome_of(&self.case, failure);
         self.close(outcome, Some(failure.codes().reason))
+    }
+
+    /// Notes why its stream is cut off, and returns the failure to end it with.
+    pub fn revoke(&mut self, revocation: Revocation) -> Failure {
+        self.count_as_used();
+        if let Some((decision, is_hidden)) = revocation.denial.map(|denial| *denial) {
+            (self.case.judgement, self.case.hidden) = (Some(decision), is_hidden);
+        }
+        revocation.failure
     }
 
     /// It ended well, and the record of that is appended already.

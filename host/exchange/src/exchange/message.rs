@@ -270,6 +270,7 @@ impl Exchange {
         }
         self.note_sent(&mut it.processing, who, agent);
         it.dial(span.clone());
+        it.reauthorization.calls_agent(call, agent);
         if matches!(call.operation, Operation::SendMessage(_)) && !agent.card.is_server() {
             return self.send(it, (who, agent), call, span).await;
         }

@@ -44,6 +44,7 @@ pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody};
 pub use events::EventStream;
 pub use interaction::Interaction;
 pub use notice::Notice;
+pub use reauthorize::{Reauthorization, Revocation};
 pub use request_rules::rule;
 pub use shutdown::blocking;
 
@@ -57,7 +58,7 @@ use futures_util::stream::BoxStream;
 use kgents_a2a::Address;
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, ReplyHead};
 use operation_facts::input;
-use reauthorize::StreamAuthorization;
+use reauthorize::{Credential, StreamChecks};
 use shutdown::{Stop, stopping};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -76,6 +77,7 @@ struct Inner {
     strangers: UnauthenticatedLimit,
     stop: Stop,
     heard: DetachedCalls,
+    stream_checks: StreamChecks,
 }
 
 /// How an interaction went well.
@@ -105,6 +107,7 @@ impl Exchange {
             strangers,
             stop: Stop::default(),
             heard: DetachedCalls::default(),
+            stream_checks: StreamChecks::default(),
         }))
     }
 
@@ -154,14 +157,12 @@ impl Exchange {
         };
         match (call, identified) {
             (Ok(call), Ok(who)) => {
-                // From before it is judged, so that no change after that is missed.
-                let standing = StreamAuthorization::of(self, &call, peer.as_ref(), token);
-                let origin = (Lineage::default(), peer.and_then(|peer| peer.event));
-                let mut reply = self.interact(who, &call, origin, &base_url).await;
-                if let ReplyBody::Events(events) = &mut reply.body {
-                    events.reauthorize(standing);
-                }
-                reply
+                let caller_event = peer.as_ref().and_then(|peer| peer.event.clone());
+                let (caller, origin) = (
+                    (who, Credential { peer, token }),
+                    (Lineage::default(), caller_event),
+                );
+                self.interact(caller, &call, origin, &base_url).await
             }
             (Ok(call), Err(failure)) => self.turn_away(&call, failure, now_ms).await,
             // Who is nobody here learns nothing of what was wrong.
@@ -188,12 +189,18 @@ impl Exchange {
         lineage: Lineage,
         base_url: &Address,
     ) -> Reply {
-        self.interact(who, call, (lineage, None), base_url).await
+        self.interact(
+            (who, Credential::default()),
+            call,
+            (lineage, None),
+            base_url,
+        )
+        .await
     }
 
     async fn interact(
         &self,
-        who: Principal,
+        (who, credential): (Principal, Credential),
         call: &Call,
         (lineage, caller_event): (Lineage, Option<String>),
         base_url: &Address,
@@ -210,6 +217,7 @@ impl Exchange {
         (case.lineage, case.caller_event) = (lineage, caller_event);
         let span = case.log_span();
         let mut it = Interaction::begin(self, case);
+        it.reauthorization = Reauthorization::of(self, &who, call, credential);
         if let Some(subject) = who.subject()
             && let Err(failure) = self.note_subject(&mut it, subject, call).await
         {
@@ -231,7 +239,7 @@ impl Exchange {
 
     async fn with_deadline(&self, mut it: Interaction, call: &Call, base_url: &Address) -> Reply {
         let deadline = self.deadline(&it);
-        let activity = it.activity.clone();
+        let (activity, reauthorization) = (it.activity.clone(), it.reauthorization.clone());
         let performing = AssertUnwindSafe(self.dispatch(&mut it, call, base_url)).catch_unwind();
         let performed = if changes_the_mesh(call) {
             performing.await
@@ -242,6 +250,7 @@ impl Exchange {
                     performed.unwrap_or_else(|_| Ok(Err(self.too_late())))
                 }
                 () = self.stopped() => Ok(Err(stopping())),
+                revocation = reauthorization.revoked() => Ok(Err(it.revoke(revocation))),
             }
         };
         match performed.unwrap_or_else(|_| Err(bug())) {

@@ -1,63 +1,233 @@
-//! Re-authorizes long-lived MCP subscriptions, which can outlive a token or a policy.
+//! Re-authorizes open streams, which can outlive a policy or an identity.
+//!
+//! A stream is checked every second and before each relayed event. Policies are evaluated again
+//! only after they or the agents have changed. A unary call has nothing to check.
 
-use super::audit_context::AuditContext;
+use super::authorize::denied;
 use super::{Exchange, Peer};
-use crate::ports::Action;
-use kgents_types::{Call, Failure, Operation};
+use crate::ports::{Action, PolicyDecision, PolicyRequest, Resource};
+use crate::principal::Principal;
+use kgents_directory::{Agent, unknown};
+use kgents_types::{Call, Failure, Operation, Target};
+use parking_lot::{Mutex, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it is looked while nothing is told. That costs little: a token that is remembered
-/// is found again, and numbers are compared.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Leaves most of the promised five seconds for a change to reach this process.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// On what it rests that a caller may listen.
-pub(super) struct StreamAuthorization {
-    exchange: Exchange,
-    peer: Option<Peer>,
-    token: Option<String>,
-    /// The policies and agents by which it was judged last.
-    judged: (u64, u64),
+type StreamCheck = dyn Fn(&Principal, Option<&Agent>) -> Result<(), Failure> + Send + Sync;
+
+/// The checks that were added with [`Exchange::add_stream_check`].
+#[derive(Default)]
+pub(super) struct StreamChecks(RwLock<Vec<Box<StreamCheck>>>);
+
+/// The continuing authorization of one call; empty for a unary call. Clones share their state.
+#[derive(Clone, Default)]
+pub struct Reauthorization(Option<Arc<OpenStream>>);
+
+/// Why an open stream must end. [`Interaction::revoke`](super::Interaction::revoke) records it.
+pub struct Revocation {
+    pub(super) failure: Failure,
+    /// The policy decision, and whether it hides the agent.
+    pub(super) denial: Option<Box<(PolicyDecision, bool)>>,
 }
 
-impl StreamAuthorization {
-    /// Of a call that listens; none of others, which have an end.
-    pub fn of(
+struct OpenStream {
+    exchange: Exchange,
+    who: Principal,
+    /// Whether it is an MCP subscription. That has no end of its own, so it ends with its token
+    /// or its server. Any other stream may finish its work.
+    is_endless: bool,
+    /// The token of such a subscription, or the peer of any stream.
+    credential: Credential,
+    grant: Mutex<Option<Grant>>,
+}
+
+/// The connection's peer, or the token, that identified a caller.
+#[derive(Default)]
+pub(super) struct Credential {
+    pub peer: Option<Peer>,
+    pub token: Option<String>,
+}
+
+/// The permissions that a stream needs.
+struct Grant {
+    source: Source,
+    /// The policy generation and directory revision of the last evaluation.
+    evaluated: Option<(u64, u64)>,
+}
+
+enum Source {
+    Agent {
+        agent: Arc<Agent>,
+        action: Action,
+        is_routed: bool,
+    },
+    Model(String),
+}
+
+impl Exchange {
+    /// Adds a check of open streams, such as for revoked identities. It gets the caller, and the
+    /// agent if the stream comes from one. A failure ends the stream. It must not block.
+    pub fn add_stream_check(
+        &self,
+        check: impl Fn(&Principal, Option<&Agent>) -> Result<(), Failure> + Send + Sync + 'static,
+    ) {
+        self.0.stream_checks.0.write().push(Box::new(check));
+    }
+}
+
+impl From<Failure> for Revocation {
+    fn from(failure: Failure) -> Self {
+        Self {
+            failure,
+            denial: None,
+        }
+    }
+}
+
+impl Reauthorization {
+    /// For a call of `who`.
+    pub(super) fn of(
         exchange: &Exchange,
+        who: &Principal,
         call: &Call,
-        peer: Option<&Peer>,
-        token: Option<String>,
-    ) -> Option<Self> {
-        match &call.operation {
-            Operation::Mcp(asked) if asked.listens() => Some(Self {
-                exchange: exchange.clone(),
-                peer: peer.cloned(),
-                token,
-                judged: in_force(exchange),
-            }),
-            _ => None,
+        mut credential: Credential,
+    ) -> Self {
+        let is_endless = match &call.operation {
+            // A server may answer any request with a stream.
+            Operation::Mcp(asked) => asked.listens(),
+            operation if operation.streams() => false,
+            _ => return Self(None),
+        };
+        credential.token.take_if(|_| !is_endless);
+        Self(Some(Arc::new(OpenStream {
+            exchange: exchange.clone(),
+            who: who.clone(),
+            is_endless,
+            credential,
+            grant: Mutex::new(None),
+        })))
+    }
+
+    /// Notes that `call` is forwarded to this agent.
+    pub(super) fn calls_agent(&self, call: &Call, agent: &Arc<Agent>) {
+        let (action, is_routed) = match &call.operation {
+            Operation::SubscribeToTask(_) => (Action::ReadTask, false),
+            Operation::StreamMessage(message) | Operation::SendMessage(message) => (
+                Action::Invoke,
+                call.target == Target::Mesh && message.task_id.is_none(),
+            ),
+            _ => (Action::Invoke, false),
+        };
+        self.grant(|| Source::Agent {
+            agent: Arc::clone(agent),
+            action,
+            is_routed,
+        });
+    }
+
+    /// Notes that the call uses this language model.
+    pub fn calls_model(&self, model: &str) {
+        self.grant(|| Source::Model(model.to_owned()));
+    }
+
+    fn grant(&self, source: impl FnOnce() -> Source) {
+        if let Some(stream) = &self.0 {
+            *stream.grant.lock() = Some(Grant {
+                source: source(),
+                evaluated: None,
+            });
         }
     }
 
-    /// Fails when the caller may not listen any more. Policies are asked after a change alone.
-    pub fn check(&mut self, case: &mut AuditContext) -> Result<(), Failure> {
+    /// Fails if the stream must end now.
+    pub(super) fn check(&self) -> Result<(), Revocation> {
+        self.0.as_deref().map_or(Ok(()), OpenStream::check)
+    }
+
+    /// Resolves when the stream must end; never for a unary call.
+    pub async fn revoked(&self) -> Revocation {
+        let Some(stream) = &self.0 else {
+            return std::future::pending().await;
+        };
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if let Err(revocation) = stream.check() {
+                return revocation;
+            }
+        }
+    }
+}
+
+impl OpenStream {
+    fn check(&self) -> Result<(), Revocation> {
         let exchange = &self.exchange;
-        let mut who = exchange.identify(self.peer.as_ref(), self.token.as_deref())?;
-        if let Some(class) = case.who.as_ref().and_then(|who| who.data_class()) {
-            who = who.declaring(class);
+        let Credential { peer, token } = &self.credential;
+        if peer.is_some() || token.is_some() {
+            exchange.identify(peer.as_ref(), token.as_deref())?;
         }
-        let now = in_force(exchange);
-        if now == self.judged {
-            return Ok(());
+        let mut grant = self.grant.lock();
+        if let Some(grant) = &mut *grant {
+            let directory = exchange.evidence.directory();
+            let current = Some((exchange.policy.generation(), directory.revision));
+            if grant.evaluated != current {
+                if let Source::Agent { agent, .. } = &mut grant.source {
+                    match directory.agent(&agent.name) {
+                        Some(latest) => *agent = Arc::clone(latest),
+                        None if self.is_endless || agent.is_remote() => {
+                            return Err(unknown(&agent.name).into());
+                        }
+                        // A removed agent drains its streams, under its last card.
+                        None => {}
+                    }
+                }
+                self.authorize(&grant.source)?;
+                grant.evaluated = current;
+            }
         }
-        let agent = exchange.router.by_name(&case.target)?.0;
-        exchange.authorize_agent(case, &who, &agent, Action::Invoke)?;
-        self.judged = now;
+        let agent = grant.as_ref().and_then(|grant| match &grant.source {
+            Source::Agent { agent, .. } => Some(&**agent),
+            Source::Model(_) => None,
+        });
+        for check in exchange.0.stream_checks.0.read().iter() {
+            check(&self.who, agent)?;
+        }
         Ok(())
     }
-}
 
-/// Numbers, one of which is another one after a change of policies or agents.
-fn in_force(exchange: &Exchange) -> (u64, u64) {
-    let agents = exchange.evidence.directory().revision;
-    (exchange.policy.generation(), agents)
+    fn authorize(&self, source: &Source) -> Result<(), Revocation> {
+        let (name, asks) = match source {
+            Source::Model(model) => (model, vec![PolicyRequest::concerning(Action::Infer, model)]),
+            Source::Agent {
+                agent,
+                action,
+                is_routed,
+            } => {
+                let on_agent = |action| PolicyRequest::new(action, Resource::Agent(agent));
+                let mut asks = vec![on_agent(Action::List), on_agent(*action)];
+                if *is_routed {
+                    asks.push(on_agent(Action::Route));
+                    asks.push(PolicyRequest::new(Action::Ask, Resource::Mesh));
+                }
+                (&agent.name, asks)
+            }
+        };
+        let mut decisions = self.exchange.evaluate_all(&self.who, &asks)?.into_iter();
+        for PolicyRequest { action, .. } in asks {
+            let decision = decisions.next().unwrap_or_else(PolicyDecision::none);
+            if decision.allowed {
+                continue;
+            }
+            let failure = match action {
+                Action::List => unknown(name),
+                Action::Ask => denied(&self.who, action, "the mesh", Some(&decision)),
+                _ => denied(&self.who, action, name, Some(&decision)),
+            };
+            let denial = Some(Box::new((decision, action == Action::List)));
+            return Err(Revocation { failure, denial });
+        }
+        Ok(())
+    }
 }

@@ -13,7 +13,6 @@
 //!   other tasks are passed on and do not end it.
 
 use super::interaction::Interaction;
-use super::reauthorize::{LOOK_EVERY, StreamAuthorization};
 use super::stopping;
 use crate::activity::until_idle;
 use crate::ports::LogPosition;
@@ -98,8 +97,6 @@ pub(super) struct Relay {
     /// What is still to be waited for before the last event leaves.
     last: Option<(LogPosition, Result<Payload, Failure>)>,
     ended: bool,
-    /// Where it has no end of its own: it lasts for as long as the caller may listen.
-    pub(super) standing: Option<Box<StreamAuthorization>>,
 }
 
 impl Relay {
@@ -119,7 +116,6 @@ impl Relay {
             has_task: false,
             last: None,
             ended: false,
-            standing: None,
         }
     }
 
@@ -207,22 +203,27 @@ impl Relay {
         &mut self,
         idle: Duration,
     ) -> Result<Option<Result<Payload, Failure>>, Elapsed> {
-        if let Some(event) = self.peeked.take() {
-            return Ok(Some(event));
-        }
-        let Some(standing) = &mut self.standing else {
-            let activity = self.interaction.activity.as_ref();
-            return until_idle(activity, Instant::now() + idle, idle, self.events.next()).await;
+        let interaction = &mut self.interaction;
+        let (activity, deadline) = (interaction.activity.as_ref(), Instant::now() + idle);
+        let arrived = match self.peeked.take() {
+            Some(event) => Ok(Ok(Some(event))),
+            None => tokio::select! {
+                biased;
+                arrived = until_idle(activity, deadline, idle, self.events.next()) => Ok(arrived),
+                revocation = interaction.reauthorization.revoked() => Err(revocation),
+            },
         };
-        loop {
-            let arrived = timeout(LOOK_EVERY, self.events.next()).await;
-            if let Err(failure) = standing.check(&mut self.interaction) {
-                return Ok(Some(Err(failure)));
+        let checked = arrived.and_then(|arrived| {
+            interaction.reauthorization.check()?;
+            match arrived {
+                // The sidecar or cluster at the other end saw the change first.
+                Ok(Some(Err(failure))) if failure.kind == FailureKind::Denied => {
+                    Err(failure.into())
+                }
+                arrived => Ok(arrived),
             }
-            if arrived.is_ok() {
-                return arrived;
-            }
-        }
+        });
+        checked.unwrap_or_else(|revocation| Ok(Some(Err(interaction.revoke(revocation)))))
     }
 
     /// Whether an event tells how another task is doing.

@@ -4,8 +4,9 @@
 use super::Admin;
 use kgents_exchange::exchange::{ReplyBody, blocking};
 use kgents_exchange::lineage::Lineage;
+use kgents_exchange::ports::{Action, PolicyRequest, Resource};
 use kgents_exchange::task_page::standing;
-use kgents_push::push::{Begun, Deliveries, Key, Waiting};
+use kgents_push::push::{Begun, Deliveries, Key, MayRead, Waiting};
 use kgents_types::push::body_of_task;
 use kgents_types::{
     Call, Failure, FailureKind, Operation, Payload, ResultMetadata, Target, TaskCall,
@@ -56,7 +57,8 @@ impl Admin {
 
     async fn watch(&self, Begun { key, mut events }: Begun) {
         let pace = self.services.push.pace();
-        let mut deliveries = Deliveries::new(Arc::clone(&self.services.push), key.clone());
+        let push = Arc::clone(&self.services.push);
+        let mut deliveries = Deliveries::new(push, key.clone(), self.may_read(&key));
         let mut wait = pace.ask;
         let mut known = self
             .services
@@ -129,6 +131,25 @@ impl Admin {
         }
         deliveries.finish().await;
         self.end_watch(key).await;
+    }
+
+    /// Authorizes deliveries as reads by the task's owner.
+    fn may_read(&self, key: &Key) -> MayRead {
+        let (admin, key) = (self.clone(), key.clone());
+        // The agent may be removed while its last events wait.
+        let first_card = self.evidence.directory().agent(&key.agent).cloned();
+        Arc::new(move || {
+            let (push, directory) = (&admin.services.push, admin.evidence.directory());
+            let who = push.watched(&key).and_then(|watched| push.who(&watched));
+            let agent = directory.agent(&key.agent).or(first_card.as_ref());
+            let Some((who, agent)) = who.zip(agent) else {
+                return Ok(false);
+            };
+            let asks = [Action::List, Action::ReadTask]
+                .map(|action| PolicyRequest::new(action, Resource::Agent(agent)));
+            let decisions = admin.evaluate_all(&who, &asks)?;
+            Ok(matches!(&*decisions, [list, read] if list.allowed && read.allowed))
+        })
     }
 
     /// The task as it is, in place of what its agent has told of it until now; none where it

@@ -5,7 +5,7 @@ use super::signer::Notification;
 use super::{Key, Push, WAITING_MAX};
 use kgents_a2a::push::task_of_old;
 use kgents_exchange::ports::DeliveryError;
-use kgents_types::{Payload, PushTarget};
+use kgents_types::{Failure, Payload, PushTarget};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,12 +40,16 @@ impl Default for Pace {
     }
 }
 
+/// Tells whether policies still let a task's owner read it; fails if they cannot be evaluated.
+pub type MayRead = Arc<dyn Fn() -> Result<bool, Failure> + Send + Sync>;
+
 /// What is told of one task. Each who is notified has a queue, so that who does not answer
 /// holds up nobody else. Who is a whole queue behind gets the task as it is in place of what
 /// found no room.
 pub struct Deliveries {
     push: Arc<Push>,
     key: Key,
+    may_read: MayRead,
     /// By the id of the configuration.
     queues: HashMap<String, Queue>,
     under_way: JoinSet<()>,
@@ -77,11 +81,13 @@ impl Queue {
 }
 
 impl Deliveries {
-    /// Of this task; nothing yet.
-    pub fn new(push: Arc<Push>, key: Key) -> Self {
+    /// Of this task; nothing yet. `may_read` is asked before each attempt, since an event can
+    /// wait for minutes.
+    pub fn new(push: Arc<Push>, key: Key, may_read: MayRead) -> Self {
         Self {
             push,
             key,
+            may_read,
             queues: HashMap::new(),
             under_way: JoinSet::new(),
         }
@@ -111,6 +117,7 @@ impl Deliveries {
         let Self {
             push,
             key,
+            may_read,
             queues,
             under_way,
         } = self;
@@ -121,7 +128,8 @@ impl Deliveries {
             let queue = queues.entry(id).or_insert_with_key(|id| {
                 let (sender, events) = mpsc::channel(WAITING_MAX);
                 let (push, key, id) = (Arc::clone(push), key.clone(), id.clone());
-                under_way.spawn(async move { push.deliver(&key, &id, events).await });
+                let may_read = Arc::clone(may_read);
+                under_way.spawn(async move { push.deliver(&key, &id, events, &may_read).await });
                 Queue {
                     events: sender,
                     missed: None,
@@ -146,13 +154,19 @@ impl Deliveries {
 }
 
 impl Push {
-    async fn deliver(&self, key: &Key, id: &str, mut events: mpsc::Receiver<Arc<Waiting>>) {
+    async fn deliver(
+        &self,
+        key: &Key,
+        id: &str,
+        mut events: mpsc::Receiver<Arc<Waiting>>,
+        may_read: &MayRead,
+    ) {
         while let Some(waiting) = events.recv().await {
-            self.deliver_one(key, id, &waiting.event).await;
+            self.deliver_one(key, id, &waiting.event, may_read).await;
         }
     }
 
-    async fn deliver_one(&self, key: &Key, id: &str, event: &Payload) {
+    async fn deliver_one(&self, key: &Key, id: &str, event: &Payload, may_read: &MayRead) {
         let Pace {
             retry, retry_max, ..
         } = self.settings.pace;
@@ -170,7 +184,11 @@ impl Push {
             let Some(told) = told else { return };
             // Its caller's room first: who waits for that holds no room of the others.
             let sent = match (share.sending.acquire().await, self.room.acquire().await) {
-                (Ok(_own), Ok(_room)) => self.post(key, target, &told).await,
+                (Ok(_own), Ok(_room)) => match may_read() {
+                    Ok(true) => self.post(key, target, &told).await,
+                    Ok(false) => return self.metrics.sent("denied"),
+                    Err(_) => Err(DeliveryError::Unreachable),
+                },
                 _ => return,
             };
             match sent {

@@ -12,7 +12,7 @@ mod signer;
 mod tests;
 mod watched;
 
-pub use deliver::{Deliveries, Pace};
+pub use deliver::{Deliveries, MayRead, Pace};
 use kgents_exchange::ports::WebhookSender;
 pub use share::Waiting;
 pub use signer::Signer;

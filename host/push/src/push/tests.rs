@@ -151,7 +151,7 @@ async fn who_is_a_queue_behind_holds_up_nobody_and_gets_the_task_for_what_it_mis
             push.add(&ada(), &key(0), (&config, None, false), 0)
                 .unwrap();
         }
-        let mut deliveries = Deliveries::new(Arc::clone(&push), key(0));
+        let mut deliveries = Deliveries::new(Arc::clone(&push), key(0), Arc::new(|| Ok(true)));
         for n in 0..count {
             deliveries.add(push.hold(&key(0), piece(n)).unwrap());
             while mailbox.got("fast").len() <= n {

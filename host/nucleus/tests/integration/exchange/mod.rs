@@ -17,6 +17,7 @@ mod late;
 mod lists;
 mod own;
 mod push;
+mod reauthorize;
 mod reflexes;
 mod streams;
 mod tasks;

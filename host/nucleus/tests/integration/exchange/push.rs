@@ -504,3 +504,15 @@ async fn after_a_restart_everybody_is_told_of_what_happened_meanwhile() {
     let kept = value(&once(after.ask("", list).await).unwrap());
     assert_eq!(kept["configs"][0]["url"], HOOK, "it can still be read");
 }
+
+#[tokio::test]
+async fn a_notification_that_waits_is_dropped_once_its_owner_may_not_read_the_task() {
+    let world = watching().await;
+    let state = polled(&world);
+    once(world.ask("", create("https://ada.example/gone")).await).unwrap();
+    *state.lock().unwrap() = "COMPLETED";
+    until(|| world.pushed.count("retried") > 0).await;
+    world.policy.forbid("ada", Action::ReadTask, "helper");
+    until(|| world.pushed.count("denied") + world.pushed.count("unreachable") > 0).await;
+    assert_eq!(world.pushed.count("denied"), 1);
+}

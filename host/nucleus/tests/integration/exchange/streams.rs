@@ -18,7 +18,7 @@ async fn begun(world: &World, events: Vec<Event>) -> EventStream {
 }
 
 /// Gives `helper` a card that differs in this.
-fn amend(world: &World, change: impl FnOnce(&mut serde_json::Value)) {
+pub fn amend(world: &World, change: impl FnOnce(&mut serde_json::Value)) {
     let mut raw = value(card("helper").raw());
     change(&mut raw);
     let card = Card::parse(json(raw)).unwrap();
