@@ -121,6 +121,9 @@ pub struct Problem {
 impl Problem {
     /// The reason for a resource that is wrong in itself.
     pub const INVALID: &str = "Invalid";
+    /// The reason for a resource that exceeds what a tenant may do. If the controller gives it
+    /// for an AgentCard, the last good version goes out of force too.
+    pub const FORBIDDEN: &str = "Forbidden";
 
     /// A problem with this reason.
     pub fn new(reason: &str, message: impl Into<String>) -> Self {
@@ -134,6 +137,17 @@ impl Problem {
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Self::INVALID, message)
     }
+}
+
+/// The URLs of an AgentCard document's interfaces.
+pub fn interface_urls(document: &Value) -> impl Iterator<Item = &str> {
+    let interfaces = document
+        .pointer("/spec/interfaces")
+        .and_then(Value::as_array);
+    interfaces
+        .into_iter()
+        .flatten()
+        .filter_map(|one| one.get("url")?.as_str())
 }
 
 /// A batch of changes. It is durable when the nucleus has answered.
@@ -169,6 +183,9 @@ pub struct Observed {
     pub is_active: bool,
     /// Fields for the resource's `status`, such as `health`.
     pub details: std::collections::BTreeMap<String, String>,
+    /// The endpoints of an AgentCard's last good version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub urls: Vec<String>,
     /// The SpinApp of the version in force.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<App>,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use kgents_authorization::Scope;
 use kgents_budget::Budget;
-use kgents_client::sync::{Changes, Content, Desired, Key, Kind, Observed, Problem};
+use kgents_client::sync::{
+    Changes, Content, Desired, Key, Kind, Observed, Problem, interface_urls,
+};
 use kgents_config::kubernetes::Kubernetes;
 use kgents_directory::BUILTIN_AGENTS;
 use kgents_learning::learning::ExampleFile;
@@ -190,7 +192,9 @@ impl Resources {
     /// The record of a resource after this version arrived.
     fn accept(&self, desired: Desired) -> Record {
         let known = self.stored.records.get(&desired.key);
-        let known = known.filter(|known| known.uid == desired.uid);
+        // The Service behind the last good version may be the one that is forbidden.
+        let is_forbidden = matches!(&desired.content, Err(one) if one.reason == Problem::FORBIDDEN);
+        let known = known.filter(|known| known.uid == desired.uid && !is_forbidden);
         let mut record = Record {
             key: desired.key,
             uid: desired.uid,
@@ -358,6 +362,9 @@ impl Resources {
                 is_active: record.good.is_some() && inactive.is_none(),
                 ..Observed::default()
             };
+            if let (Kind::AgentCard, Some(Content::Document(card))) = (key.kind, &record.good) {
+                observed.urls = interface_urls(card).map(str::to_owned).collect();
+            }
             let mut detail = |name: &str, value: &str| {
                 observed.details.insert(name.to_owned(), value.to_owned());
             };

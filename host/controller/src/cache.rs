@@ -132,6 +132,8 @@ pub(crate) struct ServiceItem {
     pub uid: String,
     /// Names and numbers; empty for an ExternalName, which may lead anywhere.
     pub ports: Vec<(String, i32)>,
+    /// Whether a selector confines it to pods of its own namespace.
+    pub has_selector: bool,
     /// Those that start with `kgents.io/`, without that.
     pub annotations: BTreeMap<String, String>,
     /// Its labels, if it is annotated.
@@ -141,6 +143,8 @@ pub(crate) struct ServiceItem {
 impl ServiceItem {
     pub fn of(service: Service) -> Self {
         let spec = service.spec.filter(|spec| spec.external_name.is_none());
+        let selector = spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        let has_selector = selector.is_some_and(|labels| !labels.is_empty());
         let ports = spec.and_then(|spec| spec.ports).unwrap_or_default();
         let ours = |(key, value): (String, String)| {
             Some((key.strip_prefix("kgents.io/")?.to_owned(), value))
@@ -154,6 +158,7 @@ impl ServiceItem {
                 .into_iter()
                 .map(|port| (port.name.unwrap_or_default(), port.port))
                 .collect(),
+            has_selector,
             labels: labels.unwrap_or_default(),
             annotations,
         }

@@ -143,6 +143,7 @@ async fn discover(shared: &Shared, key: &Name, service: &ServiceItem) -> Result<
         Some("mcp") => true,
         _ => return Err("`kgents.io/agent` must be `a2a` or `mcp`".to_owned()),
     };
+    shared.settings.mesh().check_service(key, service)?;
     let url = endpoint::service_url(key, service, is_mcp, &shared.settings.domain)?;
     let spec = match is_mcp {
         // The nucleus asks an MCP server for its tools.

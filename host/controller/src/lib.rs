@@ -26,6 +26,7 @@ mod shared;
 mod spinkube;
 mod status;
 mod sync;
+mod tenancy;
 mod watch;
 
 pub use settings::Settings;

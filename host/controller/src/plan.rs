@@ -3,12 +3,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use kgents_client::sync::{Changes, Content, Desired, Key, Kind, Observed, Problem};
+use kgents_client::sync::{
+    Changes, Content, Desired, Key, Kind, Observed, Problem, interface_urls,
+};
 use kgents_kubernetes::kinds;
 use serde_json::Value;
 
 use crate::cache::{Cache, Item, digest};
 use crate::endpoint;
+use crate::tenancy::MeshLocation;
 
 /// Resources in one request: each is one commit and one rebuild of the directory.
 const BATCH: usize = 500;
@@ -19,42 +22,69 @@ const BATCH_BYTES: usize = 8 << 20;
 pub(crate) struct Wanted<'a> {
     item: &'a Item,
     pub digest: Cow<'a, str>,
-    /// For an AgentCard without interfaces: the URL of its Service.
-    service: Option<Result<String, String>>,
+    /// For an AgentCard: the URL of its Service if it has no interfaces, or why it has no
+    /// usable endpoint.
+    service: Option<Result<String, Problem>>,
 }
 
 /// `None` while that depends on Services and they are not known.
-pub(crate) fn wanted<'a>(item: &'a Item, cache: &Cache, domain: &str) -> Option<Wanted<'a>> {
-    let interfaces = item.spec("interfaces").and_then(Value::as_array);
+pub(crate) fn wanted<'a>(
+    item: &'a Item,
+    observed: Option<&Observed>,
+    cache: &Cache,
+    mesh: MeshLocation<'_>,
+) -> Option<Wanted<'a>> {
     let has_endpoint =
-        interfaces.is_some_and(|all| !all.is_empty()) || item.spec("program").is_some();
-    if item.key.kind != Kind::AgentCard || has_endpoint {
-        let (digest, service) = (Cow::from(&item.digest), None);
-        return Some(Wanted {
-            item,
-            digest,
-            service,
-        });
-    }
-    if !cache.services.is_current {
-        return None;
-    }
-    let name = item.name();
-    let url = match cache.services.items.get(&name) {
-        Some(service) => {
-            let is_mcp = endpoint::is_mcp(item.spec("protocols"));
-            endpoint::service_url(&name, service, is_mcp, domain)
-        }
-        None => Err(format!(
-            "there is no Service `{}` in this namespace; create it, or set `spec.interfaces`",
-            item.key.name
-        )),
+        interface_urls(&item.document).next().is_some() || item.spec("program").is_some();
+    let needs_services =
+        item.key.kind == Kind::AgentCard && (!has_endpoint || mesh.is_tenant(&item.key.namespace));
+    let service = match needs_services {
+        false => None,
+        true if !cache.services.is_current => return None,
+        true => match check_tenancy(item, observed, cache, mesh) {
+            Err(why) => Some(Err(Problem::new(Problem::FORBIDDEN, why))),
+            Ok(()) if has_endpoint => None,
+            Ok(()) => Some(own_service(item, cache, mesh)),
+        },
+    };
+    let digest = match &service {
+        None => Cow::from(&item.digest),
+        Some(url) => digest(&format!("{}{url:?}", item.digest)).into(),
     };
     Some(Wanted {
         item,
-        digest: digest(&format!("{}{url:?}", item.digest)).into(),
-        service: Some(url),
+        digest,
+        service,
     })
+}
+
+/// Checks a card's endpoints, and those of its last good version, which an invalid one leaves in
+/// force.
+fn check_tenancy(
+    item: &Item,
+    observed: Option<&Observed>,
+    cache: &Cache,
+    mesh: MeshLocation<'_>,
+) -> Result<(), String> {
+    let in_force = observed.into_iter().flat_map(|one| &one.urls);
+    interface_urls(&item.document)
+        .chain(in_force.map(String::as_str))
+        .try_for_each(|url| mesh.check_url(&item.key.namespace, url, &cache.services.items))
+}
+
+/// The URL of the Service that has a card's name.
+fn own_service(item: &Item, cache: &Cache, mesh: MeshLocation<'_>) -> Result<String, Problem> {
+    let (name, not_found) = (item.name(), |why| Problem::new("ServiceNotFound", why));
+    let service = cache.services.items.get(&name).ok_or_else(|| {
+        not_found(format!(
+            "there is no Service `{}` in this namespace; create it, or set `spec.interfaces`",
+            item.key.name
+        ))
+    })?;
+    mesh.check_service(&name, service)
+        .map_err(|why| Problem::new(Problem::FORBIDDEN, why))?;
+    let is_mcp = endpoint::is_mcp(item.spec("protocols"));
+    endpoint::service_url(&name, service, is_mcp, mesh.domain).map_err(not_found)
 }
 
 impl Wanted<'_> {
@@ -76,7 +106,6 @@ impl Wanted<'_> {
             }
             Content::Document(document)
         });
-        let content = content.map_err(|why| Problem::new("ServiceNotFound", why));
         desired(item, self.digest.into_owned(), content)
     }
 }
@@ -96,7 +125,7 @@ pub(crate) fn next(
     cache: &Cache,
     built: &BTreeMap<Key, Desired>,
     observed: &BTreeMap<Key, Observed>,
-    domain: &str,
+    mesh: MeshLocation<'_>,
 ) -> Changes {
     let is_gone = |key: &&Key| {
         let name = (key.namespace.clone(), key.name.clone());
@@ -118,7 +147,7 @@ pub(crate) fn next(
     for kind in kinds::ALL {
         let items = cache.current(kind).into_iter().flat_map(BTreeMap::values);
         let mut stale: Vec<Wanted<'_>> = items
-            .filter_map(|item| wanted(item, cache, domain))
+            .filter_map(|item| wanted(item, observed.get(&item.key), cache, mesh))
             .filter(|wanted| !has(&wanted.item.key, &wanted.digest))
             .collect();
         // The oldest claim to a name must arrive first.
@@ -133,7 +162,7 @@ pub(crate) fn next(
                     .filter(|one| one.digest.starts_with(&*wanted.digest))
                     .filter(|one| !has(&one.key, &one.digest))
                     .cloned(),
-                _ => Some(wanted.desired(domain)),
+                _ => Some(wanted.desired(mesh.domain)),
             };
             bytes += serde_json::to_vec(&desired).map_or(0, |json| json.len());
             changes.apply.extend(desired);
@@ -149,8 +178,12 @@ mod tests {
     use serde_json::json;
 
     fn cache_with_card() -> (Cache, Key) {
-        let object = json!({"metadata": {"name": "calc", "namespace": "a", "uid": "1"},
-            "spec": {"description": "adds"}});
+        cache_with(&json!({"description": "adds"}))
+    }
+
+    fn cache_with(spec: &Value) -> (Cache, Key) {
+        let object =
+            json!({"metadata": {"name": "calc", "namespace": "a", "uid": "1"}, "spec": spec});
         let item = Item::of(Kind::AgentCard, serde_json::from_value(object).unwrap());
         let (mut cache, key) = (Cache::default(), item.key.clone());
         let cards = cache.kinds.entry(Kind::AgentCard).or_default();
@@ -160,7 +193,13 @@ mod tests {
     }
 
     fn plan(cache: &Cache, observed: &BTreeMap<Key, Observed>) -> Changes {
-        next(cache, &BTreeMap::new(), observed, "c")
+        let (namespace, domain) = ("kgents", "c");
+        next(
+            cache,
+            &BTreeMap::new(),
+            observed,
+            MeshLocation { namespace, domain },
+        )
     }
 
     #[test]
@@ -178,6 +217,7 @@ mod tests {
         assert_eq!(plan(&cache, &observed), Changes::default());
         let service = ServiceItem {
             ports: vec![(String::new(), 80)],
+            has_selector: true,
             ..ServiceItem::default()
         };
         cache
@@ -191,6 +231,41 @@ mod tests {
             card["spec"]["interfaces"][0]["url"],
             "http://calc.a.svc.c:80/"
         );
+    }
+
+    #[test]
+    fn a_card_is_withdrawn_when_its_service_starts_to_lead_elsewhere() {
+        let pods = json!({"selector": {"app": "calc"}, "ports": [{"port": 80}]});
+        let alias = json!({"type": "ExternalName", "externalName": "private.b.svc.c"});
+        for spec in [
+            json!({}),
+            json!({"interfaces": [{"url": "https://example.com"}, {"url": "http://calc"}]}),
+            // The nucleus rejects this version, and keeps the last good one.
+            json!({"interfaces": [{"url": "ftp://example.com"}]}),
+        ] {
+            let (mut cache, key) = cache_with(&spec);
+            let mut serve = |service: &Value, observed: &BTreeMap<Key, Observed>| {
+                let service = serde_json::from_value(json!({"spec": service})).unwrap();
+                let name = ("a".to_owned(), "calc".to_owned());
+                cache
+                    .services
+                    .items
+                    .insert(name, ServiceItem::of(service).into());
+                cache.services.is_current = true;
+                plan(&cache, observed).apply.pop()
+            };
+            let accepted = serve(&pods, &BTreeMap::new()).unwrap();
+            assert!(accepted.content.is_ok(), "{spec}");
+            let observed = Observed {
+                digest: accepted.digest,
+                urls: vec!["http://calc.a.svc.c/".to_owned()],
+                ..Observed::default()
+            };
+            let observed = BTreeMap::from([(key, observed)]);
+            assert_eq!(serve(&pods, &observed), None);
+            let refused = serve(&alias, &observed).unwrap().content.unwrap_err();
+            assert_eq!(refused.reason, Problem::FORBIDDEN, "{spec}");
+        }
     }
 
     #[test]

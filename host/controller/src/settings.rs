@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::tenancy::MeshLocation;
+
 /// What the controller is started with.
 #[derive(Clone)]
 pub struct Settings {
@@ -21,4 +23,13 @@ pub struct Settings {
     pub spinkube: Option<String>,
     /// The HTTP adapters of reflex applications.
     pub adapters: &'static [u8],
+}
+
+impl Settings {
+    pub(crate) fn mesh(&self) -> MeshLocation<'_> {
+        MeshLocation {
+            namespace: &self.namespace,
+            domain: &self.domain,
+        }
+    }
 }

@@ -59,8 +59,8 @@ fn due(shared: &Shared) -> Vec<(Arc<Item>, Status)> {
         .into_iter()
         .filter_map(|kind| cache.current(kind));
     let fresh = |item: &Arc<Item>| {
-        let wanted = plan::wanted(item, &cache, &shared.settings.domain)?;
         let observed = mesh.resources.as_ref().and_then(|all| all.get(&item.key));
+        let wanted = plan::wanted(item, observed, &cache, shared.settings.mesh())?;
         let status = match observed.filter(|one| one.digest.starts_with(&*wanted.digest)) {
             Some(observed) => of_observed(item, observed, &now),
             // What was reported for this generation is still the best that is known.

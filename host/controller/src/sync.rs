@@ -64,7 +64,7 @@ async fn step(shared: &Shared, version: &mut String) -> Result<bool, Error> {
     let observed = shared.mesh.lock().resources.clone().unwrap_or_default();
     let batch = paced(|| {
         let (cache, built) = (shared.cache.lock(), shared.built.lock());
-        plan::next(&cache, &built, &observed, &shared.settings.domain)
+        plan::next(&cache, &built, &observed, shared.settings.mesh())
     })
     .await;
     let has_changes = batch != Changes::default();
