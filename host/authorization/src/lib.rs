@@ -10,6 +10,7 @@ mod accounts;
 mod loaded_set;
 mod namespace;
 mod query;
+mod tenant_actions;
 
 pub use accounts::AccountOwners;
 pub use namespace::{NamespacePolicies, PolicySources, Scope};

@@ -20,6 +20,8 @@ pub(crate) struct LoadedSet {
     pub ids: Vec<Arc<str>>,
     /// The ids of the policies with `@audit`.
     audited: HashSet<Arc<str>>,
+    /// Its Kubernetes namespace; empty for the mesh folder.
+    pub namespace: String,
     /// The start of its ids.
     pub prefix: String,
     pub sources: Vec<Source>,
@@ -28,11 +30,15 @@ pub(crate) struct LoadedSet {
 impl LoadedSet {
     pub fn load(
         decider: &Policy,
-        prefix: &str,
+        namespace: &str,
         sources: &[Source],
         instances_max: NonZeroUsize,
     ) -> Result<Self, LoadError> {
         let set = decider.load_limited(sources, instances_max)?;
+        let prefix = match namespace {
+            "" => String::new(),
+            _ => format!("{namespace}/"),
+        };
         let prefixed = |id: &String| Arc::from(format!("{prefix}{id}"));
         let names = ["shadow", "audit"].map(str::to_owned);
         // Reading annotations parses everything again, so it is skipped where the text has none.
@@ -68,7 +74,8 @@ impl LoadedSet {
             audited: audited.iter().map(prefixed).collect(),
             set,
             shadow: shadow.transpose()?,
-            prefix: prefix.to_owned(),
+            namespace: namespace.to_owned(),
+            prefix,
             sources: sources.to_vec(),
         })
     }

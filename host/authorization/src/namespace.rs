@@ -1,7 +1,9 @@
 //! Policies from Kubernetes namespaces. Each namespace has a policy set of its own, which is
 //! consulted only for requests in its scope, so no policy text can reach beyond it. Across
-//! sets, as within one, a `forbid` wins and a single `permit` is enough.
+//! sets, as within one, a `forbid` wins and a single `permit` is enough. A tenant's set decides
+//! only the actions in `tenant_actions`.
 
+use super::tenant_actions::{Authority, authority};
 use super::{Generation, LoadedSet, PolicyStore};
 use kgents_engine::LoadError;
 use kgents_engine::deciders::policy::{Query, Source};
@@ -24,6 +26,15 @@ pub enum Scope {
     Tenant(String),
 }
 
+impl Scope {
+    fn authority(&self, who: &Principal, ask: &PolicyRequest<'_>) -> Authority {
+        match self {
+            Self::Mesh => Authority::Full,
+            Self::Tenant(tenant) => authority(tenant, who, ask.action),
+        }
+    }
+}
+
 /// The validated policies of one namespace, ready to be installed.
 #[derive(Clone)]
 pub struct NamespacePolicies(Arc<LoadedSet>);
@@ -42,8 +53,7 @@ impl PolicyStore {
     pub fn sources(&self) -> Vec<PolicySources> {
         let current = self.current.load();
         let of = |scope: Option<&Scope>, set: &LoadedSet| PolicySources {
-            namespace: scope
-                .map(|scope| (scope.clone(), set.prefix.trim_end_matches('/').to_owned())),
+            namespace: scope.map(|scope| (scope.clone(), set.namespace.clone())),
             sources: set.sources.clone(),
         };
         let namespaces = current
@@ -63,12 +73,7 @@ impl PolicyStore {
         sources: &[Source],
     ) -> Result<NamespacePolicies, LoadError> {
         // Decisions are cached and there may be hundreds of sets, so one instance each.
-        let set = LoadedSet::load(
-            &self.decider,
-            &format!("{namespace}/"),
-            sources,
-            NonZeroUsize::MIN,
-        )?;
+        let set = LoadedSet::load(&self.decider, namespace, sources, NonZeroUsize::MIN)?;
         Ok(NamespacePolicies(Arc::new(set)))
     }
 
@@ -98,7 +103,9 @@ impl PolicyStore {
         for (index, ask) in asks.iter().enumerate() {
             let tenant = self.tenant(&ask.resource).map(Scope::Tenant);
             for scope in tenant.into_iter().chain([Scope::Mesh]) {
-                by_scope.entry(scope).or_default().push(index);
+                if scope.authority(who, ask) != Authority::None {
+                    by_scope.entry(scope).or_default().push(index);
+                }
             }
         }
         for (scope, indices) in by_scope {
@@ -111,8 +118,10 @@ impl PolicyStore {
                 .evaluate((set, with_shadows), who, &queries)?
                 .into_iter();
             for index in indices {
-                if let Some(decision) = decisions.get_mut(index) {
+                if let (Some(decision), Some(ask)) = (decisions.get_mut(index), asks.get(index)) {
+                    let may_permit = scope.authority(who, ask) == Authority::Full;
                     *decision = match answers.next() {
+                        Some(answer) if answer.allowed && !may_permit => continue,
                         Some(answer) => combine(decision, &answer),
                         None => PolicyDecision::none(),
                     };

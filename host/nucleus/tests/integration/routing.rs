@@ -1,6 +1,8 @@
 //! Routing with the true deciders: what the router is told, what the policies
 //! let through, and what the caller learns of it.
 
+mod tenants;
+
 use kgents_a2a::Card;
 use kgents_authorization::PolicyStore;
 use kgents_classifier_training::Table;

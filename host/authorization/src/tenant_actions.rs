@@ -1,0 +1,32 @@
+//! The allowlist of actions that a tenant's policies decide on the tenant's own resources.
+
+use kgents_exchange::ports::Action;
+use kgents_exchange::principal::{Principal, PrincipalKind};
+
+/// How much a tenant's policies count for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Authority {
+    /// They can permit and forbid.
+    Full,
+    /// They can forbid, but only the operator can permit.
+    ForbidOnly,
+    /// They are not consulted.
+    None,
+}
+
+/// The authority of `tenant` when `who` does `action` to a resource of that tenant.
+pub(crate) fn authority(tenant: &str, who: &Principal, action: Action) -> Authority {
+    use Action as A;
+    match action {
+        A::List | A::Route | A::Invoke | A::ReadTask | A::CancelTask => Authority::Full,
+        A::Balance | A::Allocate | A::Settle | A::TopConsumers => Authority::Full,
+        // A `forbid` would otherwise switch off the operator's reflexes.
+        A::Lead | A::Screen | A::Limit | A::Mark | A::RecordEvent | A::Annotate | A::Scale
+            if who.kind() == PrincipalKind::Reflex && who.namespace() == Some(tenant) =>
+        {
+            Authority::Full
+        }
+        A::Export => Authority::ForbidOnly,
+        _ => Authority::None,
+    }
+}

@@ -1,0 +1,85 @@
+//! The reach of a tenant's policies, with the real policy decider.
+
+use super::*;
+use kgents_authorization::Scope;
+use kgents_directory::Origin;
+
+const ON_AGENTS: [&str; 16] = [
+    "list",
+    "route",
+    "invoke",
+    "read-task",
+    "cancel-task",
+    "register",
+    "remove",
+    "export",
+    "import",
+    "lead",
+    "screen",
+    "limit",
+    "mark",
+    "record-event",
+    "annotate",
+    "scale",
+];
+
+/// The actions on `boats`, an agent of the tenant `acme`, that are allowed to each kind of principal.
+fn allowed(operator: &str, tenant: &str) -> [Vec<&'static str>; 5] {
+    let world = world(None);
+    let boats = Entry {
+        source: Origin::source_in("acme"),
+        ..entry("boats", "Fold paper boats", "Folds boats out of paper")
+    };
+    world.registry.withdraw("boats").unwrap();
+    world.registry.put(vec![boats]).unwrap();
+    world.policies.reload(&sources(operator)).unwrap();
+    let set = world.policies.load_namespace("acme", &sources(tenant));
+    world
+        .policies
+        .install(Scope::Tenant("acme".into()), Some(set.unwrap()));
+    let directory = world.registry.directory();
+    let boats = directory.agent("boats").unwrap();
+    let who = |path: &str| {
+        Principal::parse(&format!("spiffe://mesh.local/{path}"), "mesh.local").unwrap()
+    };
+    let (users, rest) = ON_AGENTS.split_at(7);
+    let (gateways, reflexes) = rest.split_at(2);
+    [
+        (who("users/ada"), users),
+        (who("gateways/federation"), gateways),
+        (who("reflexes/acme--own").in_namespace("acme"), reflexes),
+        (who("reflexes/acme--only-by-name"), reflexes),
+        (who("reflexes/rival--own").in_namespace("rival"), reflexes),
+    ]
+    .map(|(who, actions)| {
+        let is_allowed = |name: &&str| {
+            let action = *Action::ALL.iter().find(|one| one.name() == *name).unwrap();
+            let ask = PolicyRequest {
+                replicas: (action == Action::Scale).then_some(1),
+                ..PolicyRequest::new(action, Resource::Agent(boats))
+            };
+            world.policies.judge(&who, &[ask]).unwrap()[0].allowed
+        };
+        actions.iter().copied().filter(is_allowed).collect()
+    })
+}
+
+#[test]
+fn a_tenants_policy_decides_only_the_use_of_its_agents_and_its_own_reflexes() {
+    let (permit, forbid) = (
+        "permit (principal, action, resource);",
+        "forbid (principal, action, resource);",
+    );
+    let (using, governing): (&[&str], &[&str]) = (&ON_AGENTS[..5], &ON_AGENTS[9..]);
+    assert_eq!(allowed("", permit), [using, &[], governing, &[], &[]]);
+    assert_eq!(
+        allowed(permit, forbid),
+        [
+            &["register", "remove"],
+            &["import"][..],
+            &[],
+            governing,
+            governing
+        ]
+    );
+}
