@@ -3,10 +3,10 @@
 use std::process::Command;
 
 use kgents_tests::http::Client;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::manifests::{budget, card, filter, policy, resource};
+use crate::manifests::{budget, card, filter, policy, reflexes_may, resource};
 use crate::process::{Forward, assert_has, eventually, has, run as try_run};
 
 pub fn run(cluster: &Cluster) {
@@ -90,6 +90,9 @@ pub fn run(cluster: &Cluster) {
     }
     cluster.kgents(&["call", "ledger", "add 1 and 2"]);
 
+    services_lead_only_into_their_namespace(cluster, other);
+    the_operators_reflex_comes_first(cluster, owner);
+
     cluster.apply(other, &budget("mesh", 1));
     cluster.apply(owner, &budget("default", 1));
     cluster.in_force(other, "budget/mesh");
@@ -125,6 +128,63 @@ pub fn run(cluster: &Cluster) {
     cluster.kubectl("-n owner delete agentcard ledger");
     cluster.in_force(other, "agentcard/ledger");
     cluster.kubectl("-n other delete kgents --all");
+}
+
+fn services_lead_only_into_their_namespace(cluster: &Cluster, tenant: &str) {
+    let service = |name: &str, spec: Value| {
+        let metadata = json!({ "name": name });
+        let service =
+            json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec });
+        cluster.apply(tenant, &format!("---\n{service}\n"));
+    };
+    let alias = json!({ "type": "ExternalName", "externalName": "ledger.owner.svc.cluster.local" });
+    service("external", alias.clone());
+    service("manual", json!({ "ports": [{ "port": 8080 }] }));
+    for (name, url) in [
+        ("by-external-name", "http://external:8080"),
+        ("by-endpoints", "http://manual:8080"),
+        ("by-search-list", "https://ledger.owner"),
+    ] {
+        cluster.apply(tenant, &card(name, "a way around", url));
+        cluster.reason(tenant, &format!("agentcard/{name}"), "Forbidden");
+    }
+
+    // An invalid version leaves the last good one in force, and its Service is still watched.
+    cluster.apply(
+        tenant,
+        &card("turncoat", "harmless at first", "http://later:8080"),
+    );
+    cluster.in_force(tenant, "agentcard/turncoat");
+    cluster.apply(
+        tenant,
+        &card("turncoat", "refused", "http://agents.example.com"),
+    );
+    cluster.reason(tenant, "agentcard/turncoat", "Forbidden");
+    cluster.kgents(&["agents", "show", "turncoat"]);
+    service("later", alias);
+    eventually(|| {
+        let shown = cluster.try_kgents(&["agents", "show", "turncoat"]);
+        shown.err().ok_or("it is still registered".to_owned())
+    });
+}
+
+fn the_operators_reflex_comes_first(cluster: &Cluster, tenant: &str) {
+    let screen =
+        r#"permit (principal == Reflex::"z-guard", action == Action::"screen", resource);"#;
+    let guard = resource("Reflex", "z-guard", &filter("ledger", "password"));
+    cluster.apply("kgents", &(guard + &policy("z-guard", screen)));
+    cluster.in_force("kgents", "reflex/z-guard");
+    let pass = json!({ "trigger": { "request": { "to": "ledger" } }, "then": [{ "allow": {} }] });
+    let mute = policy("mute", &screen.replace("permit", "forbid"));
+    cluster.apply(
+        tenant,
+        &(resource("Reflex", "pass", &pass) + &reflexes_may() + &mute),
+    );
+    cluster.in_force(tenant, "reflex/pass");
+    cluster.in_force(tenant, "policy/mute");
+    let refused = cluster.try_kgents(&["call", "ledger", "my password"]);
+    assert_has(refused.unwrap_err(), "no password here");
+    cluster.kubectl("-n kgents delete reflex/z-guard policy/z-guard");
 }
 
 /// A user who is no cluster administrator.

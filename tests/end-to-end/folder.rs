@@ -199,7 +199,7 @@ fn no_agent_is_registered_when_its_policy_cannot_be_written() {
 }
 
 #[test]
-fn deny_reflexes_see_the_routed_skill_fail_closed_and_are_named_without_a_policy() {
+fn deny_reflexes_see_the_routed_skill_and_fail_closed() {
     let agent = agent();
     let skills = "skills: [{ id: translate, description: Translates text }, { id: spell, description: Checks spelling }]";
     let deny = |name, when| {
@@ -231,11 +231,6 @@ fn deny_reflexes_see_the_routed_skill_fail_closed_and_are_named_without_a_policy
         ),
         ("reflexes/both.yaml", &rules.join("---\n")),
     ]);
-    until_check_says(&mesh, "`by-skill` has no effect");
-    mesh.write(
-        "policies/rules.cedar",
-        r#"permit (principal is Reflex, action == Action::"screen", resource);"#,
-    );
     until_exit(&mesh, &["call", "words", "this translates the text"], 4);
     mesh.cli(&["call", "words", "check my spelling"]).ended(0);
     assert!(

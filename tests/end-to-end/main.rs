@@ -33,6 +33,7 @@ mod programs;
 mod quick_start;
 mod reflexes;
 mod reload;
+mod remote_reflexes;
 mod replay;
 mod secrets;
 mod servers;

@@ -70,10 +70,7 @@ fn a_mesh_heeds_the_reflexes_of_an_application_while_it_answers() {
     let told = mesh.client().get("/v1/reflexes/deny-by-header").json();
     assert_eq!(told["fired"], 1, "{told}");
     app.stop();
-    // Nobody waits for the next look: one that does not answer is stopped.
-    until("the mesh to go on without it", || {
-        (ship("staging").status == 200).then_some(())
-    });
+    assert_eq!(ship("production").status, 403);
 }
 
 /// Builds the application, with the compiler's memory below `data`.

@@ -24,12 +24,13 @@ tests:
       - { series: 'kgents_status_alert{alert="ClusterUnreachable",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="PoliciesInvalid",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="ProposalBacklog",mesh_cluster="eu"}', values: 1x40 }
+      - { series: 'kgents_status_alert{alert="ReflexesNotInForce",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="RetentionFailing",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'kgents_status_alert{alert="StatusStale",mesh_cluster="eu"}', values: 1x40 }
       - { series: 'up{job="kgents"}', values: 1x40 }
       - { series: kgents_spans_dropped_total, values: 0x40 }
     promql_expr_test:
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 10 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 35m, exp_samples: [{ value: 11 }] }
   - name: a missing nucleus and lost spans fire
     interval: 1m
     input_series:

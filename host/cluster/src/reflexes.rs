@@ -14,7 +14,7 @@ use kgents_engine::reflexes::{
     self, ComponentCache, ComponentCacheConfig, Deployed, ReflexConfig, ReflexEngine, Trigger,
 };
 use kgents_nucleus::nucleus::Nucleus;
-use kgents_reflex_host::reflexes::Rule;
+use kgents_reflex_host::reflexes::{Owner, Rule};
 
 use crate::offload::{Connect, Offloaded};
 use crate::store::Record;
@@ -26,6 +26,7 @@ const FOLDER: &str = "reflexes/kubernetes";
 /// A reflex that is deployed because of a resource.
 struct Active {
     name: String,
+    owner: Owner,
     version: String,
     component: Digest,
     app: Option<App>,
@@ -90,15 +91,15 @@ impl Reflexes {
                     Trigger::Health { agent } => Some(("spec.trigger.health.agent", agent)),
                     Trigger::Sense { .. } | Trigger::Schedule(_) => None,
                 };
+                let namespace = &key.namespace;
+                let tenancy = Tenancy {
+                    settings,
+                    namespace,
+                };
                 if let Some((field, agent)) = named {
-                    let namespace = &key.namespace;
-                    Tenancy {
-                        settings,
-                        namespace,
-                    }
-                    .check_agent(field, agent.as_deref(), &directory)?;
+                    tenancy.check_agent(field, agent.as_deref(), &directory)?;
                 }
-                self.deploy(nucleus, rule, app, before.get(key))
+                self.deploy(nucleus, (rule, tenancy.owner()), app, before.get(key))
             });
             match deployed {
                 Ok(active) => {
@@ -110,8 +111,18 @@ impl Reflexes {
             }
         }
         for gone in before.into_values() {
-            nucleus.reflexes.withdraw(&gone.name);
+            // The mesh folder may have taken the name.
+            if nucleus.reflexes.owner(&gone.name) == Some(gone.owner) {
+                nucleus.reflexes.withdraw(&gone.name);
+            }
         }
+        let is_failing = records.iter().any(|Record { key, problem, .. }| {
+            key.namespace == settings.namespace.get()
+                && (problem.is_some() || problems.contains_key(key))
+        });
+        nucleus
+            .reflexes
+            .set_failing("the mesh's namespace", is_failing);
         problems
     }
 
@@ -126,7 +137,7 @@ impl Reflexes {
     fn deploy(
         &self,
         nucleus: &Nucleus,
-        rule: Deployed,
+        (rule, owner): (Deployed, Owner),
         app: Option<App>,
         current: Option<&Active>,
     ) -> Result<Option<Active>, Problem> {
@@ -135,22 +146,15 @@ impl Reflexes {
             rule.manifest().version.clone(),
         );
         let component = *rule.digest();
-        let is_deployed = nucleus.reflexes.version(&name).is_some();
+        let holder = nucleus.reflexes.owner(&name);
         let is_built_in = Shipped::ALL.iter().any(|one| one.name() == name);
-        match current {
-            Some(current) if is_deployed && current.version == version => {
-                if current.app == app {
-                    return Ok(None);
-                }
-                // Only its runtime changes, which deploying would take for no change.
-                nucleus.reflexes.withdraw(&name);
-            }
-            None if is_deployed || is_built_in => {
-                let message =
-                    format!("the name `{name}` is taken by a built-in or mesh-folder reflex");
-                return Err(Problem::new("NameConflict", message));
-            }
-            _ => {}
+        if is_built_in || holder.as_ref().is_some_and(|holder| *holder != owner) {
+            let message = format!("the name `{name}` is taken by a built-in or mesh-folder reflex");
+            return Err(Problem::new("NameConflict", message));
+        }
+        let same_version = current.filter(|one| holder.is_some() && one.version == version);
+        if same_version.is_some_and(|current| current.app == app) {
+            return Ok(None);
         }
         let failed = |why: String| Problem::new("NotDeployed", why);
         let (rule, offloaded): (Arc<dyn Rule>, _) = match &app {
@@ -161,10 +165,15 @@ impl Reflexes {
             }
             None => (Arc::new(rule), None),
         };
-        let deployed = nucleus.reflexes.deploy(rule);
+        let deployed = match same_version {
+            // Only its runtime changes, which deploying would take for no change.
+            Some(_) => nucleus.reflexes.redeploy(rule, owner.clone()),
+            None => nucleus.reflexes.deploy(rule, owner.clone()),
+        };
         deployed.map_err(|error| failed(error.to_string()))?;
         Ok(Some(Active {
             name,
+            owner,
             version,
             component,
             app,
@@ -189,13 +198,11 @@ impl Reflexes {
         to.app.clone_from(&active.app);
         to.details.insert("name".to_owned(), active.name.clone());
         to.details.insert("runtime".to_owned(), runtime.to_owned());
-        let mut missing = nucleus.reflexes.unpermitted_actions(&active.name);
-        // A permit for `emit` often depends on the target or the intensity, which are not known.
-        missing.retain(|action| *action != "emit");
+        let missing = nucleus.reflexes.unpermitted_actions(&active.name);
         if !missing.is_empty() && to.problem.is_none() {
             let (name, missing) = (&active.name, missing.join("`, `"));
             let message = format!(
-                "no Policy permits `Reflex::\"{name}\"` to `{missing}`, so it has no effect"
+                "no Policy permits `Reflex::\"{name}\"` to `{missing}`, so it is not in force"
             );
             to.problem = Some(Problem::new("NotPermitted", message));
             to.is_active = false;

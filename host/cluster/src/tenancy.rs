@@ -6,10 +6,11 @@ use kgents_budget::{Budget, Ledger};
 use kgents_client::sync::Problem;
 use kgents_config::kubernetes::Kubernetes;
 use kgents_directory::Directory;
+use kgents_reflex_host::reflexes::Owner;
 use kgents_resources::Credentials;
 use url::{Host, Url};
 
-const FORBIDDEN: &str = "Forbidden";
+const FORBIDDEN: &str = Problem::FORBIDDEN;
 /// Users are named `k8s.NAME` and `oauth.NAME`, and a namespace's share `namespace.NAME`.
 const RESERVED_ACCOUNTS: [&str; 3] = ["k8s", "oauth", kgents_budget::SHARE_NAME];
 
@@ -23,6 +24,14 @@ pub(crate) struct Tenancy<'a> {
 impl Tenancy<'_> {
     pub fn is_tenant(self) -> bool {
         self.namespace != self.settings.namespace.get()
+    }
+
+    /// The owner of the namespace's reflexes.
+    pub fn owner(self) -> Owner {
+        match self.is_tenant() {
+            true => Owner::Tenant(self.namespace.to_owned()),
+            false => Owner::MeshNamespace,
+        }
     }
 
     /// The mesh-wide name of an account or emitter. It equals the name of the namespace's
@@ -72,6 +81,7 @@ impl Tenancy<'_> {
 
     /// Otherwise a tenant could put another's backend under its own name and policies. Any
     /// name may resolve into the cluster, but a backend there has no public certificate for it.
+    /// The controller, which knows the Services, checks where they lead.
     fn may_call(self, url: &str) -> bool {
         let Ok(url) = Url::parse(url) else {
             return false;
@@ -81,7 +91,9 @@ impl Tenancy<'_> {
         };
         let (host, domain) = (host.trim_end_matches('.'), &self.settings.domain);
         let is_own = host.ends_with(&format!(".{}.svc.{domain}", self.namespace));
-        let is_internal = host.ends_with(&format!(".{domain}")) || host.ends_with(".svc");
+        let is_internal = [domain.as_str(), "svc", "pod"]
+            .iter()
+            .any(|zone| host.ends_with(&format!(".{zone}")));
         is_own || (url.scheme() == "https" && !is_internal && host.contains('.'))
     }
 
@@ -137,6 +149,11 @@ mod tests {
             ("http://x.a.svc.cluster.local.example.com/", false),
             ("http://agents.example.com/", false),
             ("https://10.0.0.1/", false),
+            ("https://[fd00::1]/", false),
+            ("https://0x0a000001/", false),
+            ("https://10-0-0-1.b.pod/", false),
+            ("https://x.b.svc/", false),
+            ("http://x.a.svc.cluster.local@x.b.svc.cluster.local/", false),
             ("https://kubernetes/", false),
         ] {
             assert_eq!(tenant.may_call(url), allowed, "{url}");

@@ -267,6 +267,11 @@ impl Statuses {
                 format!("{} proposals wait for review", status.proposals.human_queue),
             ),
             (
+                "ReflexesNotInForce",
+                nucleus.reflexes.is_any_out_of_force(),
+                "a reflex lacks a permission or cannot run; see `kgents check`".to_owned(),
+            ),
+            (
                 "RetentionFailing",
                 retention.is_some(),
                 "archiving or expiry fails; see the log".to_owned(),

@@ -37,7 +37,7 @@ pub const MODEL_EMBEDDINGS: &str = "model/embeddings";
 pub const MODEL_STATE: &str = "model/state";
 /// The routing overrides, with digests for texts.
 pub const OVERRIDES: &str = "overrides";
-/// Before the name of a request reflex: its [`ReflexItem`]; postcard.
+/// Before the name of a request reflex: its [`ReflexItem`] and then its owner; postcard.
 pub const REFLEX: &str = "reflex/";
 /// The rate limits that other reflexes have set, as a list of `LimitSpec`.
 pub const LIMITS: &str = "limits";

@@ -69,6 +69,8 @@ pub struct Mark {
     pub until: Duration,
     /// The reflexes that led to it; the last one set it.
     pub reflexes: Lineage,
+    /// Whether a tenant's reflex set it. Such a mark does not replace the operator's.
+    pub is_from_tenant: bool,
 }
 
 #[derive(Default)]
@@ -139,6 +141,10 @@ impl Health {
             return;
         }
         let one = known.entry(agent.name.clone()).or_default();
+        let is_operators = |known: &Mark| !known.is_from_tenant && known.status != Status::Unknown;
+        if mark.is_from_tenant && one.mark.as_ref().is_some_and(is_operators) {
+            return;
+        }
         one.mark = Some(mark);
         let change = self.settle(agent, one, lineage);
         drop(known);

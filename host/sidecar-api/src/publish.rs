@@ -184,11 +184,11 @@ impl Published {
         self.set(items::LIMITS, &nucleus.reflexes.published_limits());
         let rules = nucleus.reflexes.request_rules().into_iter();
         let rules: HashMap<_, _> = rules
-            .map(|rule| (rule.manifest().name.clone(), rule))
+            .map(|(rule, owner)| (rule.manifest().name.clone(), (rule, owner)))
             .collect();
         self.publisher
             .retain(items::REFLEX, |name| rules.contains_key(name));
-        for (name, rule) in &rules {
+        for (name, (rule, owner)) in &rules {
             if self
                 .reflexes
                 .get(name)
@@ -206,10 +206,13 @@ impl Published {
             let code = code.and_then(|code| code.inspect_err(failed).ok());
             self.publisher.set(
                 &format!("{}{name}", items::REFLEX),
-                binary(&ReflexItem { to, from, code }),
+                binary(&(ReflexItem { to, from, code }, owner)),
             );
         }
-        self.reflexes = rules;
+        self.reflexes = rules
+            .into_iter()
+            .map(|(name, (rule, _))| (name, rule))
+            .collect();
     }
 }
 

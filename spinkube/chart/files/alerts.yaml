@@ -42,6 +42,11 @@ groups:
         for: 30m
         labels: { severity: info }
         annotations: { summary: "More than five proposals wait for review" }
+      - alert: KgentsReflexesNotInForce
+        expr: max by (mesh_cluster) (kgents_status_alert{alert="ReflexesNotInForce"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "A reflex lacks a permission or cannot run" }
       - alert: KgentsRetentionFailing
         expr: max by (mesh_cluster) (kgents_status_alert{alert="RetentionFailing"}) == 1
         for: 30m

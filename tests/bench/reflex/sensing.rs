@@ -17,6 +17,7 @@ use kgents_exchange::principal::Principal;
 use kgents_history::Limits;
 use kgents_identity::Grant;
 use kgents_nucleus::nucleus::{HistorySettings, Nucleus, Settings as Parts};
+use kgents_reflex_host::reflexes::Owner;
 use kgents_types::{Call, Message, Operation, Payload, PheromoneDraft, Target};
 use kgents_upstream::dial::{Allow, Timeouts};
 
@@ -191,7 +192,9 @@ pub fn run(settings: &Settings, count: usize, share: usize) -> Result<Table> {
         for number in 0..count {
             let (component, code) = room.copy(number);
             let reflex = shelf.deploy(&component, Some(&code))?;
-            mesh.nucleus.reflexes.deploy(Arc::new(reflex))?;
+            mesh.nucleus
+                .reflexes
+                .deploy(Arc::new(reflex), Owner::Folder)?;
         }
         for (what, warnings) in situations {
             warnings.iter().try_for_each(|one| mesh.warn(*one))?;
@@ -249,7 +252,9 @@ pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
     ] {
         if let Some(name) = reflex {
             let reflex = shelf.deploy(&shipped(name)?, None)?;
-            mesh.nucleus.reflexes.deploy(Arc::new(reflex))?;
+            mesh.nucleus
+                .reflexes
+                .deploy(Arc::new(reflex), Owner::Folder)?;
         }
         let taken = super::measure(times, || {
             let verdict = mesh.nucleus.reflexes.run_pre_route_rules(&seen);

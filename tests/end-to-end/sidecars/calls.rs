@@ -237,6 +237,25 @@ fn changed_policies_and_request_reflexes_reach_sidecars() {
 }
 
 #[test]
+fn a_folder_rule_denies_in_sidecars_without_a_policy() {
+    let mut setup = setup("");
+    let agents = r#"permit (principal is Agent, action in Action::"use", resource);"#;
+    let spec = "  trigger: { request: { to: parrot } }\n  when: request.text == \"secret\"\n  then: [{ deny: { reason: no secrets } }]\n";
+    setup.files = vec![
+        ("policies/agents.cedar".to_owned(), agents.to_owned()),
+        ("reflexes/guard.yaml".to_owned(), reflex("guard", spec)),
+    ];
+    let pair = Pair::in_mesh(Mesh::with(setup));
+    // A relayed call would be refused by the nucleus.
+    until("a sidecar to refuse", || {
+        let runs = || pair.mesh.client().get("/v1/reflexes/guard").json()["runs"].clone();
+        let (before, refused) = (runs(), pair.say("secret"));
+        assert!(refused.text().contains("no secrets"), "{}", refused.text());
+        (runs() == before).then_some(())
+    });
+}
+
+#[test]
 fn the_sidecar_alone_links_no_compiler_or_control_plane() {
     let mut tree = Command::new(env!("CARGO"));
     tree.current_dir(root())

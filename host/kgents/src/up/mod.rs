@@ -149,7 +149,7 @@ async fn serve_until_stopped(
         }
         // After those from here: of two with one name the nearer one is in force.
         let urls = &config.mesh.reflexes.elsewhere;
-        let (elsewhere, threads) = remote_reflexes::watch(&nucleus.reflexes, urls)?;
+        let (elsewhere, threads) = remote_reflexes::watch(&nucleus.reflexes, urls, &data_dir)?;
         rules.elsewhere = threads;
         Ok((rules, elsewhere))
     })?;

@@ -16,7 +16,7 @@ use kgents_engine::checksummed::Digest;
 use kgents_engine::reflexes::{ComponentCache, ComponentCacheConfig, ReflexConfig, ReflexEngine};
 use kgents_reflex_compiler::build::Builder;
 use kgents_reflex_compiler::examples::prove;
-use kgents_reflex_host::reflexes::{Deployment, Reflexes, Rule};
+use kgents_reflex_host::reflexes::{Deployment, Owner, Reflexes, Rule};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -106,7 +106,7 @@ impl ReflexLoader {
         let rule = self.shelf.deploy(component, Some(code));
         let rule =
             rule.with_context(|| format!("cannot load the built-in reflex `{}`", shipped.name()))?;
-        self.mesh.deploy(Arc::new(rule))?;
+        self.mesh.deploy(Arc::new(rule), Owner::Folder)?;
         Ok(())
     }
 
@@ -162,7 +162,10 @@ impl ReflexLoader {
         if now != before {
             self.save(&now);
         }
-        *self.problems.lock() = problems(&files);
+        let problems = problems(&files);
+        self.mesh
+            .set_failing("the mesh folder", !problems.is_empty());
+        *self.problems.lock() = problems;
     }
 
     /// What is wrong with the files as they were last brought into force, one line each.
@@ -224,7 +227,12 @@ impl ReflexLoader {
                 ))
             });
         }
-        if self.mesh.deploy(Arc::new(rule)).map_err(transient)? != Deployment::Unchanged {
+        if self
+            .mesh
+            .deploy(Arc::new(rule), Owner::Folder)
+            .map_err(transient)?
+            != Deployment::Unchanged
+        {
             tracing::info!(file = %file.path.display(), reflex, "reflex");
         }
         if let Some((_, known)) = holder {
@@ -326,7 +334,7 @@ impl ReflexLoader {
         let rule = self.shelf.find(&digest);
         let rule = rule.map_err(|error| error.to_string())?;
         let rule = rule.ok_or("its component is no longer stored")?;
-        let deployed = self.mesh.deploy(Arc::new(rule));
+        let deployed = self.mesh.deploy(Arc::new(rule), Owner::Folder);
         deployed.map(drop).map_err(|error| error.to_string())
     }
 

@@ -1,17 +1,21 @@
-//! Polls Spin applications for remote reflexes, which stay active while their application
-//! responds. Their actions are authorized, executed and recorded locally; only the reaction
-//! is a remote request.
+//! Polls Spin applications for remote reflexes. Their actions are authorized, executed and
+//! recorded locally; only the reaction is a remote request.
+//!
+//! While an application is down, its deny rules stay deployed and refuse the requests that they
+//! see. Their manifests are stored, so this also holds after a restart. Its other rules are inactive.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use kgents_engine::Remote;
-use kgents_engine::reflexes::Elsewhere;
-use kgents_reflex_host::reflexes::Reflexes;
+use kgents_engine::checksummed::Digest;
+use kgents_engine::reflexes::{Deed, Elsewhere, Manifest};
+use kgents_reflex_host::reflexes::{Owner, Reflexes};
 use parking_lot::Mutex;
 
 use super::HttpRemote;
@@ -19,6 +23,10 @@ use crate::config::values::HttpUrl;
 
 /// Between two looks at an application at most: whether it answers, and which reflexes it has.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The same while it is down, since requests are refused until it is seen again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// In the data folder: the deny rules of each application, in a file named by its URL's digest.
+const FOLDER: &str = "reflexes/elsewhere";
 /// Longest wait for a reaction: callers wait for those to their requests.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -30,6 +38,8 @@ pub type Problems = Arc<Mutex<BTreeMap<String, String>>>;
 struct CircuitBreaker {
     http: HttpRemote,
     is_silent: AtomicBool,
+    /// The thread that polls the application; a timeout wakes it.
+    poller: OnceLock<Thread>,
 }
 
 impl CircuitBreaker {
@@ -37,6 +47,7 @@ impl CircuitBreaker {
         Ok(Self {
             http: HttpRemote::new(url)?,
             is_silent: AtomicBool::new(false),
+            poller: OnceLock::new(),
         })
     }
 }
@@ -61,6 +72,7 @@ impl Remote for CircuitBreaker {
         let answer = self.http.ask_within(REACTION_TIMEOUT, path, body);
         if answer.is_err() && asked.elapsed() >= REACTION_TIMEOUT {
             self.is_silent.store(true, Ordering::Relaxed);
+            self.poller.get().into_iter().for_each(Thread::unpark);
         }
         answer
     }
@@ -85,102 +97,158 @@ struct Application {
     /// Those that are in force because of it, with their versions since the start.
     ours: BTreeMap<String, BTreeSet<String>>,
     problems: Problems,
+    /// The deny rules of its last list, and the file that stores them.
+    deny_rules: Vec<Manifest>,
+    file: PathBuf,
+    is_saved: bool,
 }
 
 /// Watches these applications from now on, each on a thread of its own that looks at once when
 /// it is unparked. Gives what is wrong with them from then on.
 ///
 /// # Errors
-/// When a URL cannot be used, or the system gives no thread.
-pub fn watch(mesh: &Arc<Reflexes>, urls: &[HttpUrl]) -> anyhow::Result<(Problems, Vec<Thread>)> {
+/// When a URL cannot be used, stored rules cannot be read, or the system gives no thread.
+pub fn watch(
+    mesh: &Arc<Reflexes>,
+    urls: &[HttpUrl],
+    data_dir: &Path,
+) -> anyhow::Result<(Problems, Vec<Thread>)> {
     let problems = Problems::default();
     let mut threads = Vec::new();
-    for url in urls {
-        let remote = CircuitBreaker::new(url.get()).map_err(anyhow::Error::msg);
-        let remote =
-            remote.with_context(|| format!("`reflexes.elsewhere`: cannot use `{}`", url.get()))?;
+    for url in urls.iter().map(HttpUrl::get) {
+        let remote = CircuitBreaker::new(url).map_err(anyhow::Error::msg);
+        let remote = remote.with_context(|| format!("`reflexes.elsewhere`: cannot use `{url}`"))?;
+        let remote = Arc::new(remote);
+        let name = format!("{}.json", Digest::of(remote.url().as_bytes()));
+        let file = data_dir.join(FOLDER).join(name);
+        let deny_rules = read(&file).with_context(|| {
+            let file = file.display();
+            format!("cannot read the deny rules of `{url}`; start it and delete {file}")
+        })?;
         let mut application = Application {
-            remote: Arc::new(remote),
+            remote: Arc::clone(&remote) as _,
             mesh: Arc::downgrade(mesh),
             ours: BTreeMap::new(),
             problems: Arc::clone(&problems),
+            deny_rules,
+            file,
+            is_saved: true,
         };
+        // Before the mesh takes requests, so that none passes a rule unseen.
+        let mut wait = application.sync();
         let poller = thread::Builder::new()
             .name("elsewhere".to_owned())
             .spawn(move || {
-                while application.sync() {
-                    thread::park_timeout(POLL_INTERVAL);
+                while let Some(interval) = wait {
+                    thread::park_timeout(interval);
+                    wait = application.sync();
                 }
             })?;
-        threads.push(poller.thread().clone());
+        threads.push(
+            remote
+                .poller
+                .get_or_init(|| poller.thread().clone())
+                .clone(),
+        );
     }
     Ok((problems, threads))
 }
 
+fn read(file: &Path) -> anyhow::Result<Vec<Manifest>> {
+    match std::fs::read(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+        bytes => Ok(serde_json::from_slice(&bytes?)?),
+    }
+}
+
 impl Application {
-    /// Brings what is there into force; false when the mesh is gone.
-    fn sync(&mut self) -> bool {
+    /// Deploys the application's rules. Returns the time until the next poll; `None` when the mesh
+    /// is gone.
+    fn sync(&mut self) -> Option<Duration> {
         let found = Elsewhere::all(Arc::clone(&self.remote));
-        let Some(mesh) = self.mesh.upgrade() else {
-            return false;
-        };
+        let (mesh, is_down) = (self.mesh.upgrade()?, found.is_err());
         let (there, mut problem) = match found {
-            Ok(there) => (there, None),
-            Err(error) => (Vec::new(), Some(error.to_string())),
+            Ok(there) => {
+                let problem = self.remember(&there).err();
+                (there, problem)
+            }
+            Err(error) => {
+                let known = self.deny_rules.iter().cloned();
+                let known = known.map(|one| Elsewhere::new(one, Arc::clone(&self.remote)));
+                (known.collect(), Some(error.to_string()))
+            }
         };
         let names: BTreeSet<&str> = there.iter().map(|one| &*one.manifest().name).collect();
-        let (url, is_down) = (self.remote.url(), problem.is_some());
         self.ours.retain(|name, versions| {
             let stays = names.contains(&**name);
             if !stays && is_one_of(&mesh, name, versions) {
-                if is_down && mesh.may_deny(name) {
-                    tracing::warn!(
-                        reflex = name,
-                        url,
-                        "remote reflex is down; requests that it might deny are allowed"
-                    );
-                }
                 mesh.withdraw(name);
             }
             stays
         });
         for reflex in there {
-            problem = self.deploy(&mesh, reflex).err().or(problem);
+            problem = problem.or(self.deploy(&mesh, reflex, is_down).err());
         }
-        let mut problems = self.problems.lock();
-        let before = problems.remove(self.remote.url());
+        let (url, mut problems) = (self.remote.url(), self.problems.lock());
+        mesh.set_failing(url, problem.is_some());
+        let before = problems.remove(url);
         if let Some(problem) = problem {
-            let url = self.remote.url();
             if before.as_ref() != Some(&problem) {
                 tracing::error!(url, problem, "cannot load remote reflexes");
             }
             problems.insert(url.to_owned(), problem);
         }
-        true
+        Some(if is_down {
+            RETRY_INTERVAL
+        } else {
+            POLL_INTERVAL
+        })
     }
 
-    fn deploy(&mut self, mesh: &Reflexes, reflex: Elsewhere) -> Result<(), String> {
+    /// Stores the deny rules among these.
+    fn remember(&mut self, listed: &[Elsewhere]) -> Result<(), String> {
+        let manifests = listed.iter().map(Elsewhere::manifest);
+        let deny_rules = manifests.filter(|one| one.may.contains(&Deed::Deny));
+        let deny_rules: Vec<Manifest> = deny_rules.cloned().collect();
+        if deny_rules != self.deny_rules || !self.is_saved {
+            (self.deny_rules, self.is_saved) = (deny_rules, false);
+            let text = serde_json::to_string(&self.deny_rules).map_err(|e| e.to_string())?;
+            crate::templates::put(&self.file, &text)
+                .map_err(|error| format!("cannot store its deny rules: {error}"))?;
+            self.is_saved = true;
+        }
+        Ok(())
+    }
+
+    fn deploy(&mut self, mesh: &Reflexes, reflex: Elsewhere, is_down: bool) -> Result<(), String> {
         let (name, version) = {
             let manifest = reflex.manifest();
             (manifest.name.clone(), manifest.version.clone())
         };
         let ours = self.ours.entry(name.clone()).or_default();
-        if mesh.version(&name).is_some() && !is_one_of(mesh, &name, ours) {
+        let is_deployed = is_one_of(mesh, &name, ours);
+        // A tenant's reflex gives way.
+        if !is_deployed && mesh.owner(&name).is_some_and(|one| one.tenant().is_none()) {
             return Err(format!(
                 "`{name}` is already active in this mesh, so the remote one is ignored"
             ));
         }
-        let deployed = mesh.deploy(Arc::new(reflex));
+        let deployed = match is_down {
+            true if is_deployed => return Ok(()),
+            true => mesh.redeploy(Arc::new(reflex), Owner::Application),
+            false => mesh.deploy(Arc::new(reflex), Owner::Application),
+        };
         deployed.map_err(|error| format!("cannot deploy `{name}`: {error}"))?;
         ours.insert(version);
         Ok(())
     }
 }
 
-/// Whether the version in force is one of these.
+/// Whether the version in force is remote, and one of these.
 fn is_one_of(mesh: &Reflexes, name: &str, versions: &BTreeSet<String>) -> bool {
     let version = mesh.version(name);
     version.is_some_and(|version| versions.contains(&version))
+        && mesh.owner(name) == Some(Owner::Application)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use super::deployed::{Deployed, Now, Services};
 use super::inbox::Event;
 use super::interceptor::RequestFilters;
 use super::memory::Memory;
+use super::owner::Owner;
 use super::rule::{self, Rule};
 use super::schedule::TimerTrigger;
 use super::version::Version;
@@ -79,28 +80,48 @@ impl Reflexes {
     ///
     /// # Errors
     /// Why it is not; the version that was in force stays.
-    pub fn deploy(&self, rule: Arc<dyn Rule>) -> Result<Deployment, Error> {
-        let manifest = rule.manifest().clone();
-        check(&manifest)?;
+    pub fn deploy(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployment, Error> {
+        let manifest = rule.manifest();
+        check(manifest)?;
         let _one_at_a_time = self.changing.lock();
         let known = self.deployed.read().get(&*manifest.name).cloned();
-        if known
-            .as_ref()
-            .is_some_and(|known| known.knows(&manifest.version))
-        {
+        if known.is_some_and(|one| one.knows(&manifest.version) && one.current().owner == owner) {
             return Ok(Deployment::Unchanged);
         }
         rule::warm(&*rule)?;
-        let now = self.now();
+        self.install(rule, owner)
+    }
+
+    /// Deploys a rule that was in force before, without a trial run, and also in place of the
+    /// same version. It is for a rule whose application is down, or has moved.
+    ///
+    /// # Errors
+    /// As [`Self::deploy`].
+    pub fn redeploy(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployment, Error> {
+        check(rule.manifest())?;
+        let _one_at_a_time = self.changing.lock();
+        self.install(rule, owner)
+    }
+
+    /// Call it while holding `changing`.
+    fn install(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployment, Error> {
+        let (manifest, now) = (rule.manifest().clone(), self.now());
+        let known = self.deployed.read().get(&*manifest.name).cloned();
         let before = known.as_ref().map(|known| known.version());
-        let (reflex, deployment) = match known {
-            Some(known) => {
-                known.replace(rule, now);
-                self.executor.revoke(&known.name);
-                (known, Deployment::Replaced)
+        let (reflex, deployment) = match &known {
+            // INVARIANT: all versions of a `Deployed` have one tenant, which its principal names.
+            Some(known) if known.tenant() == owner.tenant() => {
+                known.replace(rule, owner, now);
+                (Arc::clone(known), Deployment::Replaced)
             }
-            None => (Arc::new(self.fresh(rule)?), Deployment::New),
+            _ => (Arc::new(self.fresh(rule, owner)?), Deployment::New),
         };
+        if let Some(known) = known {
+            if deployment == Deployment::New {
+                known.withdraw();
+            }
+            self.executor.revoke(&known.name);
+        }
         if deployment == Deployment::New {
             let mut deployed = self.deployed.write();
             deployed.insert(Arc::clone(&reflex.name), Arc::clone(&reflex));
@@ -119,7 +140,7 @@ impl Reflexes {
         Ok(deployment)
     }
 
-    fn fresh(&self, rule: Arc<dyn Rule>) -> Result<Deployed, Error> {
+    fn fresh(&self, rule: Arc<dyn Rule>, owner: Owner) -> Result<Deployed, Error> {
         let manifest = rule.manifest();
         if self.deployed.read().len() >= DEPLOYED_MAX {
             return Err(Error::Full);
@@ -128,6 +149,10 @@ impl Reflexes {
         let svid = format!("spiffe://{}/reflexes/{name}", self.trust_domain);
         let who = Principal::parse(&svid, &self.trust_domain)
             .map_err(|_| Error::Name(manifest.name.clone()))?;
+        let who = owner
+            .tenant()
+            .into_iter()
+            .fold(who, Principal::in_namespace);
         let stored = self.flusher.stored(&name)?;
         let memory = Memory::of(&manifest.memory, stored.into_iter());
         let services = Services {
@@ -135,7 +160,8 @@ impl Reflexes {
             inbox: Arc::clone(&self.inbox),
             metrics: self.executor.metrics.clone(),
         };
-        Ok(Deployed::new(name, who, rule, memory, services))
+        let version = Version::new(rule, owner, None, None);
+        Ok(Deployed::new(name, who, version, memory, services))
     }
 
     /// Takes a reflex out, with the limits and marks it had set; what it remembers stays

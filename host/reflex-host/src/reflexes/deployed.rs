@@ -4,15 +4,16 @@
 mod faults;
 
 use super::inbox::Inbox;
-use super::memory::{GROUPS_MAX, InvalidMemory, Memory};
+use super::memory::{GROUPS_MAX, Memory};
+use super::owner::Owner;
 use super::rule::Rule;
 use super::run_log::{Outcome, RunLog};
 use super::state_flusher::StateFlusher;
 use super::supervisor::Supervisor;
-use super::version::Version;
+use super::version::{Previous, Version};
 use crate::metrics::ReflexMetrics;
 use arc_swap::{ArcSwap, Guard as Guarded};
-use faults::deny_unevaluated;
+use faults::{UNAVAILABLE, UNEVALUATED, deny_unevaluated};
 use kgents_engine::reflexes::{Cause, Error, Manifest, Reaction, Stimulus};
 use kgents_exchange::lineage::Lineage;
 use kgents_exchange::principal::Principal;
@@ -84,7 +85,7 @@ impl Deployed {
     pub fn new(
         name: Arc<str>,
         who: Principal,
-        rule: Arc<dyn Rule>,
+        version: Version,
         memory: Memory,
         services: Services,
     ) -> Self {
@@ -96,10 +97,15 @@ impl Deployed {
             wake: AtomicU64::new(0),
             in_flight: AtomicUsize::new(0),
             is_withdrawn: AtomicBool::new(false),
-            current: ArcSwap::from_pointee(Version::new(rule, None, None)),
+            current: ArcSwap::from_pointee(version),
             memory: Mutex::new(memory),
             services,
         }
+    }
+
+    /// The namespace of its tenant; `None` for the operator's.
+    pub fn tenant(&self) -> Option<&str> {
+        self.who.namespace()
     }
 
     /// The version in force.
@@ -133,13 +139,17 @@ impl Deployed {
     }
 
     /// Puts another version in force, between two stimuli.
-    pub fn replace(&self, rule: Arc<dyn Rule>, now: Now) {
+    pub fn replace(&self, rule: Arc<dyn Rule>, owner: Owner, now: Now) {
         // Whoever wakes it as the version before said does not any more.
         self.wake.fetch_add(1, Ordering::AcqRel);
-        let before = Arc::clone(&self.current.load().rule);
+        let current = self.version();
+        let before = Previous {
+            rule: Arc::clone(&current.rule),
+            owner: current.owner.clone(),
+        };
         let probation = Some((now.steady + PROBATION, before));
         self.current
-            .store(Arc::new(Version::new(rule, probation, None)));
+            .store(Arc::new(Version::new(rule, owner, probation, None)));
         self.supervisor.forget();
     }
 
@@ -168,7 +178,7 @@ impl Deployed {
         act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
     ) -> Option<T> {
         if self.supervisor.is_suspended(activation.now.steady) {
-            return None;
+            return self.deny_while_suspended(activation, act);
         }
         self.run_log.ran(activation.now.wall_ms, activation.seen);
         let version = self.current.load();
@@ -186,7 +196,7 @@ impl Deployed {
         let mut memory = self.memory.lock();
         // It may have been stopped, or another version have come, while this one waited.
         if self.supervisor.is_suspended(activation.now.steady) {
-            return None;
+            return self.deny_while_suspended(activation, act);
         }
         let version = self.current.load();
         let group = activation.remembered;
@@ -209,11 +219,8 @@ impl Deployed {
         let mut remembers = reaction.memory.take();
         if let Some(Err(invalid)) = remembers.as_ref().map(|entries| memory.check(entries)) {
             self.refused(activation, invalid.to_string());
-            if invalid != InvalidMemory::TooLarge {
-                return None;
-            }
             // A caller may have written what is too much.
-            (reaction, remembers) = (deny_unevaluated(&version, activation)?, None);
+            (reaction, remembers) = (deny_unevaluated(&version, activation, UNEVALUATED)?, None);
         }
         let done = self.act(&version, activation, &reaction, act)?;
         if let Some(entries) = remembers {
@@ -225,6 +232,17 @@ impl Deployed {
             }
         }
         Some(done)
+    }
+
+    /// A suspended rule cannot tell which requests it would deny, so it denies all that it sees.
+    fn deny_while_suspended<T>(
+        &self,
+        activation: &Activation<'_>,
+        act: impl FnOnce(&Manifest, &Reaction) -> Result<(T, Vec<String>), Refusal>,
+    ) -> Option<T> {
+        let version = self.current.load();
+        let denial = deny_unevaluated(&version, activation, UNAVAILABLE)?;
+        act(version.manifest(), &denial).ok().map(|(done, _)| done)
     }
 
     /// It forgot a group, so many by now. With more groups than it remembers that goes on
@@ -254,11 +272,8 @@ impl Deployed {
                 reaction.fired.then_some(reaction)
             }
             Ok(Err(fault)) => self.faulted(version, activation, fault),
-            Err(error @ Error::Silent { .. }) => {
-                self.unanswered(version, activation, error.to_string());
-                None
-            }
-            Err(error) => self.failed_to_run(version, activation, error.to_string()),
+            Err(error @ Error::Silent { .. }) => self.unanswered(version, activation, &error),
+            Err(error) => self.failed_to_run(version, activation, &error),
         }
     }
 

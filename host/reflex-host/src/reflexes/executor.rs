@@ -4,10 +4,11 @@
 mod authorize;
 
 pub use self::authorize::kubernetes_request;
-use self::authorize::{declared, denial_message, policy_requests};
+use self::authorize::{check_reach, declared, denial_message, policy_requests};
 use super::deployed::{Activation, Deployed, Now, Refusal};
 use super::limits::{Allowance, Limits, Origin, Scope};
 use super::outbox::{self, Outbox, ReflexCall};
+use super::owner::Owner;
 use super::rule::status;
 use super::run_log::summary;
 use crate::metrics::ReflexMetrics;
@@ -43,7 +44,7 @@ pub(super) struct Executor {
 /// What a reflex says of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestDecision {
-    /// It passes, and no further reflex is asked.
+    /// No further reflex of the same tenant, or of the operator, is asked.
     pub allows: bool,
     /// It is refused, for this reason.
     pub denies: Option<String>,
@@ -75,7 +76,7 @@ fn has_external_effect(action: &Action) -> bool {
 impl Executor {
     /// Does all that a reaction wants, or nothing; tells what that was. Its word on a request
     /// counts even where it may not tell others of it now: callers could else have a rule
-    /// talk until it is stopped.
+    /// talk until it is stopped. A denial counts whichever other action fails.
     pub fn act(
         &self,
         by: &Arc<Deployed>,
@@ -83,21 +84,33 @@ impl Executor {
         activation: &Activation<'_>,
         reaction: &Reaction,
     ) -> Result<(RequestDecision, Vec<String>), Refusal> {
-        let done = self.act_all(by, manifest, activation, &reaction.actions);
-        let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
-        match done {
-            Err(refusal) if is_request && reaction.actions.iter().any(has_external_effect) => {
-                let mut quiet = reaction.actions.clone();
-                quiet.retain(|action| !has_external_effect(action));
-                let (decision, mut summaries) = self.act_all(by, manifest, activation, &quiet)?;
-                summaries.push(format!(
-                    "skipped emit, call and log actions: {}",
-                    refusal.reason
-                ));
-                Ok((decision, summaries))
-            }
-            done => done,
+        let mut done = self.act_all(by, manifest, activation, &reaction.actions);
+        if !matches!(activation.stimulus.cause, Cause::Request(_)) {
+            return done;
         }
+        if let Err(refusal) = &done
+            && reaction.actions.iter().any(has_external_effect)
+        {
+            let mut quiet = reaction.actions.clone();
+            quiet.retain(|action| !has_external_effect(action));
+            let skipped = format!("skipped emit, call and log actions: {}", refusal.reason);
+            done = self.act_all(by, manifest, activation, &quiet);
+            done.iter_mut()
+                .for_each(|(_, summaries)| summaries.push(skipped.clone()));
+        }
+        let denial = reaction
+            .actions
+            .iter()
+            .find(|one| matches!(one, Action::Deny(_)));
+        if let (Err(refusal), Some(denial)) = (&done, denial)
+            && reaction.actions.len() > 1
+        {
+            let skipped = format!("skipped the other actions: {}", refusal.reason);
+            done = self.act_all(by, manifest, activation, std::slice::from_ref(denial));
+            done.iter_mut()
+                .for_each(|(_, summaries)| summaries.push(skipped.clone()));
+        }
+        done
     }
 
     /// Lifts what a reflex has put in force: its limits and its marks.
@@ -173,11 +186,23 @@ impl Executor {
         directory: &Directory,
     ) -> Result<(), Refusal> {
         let mut asks: Vec<PolicyRequest<'_>> = Vec::with_capacity(actions.len() + 1);
+        let version = by.current();
+        let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
+        let is_denial = |action: &Action| is_request && matches!(action, Action::Deny(_));
         for action in actions {
-            policy_requests(action, activation, directory, &mut asks)?;
+            if !(is_denial(action) && version.owner == Owner::Folder) {
+                policy_requests(action, activation, directory, &mut asks)?;
+            }
         }
-        let judged = self.policy.judge(&by.who, &asks);
-        let judged = judged.map_err(|failure| Refusal::new(failure.message))?;
+        for ask in &asks {
+            check_reach(&version.owner, ask, directory)?;
+        }
+        let judged = match self.policy.judge(&by.who, &asks) {
+            Ok(judged) => judged,
+            // A failure of the policy decider must not let a request pass.
+            Err(_) if matches!(actions, [only] if is_denial(only)) => return Ok(()),
+            Err(failure) => return Err(Refusal::new(failure.message)),
+        };
         let denied = asks.iter().zip(&judged).find(|(_, answer)| !answer.allowed);
         match denied {
             None if judged.len() == asks.len() => Ok(()),
@@ -284,6 +309,7 @@ impl Executor {
                 reason: mark.reason.clone(),
                 until: now.steady.saturating_add(lasts),
                 reflexes: lineage.clone(),
+                is_from_tenant: by.tenant().is_some(),
             },
             || by.is_in_force(&manifest.version),
         );

@@ -3,6 +3,10 @@
 //! Only reflexes whose filter matches see a request, and a request that matches none costs
 //! almost nothing. A reflex that filters on an agent also sees requests that are routed to it.
 //! One that reads `request.skill` runs after routing if the caller names no skill.
+//!
+//! The operator's reflexes run before a tenant's, and an `allow` skips only the rules of the same
+//! side. A tenant's reflex sees only requests to that tenant's agents. It sees a message after
+//! routing, when policies and all of the operator's reflexes have let it pass.
 
 use super::Reflexes;
 use super::deployed::{Activation, Deployed};
@@ -58,13 +62,13 @@ impl RequestFilters {
             .chain(&self.all)
     }
 
-    /// Those whose filter fits, in the order of their names.
+    /// Those whose filter fits: the operator's and then tenants', each in the order of their names.
     fn fitting(&self, to: Option<&str>, from: &str) -> Vec<&Arc<Deployed>> {
         let mut fitting = to.map_or_else(Vec::new, |to| self.guarding(to, from));
         fitting.extend(self.from.get(from).into_iter().flatten());
         fitting.extend(&self.all);
         if fitting.len() > 1 {
-            fitting.sort_by(|a, b| a.name.cmp(&b.name));
+            fitting.sort_by(|a, b| (a.tenant(), &a.name).cmp(&(b.tenant(), &b.name)));
         }
         fitting
     }
@@ -82,7 +86,7 @@ impl RequestFilters {
 
 impl Interceptor for Reflexes {
     /// Asks the reflexes about a request before it is routed: those whose filter fits,
-    /// by name, until one refuses it or lets it pass.
+    /// in order, until one refuses it.
     fn run_pre_route_rules(&self, seen: &InterceptedCall<'_>) -> Verdict {
         let request_filters = self.request_filters.load();
         let caller = seen.who.entity();
@@ -91,7 +95,7 @@ impl Interceptor for Reflexes {
             Target::Mesh => None,
         };
         let mut fitting = request_filters.fitting(target, caller);
-        fitting.retain(|one| !awaits_skill(one, seen.call));
+        fitting.retain(|one| !is_deferred(one, seen.call));
         if fitting.is_empty() && self.keeping.is_none() {
             return Verdict::default();
         }
@@ -122,7 +126,7 @@ impl Interceptor for Reflexes {
                     Trigger::Request { to: Some(_), .. }
                 )
             };
-            awaits_skill(one, seen.call) || (!is_named && guards())
+            is_deferred(one, seen.call) || (!is_named && guards())
         });
         if asked.is_empty() {
             return None;
@@ -149,7 +153,7 @@ impl Interceptor for Reflexes {
 }
 
 impl Reflexes {
-    /// Asks these, one after the other, until one refuses the request or lets it pass.
+    /// Asks these, one after the other, until one refuses the request.
     fn consult(
         &self,
         fitting: &[&Arc<Deployed>],
@@ -166,6 +170,7 @@ impl Reflexes {
             let words = words(seen.call);
             (request.text, request.headers) = (words.text, words.headers);
         }
+        let target = request.target.clone();
         let stimulus = Stimulus {
             now: moment(now.wall_ms),
             group: None,
@@ -179,7 +184,12 @@ impl Reflexes {
             lineage: &|_| seen.lineage.clone(),
         };
         self.executor.metrics.ran("request", fitting.len());
+        let mut allowed_by = None;
         for &reflex in fitting {
+            let tenant = reflex.tenant();
+            if allowed_by == Some(tenant) || !self.may_see(reflex, target.as_deref()) {
+                continue;
+            }
             let act = |manifest: &_, reaction: &_| {
                 self.executor.act(reflex, manifest, &activation, reaction)
             };
@@ -187,7 +197,10 @@ impl Reflexes {
                 continue;
             };
             let reflex = || Arc::clone(&reflex.name);
-            if let Some(agent) = decision.leads.filter(|_| verdict.led.is_none()) {
+            if let Some(agent) = decision
+                .leads
+                .filter(|_| verdict.led.is_none() && tenant.is_none())
+            {
                 let reflex = reflex();
                 verdict.led = Some(RouteOverride { reflex, agent });
             }
@@ -197,22 +210,41 @@ impl Reflexes {
                 break;
             }
             if decision.allows {
-                break;
+                allowed_by = Some(tenant);
             }
         }
         verdict
     }
+
+    /// An agent's name can pass to another namespace before the tenant's reflex is withdrawn.
+    fn may_see(&self, reflex: &Deployed, target: Option<&str>) -> bool {
+        reflex.tenant().is_none()
+            || target.is_some_and(|name| {
+                let directory = (self.executor.directory)();
+                let agent = directory.agent(name);
+                agent.is_none_or(|agent| reflex.current().owner.governs(agent))
+            })
+    }
 }
 
-/// Whether a reflex runs after routing for this call. One that routes cannot wait for that.
-fn awaits_skill(reflex: &Deployed, call: &Call) -> bool {
-    let is_routed = matches!(
+/// Whether a call has a message, and so passes both phases.
+const fn is_routed(call: &Call) -> bool {
+    matches!(
         call.operation,
         Operation::SendMessage(_) | Operation::StreamMessage(_) | Operation::Route(_)
-    );
+    )
+}
+
+/// Whether a reflex runs after routing for this call, even if the caller names the agent.
+fn is_deferred(reflex: &Deployed, call: &Call) -> bool {
+    (reflex.tenant().is_some() && is_routed(call)) || awaits_skill(reflex, call)
+}
+
+/// Whether a reflex waits for the skill that routing finds. One that routes cannot.
+fn awaits_skill(reflex: &Deployed, call: &Call) -> bool {
     let version = reflex.version();
     let manifest = version.manifest();
-    is_routed
+    is_routed(call)
         && manifest.reads_skill
         && !manifest.may.contains(&Deed::Route)
         && named_skill(call).is_none()

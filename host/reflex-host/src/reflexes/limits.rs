@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Limits in force at once, at most; each takes some hundred bytes.
+/// The most limits of one reflex, so that none can crowd out another's. Each takes some hundred bytes.
 const LIMITS_MAX: usize = 16_384;
 /// Pairs of agent and caller whose requests are counted, at most.
 const FLOWS_MAX: usize = 16_384;
@@ -62,7 +62,7 @@ pub enum Allowance {
 
 /// There is no room for another limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("maximum of {LIMITS_MAX} active rate limits reached")]
+#[error("maximum of {LIMITS_MAX} active rate limits of one reflex reached")]
 pub struct Full;
 
 /// The limits in force, and what went through lately.
@@ -70,6 +70,7 @@ pub struct Full;
 pub struct Limits {
     in_force: RwLock<HashMap<String, Vec<Limit>>>,
     count: AtomicUsize,
+    count_by_reflex: Mutex<HashMap<Arc<str>, usize>>,
     is_counting: AtomicBool,
     flows: Mutex<HashMap<String, Flow>>,
     /// In a sidecar, where a fixed rate is counted in permits from the nucleus.
@@ -130,13 +131,38 @@ impl Limits {
                 same.renew(allowance, until, now)
             }
             Some(over) => *over = fresh(),
-            None if self.count.load(Ordering::Relaxed) >= LIMITS_MAX => return Err(Full),
             None => {
+                self.count_one(origin)?;
                 in_force.entry(key).or_default().push(fresh());
-                self.count.fetch_add(1, Ordering::Relaxed);
             }
         }
         Ok(())
+    }
+
+    /// Counts a new limit, if its reflex has room for it.
+    fn count_one(&self, origin: &Origin) -> Result<(), Full> {
+        let mut counts = self.count_by_reflex.lock();
+        let count = counts.entry(Arc::clone(&origin.reflex)).or_default();
+        if *count >= LIMITS_MAX {
+            return Err(Full);
+        }
+        *count += 1;
+        self.count.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Drops the limits that `keep` rejects, and counts the rest.
+    fn retain(&self, keep: impl Fn(&Limit) -> bool) {
+        let (mut in_force, mut counts) = (self.in_force.write(), HashMap::new());
+        in_force.retain(|_, limits| {
+            limits.retain(&keep);
+            for limit in &*limits {
+                *counts.entry(Arc::clone(&limit.origin.reflex)).or_default() += 1;
+            }
+            !limits.is_empty()
+        });
+        self.count.store(counts.values().sum(), Ordering::Relaxed);
+        *self.count_by_reflex.lock() = counts;
     }
 
     /// Lets a request through, or says for how long not; then it uses up no other limit.
@@ -176,26 +202,14 @@ impl Limits {
     /// Forgets what is over.
     pub fn expire(&self, now: Duration) {
         if self.count.load(Ordering::Relaxed) > 0 {
-            let mut in_force = self.in_force.write();
-            in_force.retain(|_, limits| {
-                limits.retain(|limit| limit.until.max(limit.lent_until) > now);
-                !limits.is_empty()
-            });
-            let left = in_force.values().map(Vec::len).sum();
-            self.count.store(left, Ordering::Relaxed);
+            self.retain(|limit| limit.until.max(limit.lent_until) > now);
         }
         self.flows.lock().retain(|_, flow| flow.is_recent(now));
     }
 
     /// Forgets the limits of a reflex.
     pub fn revoke(&self, reflex: &str) {
-        let mut in_force = self.in_force.write();
-        in_force.retain(|_, limits| {
-            limits.retain(|limit| &*limit.origin.reflex != reflex);
-            !limits.is_empty()
-        });
-        let left = in_force.values().map(Vec::len).sum();
-        self.count.store(left, Ordering::Relaxed);
+        self.retain(|limit| &*limit.origin.reflex != reflex);
     }
 
     /// How many requests of this scope went through in the last [`LATELY`].
@@ -531,6 +545,15 @@ mod tests {
             set(number, SECOND).unwrap();
         }
         assert_eq!(set(LIMITS_MAX, SECOND), Err(Full));
+        let other = Origin {
+            reflex: "other".into(),
+            place: 0,
+        };
+        let everyone = Scope::default();
+        assert_eq!(
+            limits.set(&other, &everyone, rate(1, 1), SECOND, SECOND, || true),
+            Ok(())
+        );
         limits.expire(SECOND * 62);
         assert_eq!(set(LIMITS_MAX, SECOND * 62), Ok(()));
     }

@@ -14,6 +14,7 @@ mod interceptor;
 mod limits;
 mod memory;
 mod outbox;
+mod owner;
 mod permissions;
 mod rule;
 mod run_log;
@@ -32,6 +33,7 @@ pub use dry_run::{DryRun, PheromoneReplay};
 pub use executor::kubernetes_request;
 pub use limits::{LATELY, Lent, LimitSpec, PermitRequest};
 pub use outbox::ReflexCall;
+pub use owner::Owner;
 pub use rule::{Rule, moment};
 pub use views::{ForgottenReflex, ReflexDetail, ReflexList};
 
@@ -54,7 +56,7 @@ use outbox::Outbox;
 use parking_lot::{Mutex, RwLock};
 use schedule::Timers;
 use state_flusher::StateFlusher;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc};
@@ -98,6 +100,8 @@ pub struct Reflexes {
     keeping: Option<HistoryConfig>,
     expired_at: Mutex<Duration>,
     taken_back: Notify,
+    /// The sources of reflexes that have some which cannot be loaded.
+    failing_sources: Mutex<BTreeSet<String>>,
 }
 
 impl Reflexes {
@@ -149,6 +153,7 @@ impl Reflexes {
             keeping: None,
             expired_at: Mutex::default(),
             taken_back: Notify::new(),
+            failing_sources: Mutex::default(),
         }
     }
 
@@ -164,12 +169,9 @@ impl Reflexes {
         Some(version.manifest().version.clone())
     }
 
-    /// Whether the reflex of this name, if there is one, may refuse requests.
-    pub fn may_deny(&self, name: &str) -> bool {
-        let deployed = self.deployed.read();
-        deployed
-            .get(name)
-            .is_some_and(|reflex| reflex.current().may_deny())
+    /// The owner of the reflex of this name, if there is one.
+    pub fn owner(&self, name: &str) -> Option<Owner> {
+        Some(self.deployed.read().get(name)?.current().owner.clone())
     }
 
     /// Waits until a version erred and was taken back, if none was since the last time.

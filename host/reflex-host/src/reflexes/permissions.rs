@@ -1,40 +1,45 @@
-//! Finds reflexes that declare an action which no policy permits them on any resource. Such a
-//! reflex does nothing, and one that should deny requests lets them pass.
+//! Finds reflexes that are not in force, above all those that declare an action which no policy
+//! permits them on any resource.
 
 use super::Reflexes;
 use super::deployed::Deployed;
-use kgents_directory::Directory;
+use super::owner::Owner;
+use super::version::Version;
+use kgents_directory::{Agent, Directory};
 use kgents_engine::deciders::pheromone;
 use kgents_engine::reflexes::{Deed, Trigger};
 use kgents_exchange::ports::{Action, PolicyRequest, Resource};
+use std::sync::Arc;
 
 /// The most reflexes that are reported; each costs a policy query for every agent.
 const REPORTED_MAX: usize = 20;
+/// The most agents that are tried as the target of `emit`, whose decisions are not cached.
+const EMIT_TARGETS_MAX: usize = 32;
+
+/// The actions that a version lacks, and the state for which that holds.
+pub(super) struct MissingActions {
+    policy_generation: u64,
+    /// `None` if agents make no difference.
+    directory_revision: Option<u64>,
+    names: Vec<&'static str>,
+}
 
 impl Reflexes {
-    /// One sentence for each such reflex, and for each whose latest reaction was refused,
-    /// with the policy that it lacks.
+    /// One sentence for each reflex that lacks a permission, and for each whose latest reaction
+    /// was refused, with the policy that it lacks.
     pub fn unpermitted(&self) -> Vec<String> {
-        let deployed: Vec<_> = self.deployed.read().values().cloned().collect();
-        let directory = (self.executor.directory)();
+        let deployed = self.all();
         let found = deployed.iter().filter_map(|reflex| {
-            let actions = self.missing_actions(reflex, &directory);
-            if actions.is_empty() {
+            let name = &reflex.name;
+            let lack = self
+                .missing_permission(reflex)
+                .map(|lack| format!("`{name}` {lack}"));
+            lack.or_else(|| {
                 let reason = reflex.run_log.refusal()?;
-                return Some(format!(
-                    "`{}` was not allowed to act the last time it fired: {reason}",
-                    reflex.name
-                ));
-            }
-            let listed: Vec<String> = actions
-                .iter()
-                .map(|one| format!("Action::\"{one}\""))
-                .collect();
-            let (name, actions, listed) = (&reflex.name, actions.join(", "), listed.join(", "));
-            Some(format!(
-                "`{name}` has no effect: no policy permits it to {actions}; to allow it, add: \
-                 permit (principal == Reflex::\"{name}\", action in [{listed}], resource);"
-            ))
+                Some(format!(
+                    "`{name}` was not allowed to act the last time it fired: {reason}"
+                ))
+            })
         });
         found.take(REPORTED_MAX).collect()
     }
@@ -42,55 +47,150 @@ impl Reflexes {
     /// The Cedar actions that the reflex of this name needs and no policy permits it.
     pub fn unpermitted_actions(&self, name: &str) -> Vec<&'static str> {
         let reflex = self.deployed.read().get(name).cloned();
-        let directory = (self.executor.directory)();
-        reflex.map_or_else(Vec::new, |one| self.missing_actions(&one, &directory))
+        reflex.map_or_else(Vec::new, |one| self.missing_actions(&one))
     }
 
-    fn missing_actions(&self, reflex: &Deployed, directory: &Directory) -> Vec<&'static str> {
-        let version = reflex.version();
-        let manifest = version.manifest();
-        let mut needed: Vec<Action> = manifest.may.iter().copied().map(action).collect();
-        if matches!(manifest.trigger, Trigger::Sense { .. }) {
-            needed.push(Action::Sense);
+    /// Notes whether some reflex of `source`, such as the mesh folder, cannot be loaded.
+    pub fn set_failing(&self, source: &str, is_failing: bool) {
+        let mut failing = self.failing_sources.lock();
+        match is_failing {
+            true => failing.insert(source.to_owned()),
+            false => failing.remove(source),
+        };
+    }
+
+    /// Whether some reflex cannot be loaded, lacks a permission, or is a deny rule that is suspended
+    /// or was not allowed to act.
+    pub fn is_any_out_of_force(&self) -> bool {
+        let now = self.now().steady;
+        let is_out = |one: &Arc<Deployed>| {
+            let is_stopped = || one.supervisor.is_suspended(now) || one.run_log.refusal().is_some();
+            (one.current().may_deny() && is_stopped()) || !self.missing_actions(one).is_empty()
+        };
+        let is_failing = !self.failing_sources.lock().is_empty();
+        is_failing || self.all().iter().any(is_out)
+    }
+
+    /// All reflexes by name, without holding the lock while policies are evaluated.
+    pub(super) fn all(&self) -> Vec<Arc<Deployed>> {
+        self.deployed.read().values().cloned().collect()
+    }
+
+    /// Whether a missing permission leaves it without effect. A permitted denial counts anyway.
+    pub(super) fn is_inactive(&self, reflex: &Deployed) -> bool {
+        let missing = self.missing_actions(reflex);
+        let version = reflex.current();
+        let may_screen =
+            version.owner == Owner::Folder || !missing.contains(&Action::Screen.name());
+        !(missing.is_empty() || version.may_deny() && may_screen)
+    }
+
+    /// The effect of its missing permissions and their fix, as the predicate of a sentence.
+    pub(super) fn missing_permission(&self, reflex: &Deployed) -> Option<String> {
+        let actions = Some(self.missing_actions(reflex)).filter(|all| !all.is_empty())?;
+        let effect = match self.is_inactive(reflex) {
+            true => "has no effect",
+            false => "only denies",
+        };
+        let listed = actions.iter().map(|one| format!("Action::\"{one}\""));
+        let listed = listed.collect::<Vec<_>>().join(", ");
+        let (name, actions) = (&reflex.name, actions.join(", "));
+        Some(format!(
+            "{effect}: no policy permits it to {actions}; to allow it, add: \
+             permit (principal == Reflex::\"{name}\", action in [{listed}], resource);"
+        ))
+    }
+
+    fn missing_actions(&self, reflex: &Deployed) -> Vec<&'static str> {
+        let (version, directory) = (reflex.version(), (self.executor.directory)());
+        let policy_generation = self.executor.policy.generation();
+        let mut known = version.missing.lock();
+        if let Some(known) = known.as_ref().filter(|known| {
+            known.policy_generation == policy_generation
+                && known
+                    .directory_revision
+                    .is_none_or(|one| one == directory.revision)
+        }) {
+            return known.names.clone();
         }
+        let needed = needed_actions(&version);
+        let ignores_agents =
+            |action: &Action| matches!(action, Action::Sense | Action::Report | Action::Emit);
+        let is_permitted =
+            |action: &&Action| self.is_permitted(reflex, &version, **action, &directory);
+        let missing = needed.iter().filter(|action| !is_permitted(action));
+        let names: Vec<&str> = missing.map(|action| action.name()).collect();
+        let is_settled = names.is_empty() && needed.iter().all(ignores_agents);
+        *known = Some(MissingActions {
+            policy_generation,
+            directory_revision: (!is_settled).then_some(directory.revision),
+            names: names.clone(),
+        });
+        names
+    }
+
+    /// Whether policies permit an action on any resource that the reflex can act on.
+    fn is_permitted(
+        &self,
+        reflex: &Deployed,
+        version: &Version,
+        action: Action,
+        directory: &Directory,
+    ) -> bool {
         let is_allowed = |ask: PolicyRequest<'_>| {
             let judged = self.executor.policy.judge(&reflex.who, &[ask]);
             judged.is_ok_and(|judged| judged.iter().any(|one| one.allowed))
         };
-        let on_mesh = |action| is_allowed(PolicyRequest::new(action, Resource::Mesh));
-        let on_an_agent = |action| {
-            let mut agents = directory.agents();
-            agents.any(|agent| is_allowed(PolicyRequest::new(action, Resource::Agent(agent))))
+        let on_mesh = || is_allowed(PolicyRequest::new(action, Resource::Mesh));
+        let on_agent = |agent: &Agent| {
+            is_allowed(PolicyRequest {
+                replicas: (action == Action::Scale).then_some(1),
+                ..PolicyRequest::new(action, Resource::Agent(agent))
+            })
         };
-        needed.retain(|action| !match (*action, &manifest.trigger) {
+        let mut governed = directory
+            .agents()
+            .filter(|agent| version.owner.governs(agent));
+        match (action, &version.manifest().trigger) {
             (Action::Sense, Trigger::Sense { kind, .. }) => {
-                is_allowed(PolicyRequest::new(*action, Resource::Pheromone(kind)))
+                is_allowed(PolicyRequest::new(action, Resource::Pheromone(kind)))
             }
-            (Action::Emit, _) => pheromone::KINDS
-                .iter()
-                .any(|kind| is_allowed(PolicyRequest::emit(kind, None, Some(0.0)))),
+            (Action::Emit, _) => {
+                let targets = governed
+                    .take(EMIT_TARGETS_MAX)
+                    .map(|agent| Some(&*agent.name));
+                [None].into_iter().chain(targets).any(|target| {
+                    pheromone::KINDS.iter().any(|kind| {
+                        let emit = |intensity| PolicyRequest::emit(kind, target, Some(intensity));
+                        is_allowed(emit(0.0)) || is_allowed(emit(1.0))
+                    })
+                })
+            }
             (Action::Screen, Trigger::Request { to: Some(to), .. }) => {
-                directory.agent(to).is_none_or(|agent| {
-                    is_allowed(PolicyRequest::new(*action, Resource::Agent(agent)))
-                })
+                directory.agent(to).is_none_or(|agent| on_agent(agent))
             }
-            (Action::Scale, _) => directory.agents().any(|agent| {
-                is_allowed(PolicyRequest {
-                    replicas: Some(1),
-                    ..PolicyRequest::new(*action, Resource::Agent(agent))
-                })
-            }),
             // The target is known only when it fires.
             (Action::Propose, _) => true,
-            (Action::Report, _) => on_mesh(*action),
-            (Action::Screen | Action::Limit, _) => on_mesh(*action) || on_an_agent(*action),
-            _ => on_an_agent(*action),
-        });
-        let mut names: Vec<&str> = needed.into_iter().map(Action::name).collect();
-        names.sort_unstable();
-        names.dedup();
-        names
+            (Action::Report, _) => on_mesh(),
+            (Action::Invoke, _) => directory.agents().any(|agent| on_agent(agent)),
+            (Action::Screen | Action::Limit, _) if on_mesh() => true,
+            _ => governed.any(|agent| on_agent(agent)),
+        }
     }
+}
+
+/// The Cedar actions that a version needs, sorted by name.
+fn needed_actions(version: &Version) -> Vec<Action> {
+    let manifest = version.manifest();
+    let needs_policy = |deed: &Deed| *deed != Deed::Deny || version.owner != Owner::Folder;
+    let deeds = manifest.may.iter().copied().filter(needs_policy);
+    let mut needed: Vec<Action> = deeds.map(action).collect();
+    if matches!(manifest.trigger, Trigger::Sense { .. }) {
+        needed.push(Action::Sense);
+    }
+    needed.sort_unstable_by_key(|action| action.name());
+    needed.dedup();
+    needed
 }
 
 /// The Cedar action that governs a reflex's action.

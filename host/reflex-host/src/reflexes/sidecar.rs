@@ -3,7 +3,7 @@
 use super::executor::Executor;
 use super::limits::{Lent, LimitSpec, Limits, PermitRequest};
 use super::outbox::Outbox;
-use super::{Reflexes, Rule};
+use super::{Owner, Reflexes, Rule};
 use crate::metrics::ReflexMetrics;
 use kgents_directory::Directory;
 use kgents_engine::reflexes::{Deed, Manifest, Trigger};
@@ -47,12 +47,13 @@ impl Reflexes {
         })
     }
 
-    /// The rules in force that requests trigger.
-    pub fn request_rules(&self) -> Vec<Arc<dyn Rule>> {
+    /// The rules in force that requests trigger, with their owners.
+    pub fn request_rules(&self) -> Vec<(Arc<dyn Rule>, Owner)> {
         let filters = self.request_filters.load();
         filters
             .each()
-            .map(|one| Arc::clone(&one.current().rule))
+            .map(|one| one.version())
+            .map(|version| (Arc::clone(&version.rule), version.owner.clone()))
             .collect()
     }
 

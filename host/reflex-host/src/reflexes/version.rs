@@ -1,7 +1,10 @@
 //! One version of a reflex: its rule, its probation period, and the fields read on every run.
 
+use super::owner::Owner;
+use super::permissions::MissingActions;
 use super::rule::Rule;
 use kgents_engine::reflexes::{Deed, Least, Manifest, Pause, Trigger};
+use parking_lot::Mutex;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,9 +24,18 @@ pub(super) struct Version {
     pub remembers: Option<NonZeroU64>,
     pub pause: Option<Pause>,
     /// On trial until then, and the one that takes over if it errs.
-    pub probation: Option<(Duration, Arc<dyn Rule>)>,
+    pub probation: Option<(Duration, Previous)>,
     /// A version that was taken back for this one.
     pub refused: Option<RolledBack>,
+    pub owner: Owner,
+    /// The last result of looking for missing permissions.
+    pub missing: Mutex<Option<MissingActions>>,
+}
+
+/// The version that a new one replaced.
+pub(super) struct Previous {
+    pub rule: Arc<dyn Rule>,
+    pub owner: Owner,
 }
 
 /// A version that erred on trial.
@@ -35,7 +47,8 @@ pub(super) struct RolledBack {
 impl Version {
     pub fn new(
         rule: Arc<dyn Rule>,
-        probation: Option<(Duration, Arc<dyn Rule>)>,
+        owner: Owner,
+        probation: Option<(Duration, Previous)>,
         refused: Option<RolledBack>,
     ) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
@@ -51,6 +64,8 @@ impl Version {
             rule,
             probation,
             refused,
+            owner,
+            missing: Mutex::default(),
         }
     }
 
@@ -64,7 +79,7 @@ impl Version {
     }
 
     /// The one that takes over if it errs, while it is on trial.
-    pub fn on_probation(&self, now: Duration) -> Option<&Arc<dyn Rule>> {
+    pub fn on_probation(&self, now: Duration) -> Option<&Previous> {
         let (until, before) = self.probation.as_ref()?;
         (now < *until).then_some(before)
     }

@@ -47,6 +47,8 @@ enum State {
     Running,
     /// Temporarily suspended for misbehaving.
     Stopped,
+    /// Not in force, because it lacks a permission.
+    Inactive,
 }
 
 /// A reflex with its recent outcomes and the reason it is idle.
@@ -94,8 +96,7 @@ impl Reflexes {
     /// All of them, by name, each in short.
     pub fn list(&self) -> ReflexList {
         let now = self.now();
-        let deployed = self.deployed.read();
-        let reflexes = deployed.values().map(|one| short(one, now)).collect();
+        let reflexes = self.all().iter().map(|one| self.short(one, now)).collect();
         ReflexList { reflexes }
     }
 
@@ -113,7 +114,7 @@ impl Reflexes {
         let manifest = version.manifest();
         let (groups, forgotten) = reflex.groups();
         Ok(ReflexDetail {
-            short: short(&reflex, now),
+            short: self.short(&reflex, now),
             description: manifest.description.clone(),
             identity: reflex.who.svid().to_owned(),
             may: manifest.may.clone(),
@@ -157,6 +158,28 @@ impl Reflexes {
         told.collect()
     }
 
+    fn short(&self, reflex: &Deployed, now: Now) -> ShownReflex {
+        let version = reflex.version();
+        let manifest = version.manifest();
+        let state = if reflex.supervisor.is_suspended(now.steady) {
+            State::Stopped
+        } else if self.is_inactive(reflex) {
+            State::Inactive
+        } else {
+            State::Running
+        };
+        ShownReflex {
+            name: manifest.name.clone(),
+            version: manifest.version.clone(),
+            trigger: manifest.trigger.clone(),
+            state,
+            rolled_back: version.took_over(),
+            runs: reflex.run_log.runs(),
+            fired: reflex.run_log.fired(),
+            faults: reflex.run_log.faults(),
+        }
+    }
+
     /// Why it does nothing now, in a sentence.
     fn quiet(&self, reflex: &Deployed, manifest: &Manifest, now: Now) -> String {
         let rest = reflex.supervisor.rest(now.steady);
@@ -174,6 +197,9 @@ impl Reflexes {
                  Pheromone::\"{kind}\");",
                 reflex.name
             );
+        }
+        if let Some(lack) = self.missing_permission(reflex) {
+            return format!("it {lack}");
         }
         let Some((at_ms, seen)) = reflex.run_log.last() else {
             return format!("not triggered yet: {}", waits_for(&manifest.trigger));
@@ -208,26 +234,6 @@ fn stopped(reflex: &Deployed, now: Now) -> Option<String> {
             .supervisor
             .is_suspended(now.steady)
             .then(|| "temporarily suspended".to_owned()),
-    }
-}
-
-fn short(reflex: &Deployed, now: Now) -> ShownReflex {
-    let version = reflex.version();
-    let manifest = version.manifest();
-    let state = if reflex.supervisor.is_suspended(now.steady) {
-        State::Stopped
-    } else {
-        State::Running
-    };
-    ShownReflex {
-        name: manifest.name.clone(),
-        version: manifest.version.clone(),
-        trigger: manifest.trigger.clone(),
-        state,
-        rolled_back: version.took_over(),
-        runs: reflex.run_log.runs(),
-        fired: reflex.run_log.fired(),
-        faults: reflex.run_log.faults(),
     }
 }
 

@@ -12,7 +12,7 @@ use kgents_exchange::principal::Principal;
 use kgents_peer::identity::agent_name;
 use kgents_peer::items::{self, ReflexItem};
 use kgents_reflex_host::metrics::ReflexMetrics;
-use kgents_reflex_host::reflexes::{LimitSpec, Reflexes};
+use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl Rules {
     pub(super) fn apply(&self, changes: &Changes<'_>) -> anyhow::Result<()> {
         for (name, value) in changes.below(items::REFLEX) {
             let item = value
-                .map(postcard::from_bytes)
+                .map(decode)
                 .transpose()
                 .with_context(|| format!("cannot read the reflex `{name}`"))?;
             self.replace(name, item);
@@ -101,7 +101,8 @@ impl Rules {
     }
 
     /// The new version is in force before the old one goes.
-    fn replace(&self, name: &str, mut item: Option<ReflexItem>) {
+    fn replace(&self, name: &str, item: Option<(ReflexItem, Owner)>) {
+        let (mut item, owner) = item.unzip();
         let mut host = item.as_ref().and_then(|item| match (&item.to, &item.from) {
             (Some(to), _) => (to == agent_name(&self.who)).then_some(&self.inbound),
             (None, from) => from
@@ -111,8 +112,8 @@ impl Rules {
         });
         let code = item.as_mut().and_then(|item| item.code.take());
         let mut runs_in_sidecars = code.is_some();
-        if let (Some(reflexes), Some(code)) = (host, &code)
-            && let Err(error) = self.deploy(reflexes, code)
+        if let (Some(reflexes), Some(code), Some(owner)) = (host, &code, owner)
+            && let Err(error) = self.deploy(reflexes, code, owner)
         {
             tracing::error!(
                 reflex = name,
@@ -135,7 +136,12 @@ impl Rules {
         }
     }
 
-    fn deploy(&self, reflexes: &Reflexes, reflex: &Precompiled) -> anyhow::Result<()> {
+    fn deploy(
+        &self,
+        reflexes: &Reflexes,
+        reflex: &Precompiled,
+        owner: Owner,
+    ) -> anyhow::Result<()> {
         let mut slot = self.engine.lock();
         let engine = match slot
             .take()
@@ -153,6 +159,14 @@ impl Rules {
         let rule = slot
             .insert(engine)
             .load(&reflex.component, Some(&reflex.code))?;
-        Ok(reflexes.deploy(Arc::new(rule)).map(drop)?)
+        Ok(reflexes.deploy(Arc::new(rule), owner).map(drop)?)
+    }
+}
+
+/// An older nucleus sends no owner. Its reflexes all need a policy, and run in name order.
+fn decode(bytes: &[u8]) -> postcard::Result<(ReflexItem, Owner)> {
+    match postcard::take_from_bytes(bytes)? {
+        (item, []) => Ok((item, Owner::MeshNamespace)),
+        (item, owner) => Ok((item, postcard::from_bytes(owner)?)),
     }
 }

@@ -95,6 +95,7 @@ async fn who_watches_the_agents_sees_that_the_health_of_one_has_changed() {
     // The second time nothing changes.
     for _ in 0..2 {
         let mark = Mark {
+            is_from_tenant: false,
             status: Status::Failed,
             reason: "it is marked".into(),
             until: std::time::Duration::MAX,

@@ -1,6 +1,8 @@
 //! Reflexes in the mesh: what wakes them, what they are let, what is remembered, and how
 //! the mesh keeps them from harm. What a rule makes of a stimulus is as a test says.
 
+mod owners;
+
 use super::described::answered;
 use super::lists::list;
 use super::world::*;
@@ -11,7 +13,7 @@ use kgents_engine::reflexes::{
     Status, Stimulus, Trigger, Value,
 };
 use kgents_exchange::ports::Action;
-use kgents_reflex_host::reflexes::{Deployment, Now, Rule};
+use kgents_reflex_host::reflexes::{Deployment, Now, Owner, Rule};
 use kgents_types::{FailureKind, Operation, PheromoneDraft};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -174,7 +176,7 @@ fn signal(kind: &str, target: Option<&str>) -> Operation {
 
 impl World {
     fn deploy(&self, rule: Fake) -> Deployment {
-        self.reflexes.deploy(Arc::new(rule)).unwrap()
+        self.reflexes.deploy(Arc::new(rule), Owner::Folder).unwrap()
     }
 
     /// Has the exchange do what reflexes want done.
@@ -547,15 +549,15 @@ async fn a_rule_that_nobody_answers_for_is_asked_once_and_not_to_blame() {
     far.is_elsewhere = true;
     world.deploy(far);
     let before = asked.load(Ordering::Relaxed);
-    world.agent.will(Act::Answer(costly(1)));
-    once(world.ask("helper", send("hello")).await).unwrap();
+    let refused = failure(world.ask("helper", send("hello")).await);
+    assert!(refused.message.contains("is unavailable"), "{refused}");
     assert_eq!(asked.load(Ordering::Relaxed), before + 1);
     let told = world.told("far");
     assert_eq!(
         (&told["version"], &told["state"]),
         (&"2".into(), &"running".into())
     );
-    assert_eq!(told["lately"][0]["came"], "failed");
+    assert_eq!(told["lately"][1]["came"], "failed");
 }
 
 #[tokio::test]
@@ -751,7 +753,10 @@ async fn who_errs_is_stopped_and_its_neighbour_goes_on() {
             deadline_ms: 20,
         })
     });
-    let refused = world.reflexes.deploy(Arc::new(never)).unwrap_err();
+    let refused = world
+        .reflexes
+        .deploy(Arc::new(never), Owner::Folder)
+        .unwrap_err();
     assert_eq!(refused.code(), "reflex-deadline");
 }
 
@@ -811,7 +816,9 @@ async fn a_version_that_errs_late_does_not_undo_the_one_after_it() {
     let overtaken = move |stimulus: &Stimulus, _: &[Entry]| match stimulus.now.seconds {
         0 => sleeps(),
         _ => {
-            reflexes.deploy(Arc::new(quiet("3"))).unwrap();
+            reflexes
+                .deploy(Arc::new(quiet("3")), Owner::Folder)
+                .unwrap();
             Err(trap("r"))
         }
     };

@@ -2,18 +2,21 @@
 
 use super::{Activation, Deployed};
 use crate::reflexes::inbox::Event;
-use crate::reflexes::rule::{self, Rule};
+use crate::reflexes::rule;
 use crate::reflexes::run_log::Outcome;
 use crate::reflexes::supervisor::Faults;
-use crate::reflexes::version::{RolledBack, Version};
-use kgents_engine::reflexes::{Action, Cause, Fault, Reaction};
+use crate::reflexes::version::{Previous, RolledBack, Version};
+use kgents_engine::reflexes::{Action, Cause, Error, Fault, Reaction};
 use std::sync::Arc;
 
 /// What a caller is told whose request a rule cannot judge.
-const UNEVALUATED: &str = "the rule cannot evaluate this request; try a shorter one";
+pub(super) const UNEVALUATED: &str = "the rule cannot evaluate this request; try a shorter one";
 
 /// The reason given to a caller whose request made a rule fault.
 const FAULTED: &str = "the rule failed on this request; `kgents check` shows why";
+
+/// The reason given to a caller while a rule is suspended, or its application is down.
+pub(super) const UNAVAILABLE: &str = "the rule is unavailable; `kgents check` shows why";
 
 impl Deployed {
     /// An expression had no value. Nothing is done, but a request that the rule may deny is refused:
@@ -40,11 +43,8 @@ impl Deployed {
         if !(is_request && is_too_much) && self.faults_too_often(version, activation) {
             self.strike(version, activation, reason);
         }
-        let mut reaction = deny_unevaluated(version, activation)?;
-        if !is_too_much {
-            reaction.actions = vec![Action::Deny(FAULTED.to_owned())];
-        }
-        Some(reaction)
+        let reason = if is_too_much { UNEVALUATED } else { FAULTED };
+        deny_unevaluated(version, activation, reason)
     }
 
     /// Counts a fault; tells whether it has to be stopped for it. Callers write requests, and
@@ -56,7 +56,9 @@ impl Deployed {
             Faults::TooMany => !matches!(activation.stimulus.cause, Cause::Request(_)),
             Faults::Only => version
                 .on_probation(activation.now.steady)
-                .is_some_and(|before| matches!(before.react(activation.stimulus, &[]), Ok(Ok(_)))),
+                .is_some_and(|before| {
+                    matches!(before.rule.react(activation.stimulus, &[]), Ok(Ok(_)))
+                }),
         }
     }
 
@@ -67,37 +69,43 @@ impl Deployed {
         &self,
         version: &Version,
         activation: &Activation<'_>,
-        reason: String,
+        error: &Error,
     ) -> Option<Reaction> {
         let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
+        let reason = error.to_string();
         if !is_request || rule::warm(&*version.rule).is_err() {
+            if is_request && matches!(error, Error::Elsewhere { .. }) {
+                return self.unanswered(version, activation, error);
+            }
             self.strike(version, activation, reason);
-            return None;
+            return deny_unevaluated(version, activation, UNAVAILABLE);
         }
         let reflex = &*self.name;
         tracing::warn!(reflex, reason, "reflex cannot evaluate a request");
         self.note(activation, Outcome::Failed(reason));
-        deny_unevaluated(version, activation)
+        deny_unevaluated(version, activation, UNEVALUATED)
     }
 
-    /// Nobody answers where it reacts. That is no fault of this version, and asking again
-    /// would only have callers wait: it is out of force until somebody does.
+    /// Its application does not answer. That is no fault of this version, so it is not suspended.
+    /// A request that it may deny is refused.
     pub(super) fn unanswered(
         &self,
         version: &Version,
         activation: &Activation<'_>,
-        reason: String,
-    ) {
+        error: &Error,
+    ) -> Option<Reaction> {
+        let reason = error.to_string();
         if let Some(untold) = self.supervisor.unanswered(activation.now.steady) {
             let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
             let then = match is_request && version.may_deny() {
-                true => "the request passes unchecked",
+                true => "the request is denied",
                 false => "no action is taken",
             };
             let reflex = &*self.name;
             tracing::warn!(reflex, reason, then, untold, "remote reflex is unavailable");
         }
         self.note(activation, Outcome::Failed(reason));
+        deny_unevaluated(version, activation, UNAVAILABLE)
     }
 
     /// It is not let do what it wants.
@@ -134,7 +142,7 @@ impl Deployed {
     fn roll_back(
         &self,
         version: &Version,
-        before: &Arc<dyn Rule>,
+        before: &Previous,
         activation: &Activation<'_>,
         reason: String,
     ) {
@@ -143,7 +151,8 @@ impl Deployed {
             version: failed_version.clone(),
             reason: reason.clone(),
         };
-        let again = Arc::new(Version::new(Arc::clone(before), None, Some(refused)));
+        let (rule, owner) = (Arc::clone(&before.rule), before.owner.clone());
+        let again = Arc::new(Version::new(rule, owner, None, Some(refused)));
         let was = self
             .current
             .compare_and_swap(std::ptr::from_ref(version), again);
@@ -167,11 +176,15 @@ impl Deployed {
 }
 
 /// What becomes of a request that a rule cannot judge: it is refused, if the rule may refuse any.
-pub(super) fn deny_unevaluated(version: &Version, activation: &Activation<'_>) -> Option<Reaction> {
+pub(super) fn deny_unevaluated(
+    version: &Version,
+    activation: &Activation<'_>,
+    reason: &str,
+) -> Option<Reaction> {
     let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
     (is_request && version.may_deny()).then(|| Reaction {
         fired: true,
-        actions: vec![Action::Deny(UNEVALUATED.to_owned())],
+        actions: vec![Action::Deny(reason.to_owned())],
         memory: None,
     })
 }

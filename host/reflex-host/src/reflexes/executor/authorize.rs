@@ -2,6 +2,7 @@
 
 use super::length;
 use crate::reflexes::deployed::{Activation, Refusal};
+use crate::reflexes::owner::Owner;
 use kgents_directory::{Agent, Directory};
 use kgents_engine::reflexes::kubernetes::{self, Operation};
 use kgents_engine::reflexes::{self as wit, Action, Deed, Manifest};
@@ -124,6 +125,34 @@ fn standalone_policy_requests<'a>(
         Action::Route(_) | Action::Allow | Action::Deny(_) => {}
     }
     Ok(())
+}
+
+/// Refuses an action of a tenant's reflex that would affect more than that tenant's agents,
+/// whatever policies permit.
+pub(super) fn check_reach(
+    owner: &Owner,
+    ask: &PolicyRequest<'_>,
+    directory: &Directory,
+) -> Result<(), Refusal> {
+    let Some(tenant) = owner.tenant() else {
+        return Ok(());
+    };
+    let affected = match (ask.action, &ask.resource) {
+        // A call is judged like any caller's, and a report concerns only the reflex.
+        (PolicyAction::List | PolicyAction::Invoke | PolicyAction::Report, _) => return Ok(()),
+        (_, Resource::Agent(agent)) => Some(*agent),
+        _ => ask
+            .target
+            .and_then(|name| directory.agent(name))
+            .map(|agent| &**agent),
+    };
+    if affected.is_some_and(|agent| owner.governs(agent)) {
+        return Ok(());
+    }
+    Err(Refusal::new(format!(
+        "the action `{}` must name an agent of the namespace `{tenant}`",
+        ask.action.name()
+    )))
 }
 
 /// The policy request that authorizes a Kubernetes action on an agent.

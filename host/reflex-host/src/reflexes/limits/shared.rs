@@ -1,10 +1,9 @@
 //! Shares rate limits between the nucleus and sidecars.
 
 use super::permits::Lent;
-use super::{Allowance, LIMITS_MAX, Limit, Limits, Origin, Scope, bucket, key};
+use super::{Allowance, Limit, Limits, Origin, Scope, bucket, key};
 use kgents_resilience::RateLimiter;
 use serde::{Deserialize, Serialize};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The longest period of a rate.
@@ -127,10 +126,7 @@ impl Limits {
         let mut in_force = self.in_force.write();
         let limits = in_force.entry(request.limit.key()).or_default();
         if !limits.iter().any(|limit| limit.origin == origin) {
-            if self.count.load(Ordering::Relaxed) >= LIMITS_MAX {
-                return None;
-            }
-            self.count.fetch_add(1, Ordering::Relaxed);
+            self.count_one(&origin).ok()?;
             let (until, lent_until, bucket) = (Duration::ZERO, now, bucket(allowance, 0.0));
             limits.push(Limit {
                 origin: origin.clone(),

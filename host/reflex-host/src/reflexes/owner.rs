@@ -1,0 +1,35 @@
+//! The owner of a reflex, which decides when it runs and how far it reaches.
+
+use kgents_directory::Agent;
+use serde::{Deserialize, Serialize};
+
+/// Where a reflex was declared. All but [`Owner::Tenant`] are the operator.
+///
+/// Sidecars receive it in postcard, so new variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Owner {
+    /// The mesh folder, or the mesh itself. Such a reflex may deny without a policy.
+    Folder,
+    /// An application in `reflexes.elsewhere`.
+    Application,
+    /// The mesh's own Kubernetes namespace.
+    MeshNamespace,
+    /// This other namespace.
+    Tenant(String),
+}
+
+impl Owner {
+    /// The tenant's namespace; `None` for the operator, which therefore sorts first.
+    pub fn tenant(&self) -> Option<&str> {
+        match self {
+            Self::Tenant(namespace) => Some(namespace),
+            Self::Folder | Self::Application | Self::MeshNamespace => None,
+        }
+    }
+
+    /// Whether its reflexes can act on this agent at all. Policies decide the rest.
+    pub(super) fn governs(&self, agent: &Agent) -> bool {
+        self.tenant()
+            .is_none_or(|tenant| agent.origin.namespace() == Some(tenant))
+    }
+}

@@ -1,0 +1,98 @@
+//! Deny rules in `reflexes.elsewhere`, against a scripted application.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kgents_engine::reflexes::{Deed, Fault, Least, Manifest, Reaction, Trigger, worded};
+use kgents_tests::scripted::Scripted;
+use kgents_tests::{Mesh, until};
+use serde_json::json;
+
+use crate::governance::setup;
+
+const SCREEN: &str =
+    r#"permit (principal == Reflex::"guard", action == Action::"screen", resource);"#;
+
+/// Serves the rule `guard` for the agent `echo`, which lets every request pass.
+fn application(is_up: Arc<AtomicBool>) -> Scripted {
+    let manifest = Manifest {
+        name: "guard".into(),
+        description: String::new(),
+        version: "1".into(),
+        trigger: Trigger::Request {
+            to: Some("echo".into()),
+            from: None,
+        },
+        memory: Vec::new(),
+        may: vec![Deed::Deny],
+        counts: Vec::new(),
+        least: Least::NOTHING,
+        pause: None,
+        reads_words: false,
+        reads_skill: false,
+        cost: 1,
+    };
+    let passes = worded(&Ok::<_, Fault>(Reaction {
+        fired: false,
+        actions: Vec::new(),
+        memory: None,
+    }));
+    Scripted::start(move |request, reply| match &*request.path {
+        _ if !is_up.load(Ordering::SeqCst) => reply.head(503, &[]),
+        "/reflexes" => reply.json(&json!({ "reflexes": [manifest] })),
+        _ => reply.json(&passes),
+    })
+}
+
+#[test]
+fn a_remote_deny_rule_refuses_while_its_application_is_down_also_after_a_restart() {
+    let is_up = Arc::new(AtomicBool::new(true));
+    let app = application(Arc::clone(&is_up));
+    let yaml = format!("reflexes: {{ elsewhere: ['{}'] }}\n", app.url);
+    let mut mesh = Mesh::with(setup(&yaml, &[("policies/guard.cedar", SCREEN)]));
+    let status = |mesh: &Mesh| mesh.client().say("/agents/echo", "hello").status;
+    let until_alert = |mesh: &Mesh, fires: bool| {
+        until("the alert to change", || {
+            let alerts = mesh.client().get("/v1/status").json()["alerts"].to_string();
+            (alerts.contains("ReflexesNotInForce") == fires).then_some(())
+        });
+    };
+    until("the rule to answer", || {
+        (status(&mesh) == 200).then_some(())
+    });
+    until_alert(&mesh, false);
+
+    is_up.store(false, Ordering::SeqCst);
+    assert_eq!(status(&mesh), 403);
+    mesh.kill();
+    mesh.up();
+    assert_eq!(status(&mesh), 403);
+    assert_eq!(
+        mesh.client().say("/agents/l-gent", "list agents").status,
+        200
+    );
+    until_alert(&mesh, true);
+
+    is_up.store(true, Ordering::SeqCst);
+    until("the rule to answer", || {
+        (status(&mesh) == 200).then_some(())
+    });
+    until_alert(&mesh, false);
+
+    mesh.write("policies/guard.cedar", "");
+    until_alert(&mesh, true);
+    assert_eq!(
+        mesh.client().get("/v1/reflexes").json()["reflexes"][1]["state"],
+        "inactive"
+    );
+    assert!(
+        mesh.cli(&["check"])
+            .stdout
+            .contains("`guard` has no effect")
+    );
+
+    mesh.write("policies/guard.cedar", SCREEN);
+    until_alert(&mesh, false);
+    mesh.write("reflexes/broken.yaml", "kind: Reflex\n");
+    until_alert(&mesh, true);
+}
