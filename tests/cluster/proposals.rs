@@ -1,4 +1,5 @@
-//! Proposals as resources: of a policy, of a Deployment's scale, and of an image that fails.
+//! Proposals as resources: of a policy, of a Deployment's scale, of an image that fails, and of a
+//! forbidden group.
 
 use serde_json::{Value, json};
 
@@ -45,6 +46,31 @@ pub fn run(cluster: &Cluster) {
         propose("more", "Scale/abacus", "9", me).unwrap_err(),
         "cannot change",
     );
+    propose("fewer", "Scale/abacus", "1", me).unwrap();
+    until("fewer", "Reviewing");
+    cluster.kubectl("-n changes delete proposal fewer");
+
+    let mut spec =
+        json!({ "target": "Scale/abacus", "content": "3", "reason": "a test", "proposer": me });
+    spec["groups"] = json!(["system:authenticated", "forged"]);
+    let forged = cluster.try_apply("changes", &resource("Proposal", "groups", &spec));
+    assert_has(forged.unwrap_err(), "must be all of your groups");
+    let forbid = |group: &str| {
+        let cedar = format!(
+            r#"forbid (principal in Group::"{group}", action == Action::"propose", resource);"#
+        );
+        cluster.apply("kgents", &policy("no-proposals", &cedar));
+        cluster.in_force("kgents", "policy/no-proposals");
+    };
+    forbid("k8s.system:authenticated");
+    propose("member", "Scale/abacus", "3", me).unwrap();
+    assert_has(until("member", "Failed").to_string(), "forbids it");
+    forbid("k8s.interns");
+    propose("other", "Scale/abacus", "1", me).unwrap();
+    until("other", "Reviewing");
+    cluster.kubectl("-n changes delete proposal other");
+    cluster.kubectl("-n kgents delete policy no-proposals");
+
     propose("foreign", "Scale/kgents/kgents-controller", "0", me).unwrap();
     assert_has(until("foreign", "Failed").to_string(), "namespace");
 

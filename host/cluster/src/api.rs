@@ -27,8 +27,6 @@ use crate::actions::Actions;
 use crate::keys::Keys;
 use crate::resources::{Folder, Resources};
 
-/// The group of the users whom RBAC makes administrators of the mesh.
-const ADMINS: &str = "kgents-admins";
 /// A user keeps access for this long after losing it in Kubernetes.
 const LOGIN_TTL: Duration = Duration::from_secs(3600);
 /// Logins need no token and each calls the API server, so few run at once.
@@ -203,7 +201,7 @@ impl Cluster {
         })?;
         tracing::info!(user = user.name, user.is_admin, "login");
         let groups = user.groups.iter().map(|group| format!("{PREFIX}{group}"));
-        let groups = groups.chain(user.is_admin.then(|| ADMINS.to_owned()));
+        let groups = groups.chain(user.is_admin.then(|| login::ADMINS.to_owned()));
         let gateway = self
             .gateway_only
             .then(|| self.issue("/gateways/cli", Vec::new(), LOGIN_TTL));

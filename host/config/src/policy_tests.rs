@@ -79,9 +79,9 @@ pub fn is_test_file(file: &Path) -> bool {
     })
 }
 
-/// The number of cases in a file's text; 0 if it is invalid.
-pub fn count(text: &str) -> usize {
-    parse::<TestFile>(text).map_or(0, |file| file.tests.len())
+/// The cases in a file's text; none if it is invalid.
+pub fn cases(text: &str) -> Vec<Case> {
+    parse::<TestFile>(text).map_or_else(|_| Vec::new(), |file| file.tests)
 }
 
 /// All cases of a mesh folder, each with its file.

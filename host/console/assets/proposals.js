@@ -46,7 +46,7 @@ function Review({ proposal, path, reload }) {
       </form>`)}
       ${card("Risk", risk ? [
         headline(risk.level, `score ${risk.score.toFixed(2)}`),
-        notice(risk.widens_rights && "This may widen the proposer's own rights.", "warn"),
+        notice(risk.widens_rights && "This may change rights or routing, so it never merges by itself.", "warn"),
         table(["Term", "Value", "Reason"], risk.terms.map((/** @type {Json} */ term) => [term.name, term.value.toFixed(2), term.reason]), "No terms."),
       ] : "Not assessed.")}
     </div>

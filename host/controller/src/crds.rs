@@ -54,6 +54,7 @@ fn proposal() -> Value {
                     "delete": { "type": "boolean", "description": "Delete the target." },
                     "reason": text("Why, for reviewers."),
                     "proposer": text("The creator's user name, as `kubectl auth whoami` shows it."),
+                    "groups": { "type": "array", "items": { "type": "string" }, "description": "All of the creator's groups. Filled in where the cluster has MutatingAdmissionPolicy." },
                 },
             },
             "status": {

@@ -8,7 +8,7 @@ use kgents_engine::deciders::agents::Inquiry;
 use kgents_exchange::exchange::{Interaction, blocking};
 use kgents_exchange::ports::{Action, PolicyRequest};
 use kgents_exchange::principal::Principal;
-use kgents_proposals::{Draft, Phase, Proposal, Proposals};
+use kgents_proposals::{Author, Draft, Phase, Proposal, Proposals};
 use kgents_types::{AdminCall, AdminOperation as O, Failure, FailureKind, Payload};
 use serde::Deserialize;
 use serde_json::Value;
@@ -20,7 +20,7 @@ use crate::mesh::{Mesh, body, sentence};
 use crate::retention::Retention;
 use crate::review::Reviewer;
 use crate::status::Statuses;
-use crate::{erasure, events, inquiries, policies, replay};
+use crate::{checks, erasure, events, groups, inquiries, policies, replay};
 
 /// How long a response waits for a proposal's checks or merge. They go on after that.
 const SETTLE_WAIT: Duration = Duration::from_secs(10);
@@ -203,23 +203,25 @@ impl Service {
             )?)
     }
 
-    /// The target's present text can hold secrets, so only those who may approve see it.
+    /// The target's present text can hold secrets, so only those who may approve see it. The same
+    /// holds for the replay of a tenant's proposal, which counts other tenants' calls.
     fn shown(&self, who: &Principal, proposal: &Proposal) -> Result<Payload, Failure> {
         let target = proposal.target.to_string();
-        if proposal.before.is_none()
-            || self
-                .mesh
-                .may(who, PolicyRequest::concerning(Action::Approve, &target))?
+        if self
+            .mesh
+            .may(who, PolicyRequest::concerning(Action::Approve, &target))?
         {
             return Ok(Payload::of(proposal));
         }
-        let diff = "The diff is shown only to those who may approve it.".to_owned();
-        Ok(Payload::of(&Proposal {
-            before: None,
-            after: None,
-            diff,
-            ..proposal.clone()
-        }))
+        let mut shown = proposal.clone();
+        if shown.before.take().is_some() {
+            shown.after = None;
+            "The diff is shown only to those who may approve it.".clone_into(&mut shown.diff);
+        }
+        if shown.tenant.is_some() {
+            shown.checks.retain(|check| check.name != checks::REPLAY);
+        }
+        Ok(Payload::of(&shown))
     }
 
     fn list_proposals(&self, it: &mut Interaction, who: &Principal) -> Result<Payload, Failure> {
@@ -230,7 +232,7 @@ impl Service {
         for proposal in self.proposals.list() {
             if sees_all || self.may_see(it, who, &proposal)? {
                 let long = ["content", "tests", "before", "after", "diff"].map(|name| (name, None));
-                listed.push(Payload::of(&*proposal).amended(&long));
+                listed.push(self.shown(who, &proposal)?.amended(&long));
             }
         }
         Ok(Payload::EMPTY.amended(&[("proposals", Some(Payload::of(&listed)))]))
@@ -252,9 +254,12 @@ impl Service {
         self.authorize_change(it, who, Action::Propose)?;
         let id = format!("p-{}", it.event.rsplit('-').next().unwrap_or_default());
         it.operation = Some(id.clone());
-        self.proposals
-            .create(id.clone(), draft, who.svid(), None)
-            .await?;
+        let author = Author {
+            proposer: who.svid().to_owned(),
+            tenant: groups::namespace_of(who).and_then(|namespace| self.mesh.tenant(namespace)),
+            source: None,
+        };
+        self.proposals.create(id.clone(), draft, author).await?;
         self.settled(who, &id).await
     }
 

@@ -11,6 +11,8 @@ use kgents_proposals::{Check, Kind, Target};
 
 use crate::mesh::{Mesh, sentence};
 
+/// The name of the check that replays recorded requests.
+pub(crate) const REPLAY: &str = "replay";
 /// The traffic that a policy change is replayed against.
 const REPLAY_SECONDS: u64 = 24 * 3600;
 /// An agent gets at least this long, or five probes, to become healthy.
@@ -82,7 +84,7 @@ pub(crate) fn replay(mesh: &Mesh, other: &PolicyStore) -> Check {
     let replayed =
         crate::replay::replay(mesh, other, REPLAY_SECONDS).map_err(|failure| failure.message);
     check(
-        "replay",
+        REPLAY,
         replayed.map(|found| {
             format!(
                 "{} of {} decisions of the last day would change; {} others cannot be replayed",

@@ -3,6 +3,7 @@
 //! A target's text is its labels and spec as JSON, a Deployment's number of pods, or the image of its
 //! first container. Writes carry the resource version, so a concurrent change is never overwritten.
 
+mod proposer;
 mod resources;
 
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use kgents_authorization::{PolicySources, Scope};
 use kgents_config::kubernetes::Kubernetes;
 use kgents_engine::deciders::policy::Source;
 use kgents_kubernetes::{Client, Error, kinds, request};
-use kgents_proposals::{Kind, Proposal, Review, Target, WriteError};
+use kgents_proposals::{Effect, Kind, Proposal, Review, Target, WriteError};
 use kube::Api;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, PostParams, Preconditions};
 use serde_json::{Value, json};
@@ -153,6 +154,8 @@ impl Cluster {
             return Err("policies in Kubernetes have no tests".to_owned());
         }
         let current = self.get(target).await?;
+        crate::origin::require_own(&self.mesh, target, None, current.is_some())?;
+        let examples_before = reflex_examples(current.as_ref(), target.kind);
         let before = current.as_ref().map(|object| text_of(object, target.kind));
         let mut checks: Vec<_> = content
             .iter()
@@ -179,13 +182,18 @@ impl Cluster {
             });
             checks.push(checking.await.map_err(|error| error.to_string())?);
         }
+        let applied = applied.ok().flatten();
+        // A reflex's examples run only after the merge, so added ones do not lower the risk.
+        let removed =
+            examples_before.saturating_sub(reflex_examples(applied.as_ref(), target.kind));
         Ok(Review {
             before,
-            after: applied
-                .ok()
-                .flatten()
-                .map(|object| text_of(&object, target.kind)),
+            after: applied.map(|object| text_of(&object, target.kind)),
             checks,
+            effect: Effect {
+                tests: crate::coverage::net(0, removed),
+                ..Effect::default()
+            },
         })
     }
 
@@ -270,6 +278,13 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+fn reflex_examples(object: Option<&DynamicObject>, kind: Kind) -> usize {
+    object
+        .filter(|_| kind == Kind::Reflex)
+        .and_then(|object| object.data.pointer("/spec/examples")?.as_array())
+        .map_or(0, Vec::len)
 }
 
 /// A proposal's content in the form of [`text_of`].

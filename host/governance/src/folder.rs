@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use kgents_authorization::{PolicySources, PolicyStore};
 use kgents_config::folder::{self as files, AGENTS, BUDGETS, POLICIES, REFLEXES, ROUTING};
 use kgents_engine::deciders::policy::Source;
-use kgents_proposals::{Check, Kind, Proposal, Review, Target, WriteError, write_durably};
+use kgents_proposals::{Check, Effect, Kind, Proposal, Review, Target, WriteError, write_durably};
 
 use crate::checks::{self, check, listed};
 use crate::mesh::{Mesh, MeshFolder};
 use crate::policies::Context;
+use crate::{coverage, origin};
 
 const TESTS_MARKER: &str = "\n// ---- tests ----\n";
 
@@ -45,29 +46,24 @@ fn paths(target: &Target) -> Result<(PathBuf, Option<PathBuf>), String> {
 }
 
 fn split(kind: Kind, text: Option<&str>) -> [Option<&str>; 2] {
-    text.filter(|_| kind == Kind::Policy)
-        .and_then(|text| text.split_once(TESTS_MARKER))
-        .map_or([text, None], |(own, tests)| [Some(own), Some(tests)])
+    let Some(policy) = text.filter(|_| kind == Kind::Policy) else {
+        return [text, None];
+    };
+    match policy.strip_prefix(TESTS_MARKER.trim_start()) {
+        Some(tests) => [None, Some(tests)],
+        None => policy
+            .split_once(TESTS_MARKER)
+            .map_or([text, None], |(own, tests)| [Some(own), Some(tests)]),
+    }
 }
 
 fn joined(own: Option<&str>, tests: Option<&str>) -> Option<String> {
-    own.map(|own| {
-        tests.map_or_else(
-            || own.to_owned(),
-            |tests| format!("{own}{TESTS_MARKER}{tests}"),
-        )
-    })
-}
-
-/// The tests or examples in a target's text.
-pub(crate) fn test_count(kind: Kind, text: &str) -> i32 {
-    let count = match (kind, split(kind, Some(text))) {
-        (Kind::Reflex, _) => {
-            kgents_reflex_compiler::check(text).map_or(0, |checked| checked.examples.len())
-        }
-        (_, [_, tests]) => tests.map_or(0, kgents_config::policy_tests::count),
-    };
-    count.try_into().unwrap_or(i32::MAX)
+    match (own, tests) {
+        (Some(own), Some(tests)) => Some(format!("{own}{TESTS_MARKER}{tests}")),
+        // Tests that were written before their policy survive its rollback.
+        (None, Some(tests)) => Some(format!("{}{tests}", TESTS_MARKER.trim_start())),
+        (own, None) => own.map(str::to_owned),
+    }
 }
 
 fn read(dir: &Path, target: &Target) -> Result<[Option<String>; 2], String> {
@@ -112,111 +108,57 @@ pub(crate) fn review(mesh: &Mesh, proposal: &Proposal) -> Result<Review, String>
     {
         return Err("only a Policy has tests, and they belong in `tests`".to_owned());
     }
-    require_own_file(folder.dir(), target)?;
+    let file = paths(target)?.0;
+    origin::require_own_file(folder.dir(), target, &file)?;
     let [own, tests] = read(folder.dir(), target)?;
-    let (before, after) = (
-        joined(own.as_deref(), tests.as_deref()),
-        joined(
-            proposal.content.as_deref(),
-            proposal.tests.as_deref().or(tests.as_deref()),
-        ),
-    );
-    let mut checks: Vec<Check> = proposal
-        .content
-        .iter()
-        .map(|text| check("resource", checks::resource(mesh, target, text)))
-        .collect();
-    if checks.iter().all(|check| check.passed) {
-        let trial = tempfile::tempdir().map_err(|error| error.to_string())?;
-        copy_subfolder(folder.dir(), trial.path(), target)
-            .map_err(|error| format!("cannot copy the mesh folder: {error}"))?;
-        put(trial.path(), target, after.as_deref())?;
-        let policies = load(mesh, trial.path(), target);
-        checks.push(check(
-            "mesh folder",
-            policies
-                .as_ref()
-                .map(|_| "it loads with the change".to_owned())
-                .map_err(String::clone),
-        ));
-        if let Ok(Some(policies)) = policies {
-            checks.extend([
-                check("policy tests", policy_tests(mesh, &policies, trial.path())),
-                checks::replay(mesh, &policies),
-            ]);
-        }
-        let reflex = proposal
-            .content
-            .as_deref()
-            .filter(|_| target.kind == Kind::Reflex);
-        checks.extend(reflex.map(|text| {
-            check(
-                "reflex examples",
-                folder
-                    .try_reflex(text)
-                    .map(|()| format!("{} passed", test_count(Kind::Reflex, text))),
-            )
-        }));
+    origin::require_own(mesh, target, Some(&file), own.is_some())?;
+    let content = proposal.content.as_deref();
+    let new_tests = content.and(proposal.tests.as_deref().or(tests.as_deref()));
+    let resource = content.map(|text| check("resource", checks::resource(mesh, target, text)));
+    let mut review = Review {
+        before: joined(own.as_deref(), tests.as_deref()),
+        after: joined(content, new_tests),
+        checks: Vec::from_iter(resource),
+        effect: Effect::default(),
+    };
+    if review.checks.iter().all(|check| check.passed) {
+        try_out(mesh, target, &mut review)?;
     }
-    Ok(Review {
-        before,
-        after,
-        checks,
-    })
+    Ok(review)
 }
 
-/// Refuses a target that another file defines, or whose file defines another. A merge would then
-/// not change what the proposal names.
-fn require_own_file(dir: &Path, target: &Target) -> Result<(), String> {
-    let (own, _) = paths(target)?;
-    let subfolder = own.parent().unwrap_or(&own);
-    let namesakes =
-        kgents_config::walk::files_below(&dir.join(subfolder), |_| true).unwrap_or_default();
-    let mut defined: Vec<(String, PathBuf)> = namesakes
-        .into_iter()
-        .filter(|file| {
-            file.file_stem() == own.file_stem()
-                && file.extension().is_some()
-                && subfolder.join(file) != own
-        })
-        .map(|file| (target.name.clone(), subfolder.join(file)))
-        .collect();
-    match target.kind {
-        Kind::AgentCard => defined.extend(
-            files::read_cards(dir, &Default::default())
-                .into_iter()
-                .flatten()
-                .filter_map(|card| match card {
-                    files::Card::File { path, json } => Some((
-                        kgents_a2a::Card::parse(kgents_types::Payload::parse(json.into()).ok()?)
-                            .ok()?
-                            .label()?,
-                        path,
-                    )),
-                    _ => None,
-                }),
-        ),
-        // An agent may have several files of examples.
-        Kind::RoutingExamples => defined.extend(
-            files::read_taught(dir)
-                .into_iter()
-                .flatten()
-                .map(|one| (one.agent, PathBuf::from(one.file)))
-                .filter(|(_, file)| *file == own),
-        ),
-        _ => {}
+/// Applies the change to a copy of its subfolder, and runs the tests there.
+fn try_out(mesh: &Mesh, target: &Target, review: &mut Review) -> Result<(), String> {
+    let (folder, checks): (_, &mut Vec<Check>) = (folder(mesh)?, &mut review.checks);
+    let [old, old_tests] = split(target.kind, review.before.as_deref());
+    let [new, new_tests] = split(target.kind, review.after.as_deref());
+    let trial = tempfile::tempdir().map_err(|error| error.to_string())?;
+    copy_subfolder(folder.dir(), trial.path(), target)
+        .map_err(|error| format!("cannot copy the mesh folder: {error}"))?;
+    put(trial.path(), target, review.after.as_deref())?;
+    let policies = load(mesh, trial.path(), target);
+    let loads = policies
+        .as_ref()
+        .map(|_| "it loads with the change".to_owned());
+    checks.push(check("mesh folder", loads.map_err(String::clone)));
+    if let Ok(Some(policies)) = policies {
+        checks.extend([
+            check("policy tests", policy_tests(mesh, &policies, trial.path())),
+            checks::replay(mesh, &policies),
+        ]);
+        review.effect.tests = coverage::of_policy(mesh, &policies, [old_tests, new_tests]);
     }
-    match defined
-        .iter()
-        .find(|(name, file)| (*name == target.name) != (*file == own))
-    {
-        Some((name, file)) => Err(format!(
-            "`{}` defines `{name}`, but a proposal needs {target} alone in `{}`",
-            file.display(),
-            own.display()
-        )),
-        None => Ok(()),
+    if target.kind == Kind::Reflex {
+        checks.extend(new.map(|text| {
+            let count = kgents_reflex_compiler::check(text).map_or(0, |one| one.examples.len());
+            let passed = folder
+                .try_reflex(text, &[])
+                .map(|_| format!("{count} passed"));
+            check("reflex examples", passed)
+        }));
+        review.effect.tests = coverage::of_reflex(folder, [old, new]);
     }
+    Ok(())
 }
 
 fn copy_subfolder(from: &Path, to: &Path, target: &Target) -> std::io::Result<()> {
@@ -303,10 +245,23 @@ pub(crate) fn write(
     {
         return Err(WriteError::Changed);
     }
-    if now.each_ref().map(Option::as_deref) == to_parts {
-        return Ok(());
+    if now.each_ref().map(Option::as_deref) != to_parts {
+        // An agent may have been registered since the review, for example across a restart.
+        let file = paths(target).map_err(WriteError::Failed)?.0;
+        if target.kind == Kind::AgentCard && from.is_none() {
+            origin::require_own(mesh, target, Some(&file), false)
+                .map_err(|_| WriteError::Changed)?;
+        }
+        put(dir, target, to).map_err(WriteError::Failed)?;
     }
-    put(dir, target, to).map_err(WriteError::Failed)
+    Ok(())
+}
+
+/// Puts the folder in force without waiting for its watcher.
+pub(crate) fn reload(mesh: &Mesh) {
+    if let Ok(folder) = folder(mesh) {
+        folder.reload();
+    }
 }
 
 /// Checks the real folder, whose other files may have changed since the review, and loads it.
@@ -321,4 +276,23 @@ pub(crate) fn verify(mesh: &Mesh, target: &Target) -> Result<(), String> {
         .into_iter()
         .find(|problem| problem.contains(&path))
         .map_or(Ok(()), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn either_file_of_a_policy_may_be_absent_or_empty() {
+        let parts = [None, Some(""), Some("text\n")];
+        for (own, tests) in parts
+            .iter()
+            .flat_map(|own| parts.map(|tests| (*own, tests)))
+        {
+            assert_eq!(
+                split(Kind::Policy, joined(own, tests).as_deref()),
+                [own, tests]
+            );
+        }
+    }
 }

@@ -4,20 +4,24 @@
 //! Each one runs inside an interaction of the exchange, which audits it, and is authorized here.
 //!
 //! Reading order: `mesh`, `service` and `api` (dispatch); `follower` (reads the trail as it
-//! grows), `status`, `budgets`; `events`, `erasure`, `retention`, `archive`; [`policies`], `replay`,
-//! `inquiries`; `review`, `checks`, `folder`, `cluster`.
+//! grows), `status`, `budgets`; `events`, `erasure`, `retention`, `archive`; [`policies`], `groups`,
+//! `replay`, `inquiries`; `review`, `checks`, `effect`, `coverage`, `origin`, `folder`, `cluster`.
 
 mod api;
 mod archive;
 mod budgets;
 mod checks;
 mod cluster;
+mod coverage;
+mod effect;
 mod erasure;
 mod events;
 mod folder;
 mod follower;
+mod groups;
 mod inquiries;
 mod mesh;
+mod origin;
 pub mod policies;
 mod replay;
 mod retention;

@@ -12,6 +12,7 @@ use kgents_exchange::ports::{Action, Answer, CallContext, Effects, PolicyRequest
 use kgents_exchange::principal::Principal;
 use kgents_federation::Federation;
 use kgents_nucleus::nucleus::Nucleus;
+use kgents_reflex_compiler::Example;
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, Failure, FailureKind, Operation, Payload};
 use serde::de::DeserializeOwned;
@@ -21,11 +22,11 @@ pub trait MeshFolder: Send + Sync {
     /// Its path.
     fn dir(&self) -> &std::path::Path;
 
-    /// Compiles a reflex and runs its examples.
+    /// Compiles a reflex and runs its examples. Returns which of `others` it passes.
     ///
     /// # Errors
     /// Its mistakes.
-    fn try_reflex(&self, text: &str) -> Result<(), String>;
+    fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, String>;
 
     /// Loads it again. Returns the problems of its reflexes.
     fn reload(&self) -> Vec<String>;
@@ -57,6 +58,12 @@ impl Mesh {
 
     pub fn trust_domain(&self) -> &str {
         self.nucleus.authority.trust_domain()
+    }
+
+    /// The namespace as a tenant; `None` for the mesh's own, and outside Kubernetes.
+    pub fn tenant(&self, namespace: &str) -> Option<String> {
+        let own = self.settings.kubernetes.as_ref()?.namespace.get();
+        (namespace != own).then(|| namespace.to_owned())
     }
 
     pub fn authorize(

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use kgents_engine::deciders::agents::Change;
-use kgents_exchange::principal::Principal;
 use kgents_proposals::{
-    Check, Kind, Phase, Proposal, Review, Risk, Target, Term, World, WriteError,
+    Check, Effect, Kind, Phase, Proposal, Review, Risk, Target, Term, World, WriteError,
 };
 use kgents_types::Failure;
 
 use crate::cluster::Cluster;
-use crate::folder;
 use crate::mesh::Mesh;
+use crate::{effect, folder};
 
 pub(crate) struct Reviewer {
     pub mesh: Arc<Mesh>,
@@ -30,32 +29,58 @@ impl Reviewer {
             .await
             .map_err(|error| error.to_string())
     }
+
+    /// Runs the checks of the target's place, and then finds the effect.
+    async fn checked(&self, proposal: &Proposal) -> Result<Review, String> {
+        let in_cluster = match &self.cluster {
+            Some(cluster) => Some(cluster.review(proposal).await?),
+            None => None,
+        };
+        let proposal = proposal.clone();
+        self.blocking(move |mesh| {
+            let mut review = in_cluster.map_or_else(|| folder::review(mesh, &proposal), Ok)?;
+            if review.checks.iter().all(|check| check.passed) {
+                let found = effect::require_harmless(mesh, &proposal, &review);
+                review.effect.is_harmless = found.is_ok();
+                let detail = found.map_or_else(
+                    |why| format!("it needs an approval, since {why}"),
+                    |()| "it changes no rights, and no other agent's questions".to_owned(),
+                );
+                review
+                    .checks
+                    .push(crate::checks::check("effect", Ok(detail)));
+            }
+            Ok(review)
+        })
+        .await?
+    }
 }
 
 impl World for Reviewer {
     fn review<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Review> {
         Box::pin(async move {
-            let copy = proposal.clone();
-            let reviewed = match &self.cluster {
-                Some(cluster) => cluster.review(proposal).await,
-                None => self
-                    .blocking(move |mesh| folder::review(mesh, &copy))
-                    .await
-                    .flatten(),
-            };
-            reviewed.unwrap_or_else(|detail| Review {
-                before: None,
-                after: None,
-                checks: vec![Check {
-                    name: "target".to_owned(),
-                    passed: false,
-                    detail,
-                }],
-            })
+            self.checked(proposal)
+                .await
+                .unwrap_or_else(|detail| Review {
+                    effect: Effect::default(),
+                    before: None,
+                    after: None,
+                    checks: vec![Check {
+                        name: "target".to_owned(),
+                        passed: false,
+                        detail,
+                    }],
+                })
         })
     }
 
-    fn assess(&self, proposal: &Proposal, lines: u32, others_ms: Vec<u64>) -> Result<Risk, String> {
+    fn assess(
+        &self,
+        proposal: &Proposal,
+        effect: Effect,
+        lines: u32,
+        others_ms: Vec<u64>,
+    ) -> Result<Risk, String> {
         let (kind, is_deleted) = (proposal.target.kind, proposal.after.is_none());
         let card = proposal
             .content
@@ -85,28 +110,12 @@ impl World for Reviewer {
             Kind::Scale if proposal.after.as_deref().map(str::trim) == Some("0") => "AGENT_DELETE",
             Kind::Scale => "AGENT_SCALE",
         };
-        // Policies, budgets, reflexes and a card's labels can benefit anyone. The rest benefits the agent that it names.
-        let proposer = Principal::parse(&proposal.proposer, self.mesh.trust_domain())
-            .map_err(|error| error.to_string())?;
-        let own = proposer.name().split('.').next().unwrap_or_default();
-        let widens = !matches!(kind, Kind::RoutingExamples | Kind::Scale | Kind::Image)
-            || own == proposal.target.name
-            || proposal
-                .before
-                .iter()
-                .flat_map(|text| {
-                    text.split(|letter: char| !letter.is_alphanumeric() && letter != '-')
-                })
-                .any(|word| word == own);
-        let [before, after] = [&proposal.before, &proposal.after].map(|text| {
-            text.as_deref()
-                .map_or(0, |text| folder::test_count(kind, text))
-        });
+        let widens = !effect.is_harmless;
         let change = Change {
             change_type: change_type.to_owned(),
             lines,
             files: 1 + u32::from(proposal.tests.is_some()),
-            tests: after - before,
+            tests: effect.tests,
             others_ms,
             widens,
         };
@@ -172,6 +181,16 @@ impl World for Reviewer {
                     crate::checks::until_healthy(&self.mesh, &proposal.target.name).await
                 }
                 _ => Ok(()),
+            }
+        })
+    }
+
+    fn restored(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.cluster.is_none()
+                && let Err(error) = self.blocking(folder::reload).await
+            {
+                tracing::error!(error, "cannot reload the mesh folder after a rollback");
             }
         })
     }

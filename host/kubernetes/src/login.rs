@@ -18,6 +18,9 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{Error, request};
 
+/// The Cedar group of the users who administer the mesh.
+pub const ADMINS: &str = "kgents-admins";
+
 /// No signer has this name, so no certificate is ever issued.
 const SIGNER: &str = "kgents.io/login";
 /// The API server insists on a well-formed request. Nobody has the private key of this one.
@@ -92,12 +95,44 @@ pub async fn finish(
         return Ok(None);
     };
     let groups = login.spec.groups.unwrap_or_default();
+    let user = SubjectAccessReviewSpec {
+        user: Some(name.clone()),
+        groups: Some(groups.clone()),
+        uid: login.spec.uid,
+        extra: login.spec.extra,
+        ..SubjectAccessReviewSpec::default()
+    };
+    Ok(Some(User {
+        name,
+        groups,
+        is_admin: may_administer(client, user, namespace).await?,
+    }))
+}
+
+/// Whether a user in these groups administers the mesh in `namespace`.
+///
+/// # Errors
+/// When the API server fails.
+pub async fn is_admin(
+    client: &Client,
+    (name, groups): (&str, &[String]),
+    namespace: &str,
+) -> Result<bool, Error> {
+    let user = SubjectAccessReviewSpec {
+        user: Some(name.to_owned()),
+        groups: Some(groups.to_vec()),
+        ..SubjectAccessReviewSpec::default()
+    };
+    may_administer(client, user, namespace).await
+}
+
+async fn may_administer(
+    client: &Client,
+    user: SubjectAccessReviewSpec,
+    namespace: &str,
+) -> Result<bool, Error> {
     let review = SubjectAccessReview {
         spec: SubjectAccessReviewSpec {
-            user: Some(name.clone()),
-            groups: Some(groups.clone()),
-            uid: login.spec.uid,
-            extra: login.spec.extra,
             resource_attributes: Some(ResourceAttributes {
                 namespace: Some(namespace.to_owned()),
                 group: Some("kgents.io".to_owned()),
@@ -105,17 +140,13 @@ pub async fn finish(
                 verb: Some("admin".to_owned()),
                 ..ResourceAttributes::default()
             }),
-            ..SubjectAccessReviewSpec::default()
+            ..user
         },
         ..SubjectAccessReview::default()
     };
     let (api, parameters) = (Api::all(client.clone()), PostParams::default());
     let review = request("review a user's rights", api.create(&parameters, &review)).await?;
-    Ok(Some(User {
-        name,
-        groups,
-        is_admin: review.status.is_some_and(|status| status.allowed),
-    }))
+    Ok(review.status.is_some_and(|status| status.allowed))
 }
 
 fn name(secret: &str) -> String {

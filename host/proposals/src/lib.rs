@@ -5,12 +5,15 @@
 //! - Every proposal reaches a terminal phase. Each phase can be resumed after a crash, and all expire.
 //! - A step is a durable audit event before it is stored, and stored before it acts.
 //! - A target is written only if it is what was reviewed.
+//! - The review is repeated before the merge, which needs the approvals of that second review.
+//! - A tenant's proposals count against no other tenant's risk or limits.
 //! - Nobody approves their own proposal.
 //!
-//! Reading order: `target`, `proposal`, `validation`, `store`, `world`, `life_cycle`.
+//! Reading order: `target`, `proposal`, `validation`, `store`, `world`, `review`, `life_cycle`.
 
 mod life_cycle;
 mod proposal;
+mod review;
 mod store;
 mod target;
 #[cfg(test)]
@@ -19,7 +22,7 @@ mod validation;
 mod world;
 
 pub use life_cycle::Proposals;
-pub use proposal::{Check, Draft, Phase, Proposal, Risk, Step, Term};
+pub use proposal::{Author, Check, Draft, Phase, Proposal, Risk, Step, Term};
 pub use store::write_durably;
 pub use target::{Kind, Target};
-pub use world::{Review, World, WriteError};
+pub use world::{Effect, Review, World, WriteError};

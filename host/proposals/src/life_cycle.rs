@@ -1,6 +1,6 @@
 //! Moves proposals from phase to phase.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError};
 
@@ -8,17 +8,19 @@ use kgents_types::validate::invalid;
 use kgents_types::{Failure, FailureKind};
 use tokio::sync::Mutex;
 
-use crate::proposal::{Draft, Phase, Proposal, Step};
+use crate::proposal::{Author, Draft, Phase, Proposal, Step};
+use crate::review::{SUPERSEDED, confirm, review};
 use crate::store::Store;
 use crate::validation::{REASON_BYTES_MAX, validate};
-use crate::world::{Review, World, WriteError};
+use crate::world::{World, WriteError};
 
 const HOUR_MS: u64 = 3_600_000;
 /// A proposal that has not merged by then expires.
 const EXPIRY_MS: u64 = 24 * HOUR_MS;
 /// A merge or rollback that cannot reach its target is given up after this long.
 const RETRY_MS: u64 = HOUR_MS;
-/// Ended proposals are kept for 30 days, and up to this many. The audit trail keeps their steps.
+/// Ended proposals are kept for 30 days, and up to this many of each tenant. The audit trail
+/// keeps their steps.
 const KEPT_MS: u64 = 30 * 24 * HOUR_MS;
 const KEPT_MAX: usize = 1000;
 const OPEN_OF_ONE_MAX: usize = 20;
@@ -29,8 +31,8 @@ pub struct Proposals {
     world: Box<dyn World>,
     /// Held for each step, so that two cannot start from one version.
     stepping: Mutex<()>,
-    /// Merges run one at a time, so that a failure is blamed on the right one.
-    merging: Mutex<()>,
+    /// A namespace's merges run one at a time, so that a failure is blamed on the right one.
+    merging: Mutex<HashMap<Option<String>, Arc<Mutex<()>>>>,
     /// The proposals that a task is advancing.
     running: std::sync::Mutex<HashSet<String>>,
 }
@@ -75,10 +77,14 @@ impl Proposals {
         &self,
         id: String,
         draft: Draft,
-        proposer: &str,
-        source: Option<String>,
+        author: Author,
     ) -> Result<Arc<Proposal>, Failure> {
         validate(&draft)?;
+        let Author {
+            proposer,
+            tenant,
+            source,
+        } = author;
         let Draft {
             target,
             content,
@@ -91,7 +97,9 @@ impl Proposals {
             .store
             .all()
             .values()
-            .filter(|one| one.proposer == proposer && !one.phase.is_terminal())
+            .filter(|one| {
+                one.proposer == proposer && one.tenant == tenant && !one.phase.is_terminal()
+            })
             .count()
             >= OPEN_OF_ONE_MAX
         {
@@ -105,8 +113,9 @@ impl Proposals {
             id,
             target,
             reason,
-            proposer: proposer.to_owned(),
+            proposer: proposer.clone(),
             source,
+            tenant,
             created_ms: self.world.now_ms(),
             phase: Phase::Pending,
             content,
@@ -119,7 +128,7 @@ impl Proposals {
             approvers: Vec::new(),
             steps: Vec::new(),
         };
-        self.commit(proposal, Some(proposer), "proposed".to_owned())
+        self.commit(proposal, Some(&proposer), "proposed".to_owned())
             .await
     }
 
@@ -195,8 +204,11 @@ impl Proposals {
             .list()
             .into_iter()
             .partition(|one| one.phase.is_terminal());
-        for (newer, proposal) in ended.iter().enumerate() {
-            if newer >= KEPT_MAX || proposal.updated_ms() + KEPT_MS < self.world.now_ms() {
+        let mut counts = HashMap::<_, usize>::new();
+        for proposal in &ended {
+            let count = counts.entry(&proposal.tenant).or_default();
+            *count += 1;
+            if *count > KEPT_MAX || proposal.updated_ms() + KEPT_MS < self.world.now_ms() {
                 self.store.remove(&proposal.id);
             }
         }
@@ -219,7 +231,9 @@ impl Proposals {
                     Phase::Approved | Phase::Merging | Phase::RollingBack
                 )
             {
-                merging = Some(self.merging.lock().await);
+                let namespace = current.target.namespace.clone();
+                let turn = Arc::clone(self.merging.lock().await.entry(namespace).or_default());
+                merging = Some(turn.lock_owned().await);
             }
             let Some((next, message)) = self.next(&current).await else {
                 break;
@@ -255,13 +269,10 @@ impl Proposals {
             {
                 to(Phase::Expired, "not merged within 24 hours")
             }
-            Phase::Pending => Some(self.review(current.clone()).await),
-            Phase::Approved => to(Phase::Merging, "merging"),
+            Phase::Pending => Some(review(&**world, current, &self.list()).await),
+            Phase::Approved => Some(confirm(&**world, current, &self.list()).await),
             Phase::Merging => match world.write(target, before, after).await {
-                Err(WriteError::Changed) => to(
-                    Phase::Superseded,
-                    "the target has changed since the review; propose again",
-                ),
+                Err(WriteError::Changed) => to(Phase::Superseded, SUPERSEDED),
                 Err(WriteError::Failed(why)) => to(Phase::RollingBack, &why),
                 Ok(()) => match world.verify(current).await {
                     Ok(()) => to(Phase::Merged, "in force"),
@@ -271,7 +282,10 @@ impl Proposals {
             Phase::RollingBack => {
                 let cause = current.steps.last().map_or("", |step| &step.message);
                 match world.write(target, after, before).await {
-                    Ok(()) => to(Phase::Failed, &format!("rolled back: {cause}")),
+                    Ok(()) => {
+                        world.restored().await;
+                        to(Phase::Failed, &format!("rolled back: {cause}"))
+                    }
                     Err(WriteError::Changed) => to(
                         Phase::Failed,
                         &format!("not rolled back, since the target has changed again: {cause}"),
@@ -285,74 +299,6 @@ impl Proposals {
             }
             _ => None,
         }
-    }
-
-    async fn review(&self, mut proposal: Proposal) -> (Proposal, String) {
-        let Review {
-            before,
-            after,
-            checks,
-        } = self.world.review(&proposal).await;
-        let (old, new) = (
-            before.as_deref().unwrap_or_default(),
-            after.as_deref().unwrap_or_default(),
-        );
-        let diff = similar::TextDiff::configure()
-            .timeout(std::time::Duration::from_secs(1))
-            .diff_lines(old, new);
-        let lines = diff
-            .iter_all_changes()
-            .filter(|change| change.tag() != similar::ChangeTag::Equal)
-            .count();
-        proposal.diff = diff.unified_diff().missing_newline_hint(false).to_string();
-        let failed = checks
-            .iter()
-            .find(|check| !check.passed)
-            .map(|check| format!("{}: {}", check.name, check.detail));
-        let failed = failed.or_else(|| (before == after).then(|| "it changes nothing".to_owned()));
-        (proposal.before, proposal.after, proposal.checks) = (before, after, checks);
-        let others = self
-            .list()
-            .into_iter()
-            .filter(|other| other.id != proposal.id);
-        let others_ms = others
-            .filter_map(|other| proposal.created_ms.checked_sub(other.created_ms))
-            .collect();
-        let assessed = failed.map_or_else(
-            || {
-                self.world
-                    .assess(&proposal, lines.try_into().unwrap_or(u32::MAX), others_ms)
-            },
-            Err,
-        );
-        let (phase, message) = match &assessed {
-            Err(why) => (Phase::Failed, why.clone()),
-            Ok(risk) if risk.approvals == 0 => (
-                Phase::Approved,
-                "low risk, so it needs no approval".to_owned(),
-            ),
-            Ok(risk) => (
-                Phase::Reviewing,
-                format!(
-                    "{} risk; approvals needed: {}{}",
-                    risk.level,
-                    risk.approvals,
-                    if risk.needs_person {
-                        ", one by a person"
-                    } else {
-                        ""
-                    }
-                ),
-            ),
-        };
-        (
-            Proposal {
-                phase,
-                risk: assessed.ok(),
-                ..proposal
-            },
-            message,
-        )
     }
 
     async fn commit(

@@ -23,6 +23,17 @@ pub struct Draft {
     pub reason: String,
 }
 
+/// The origin of a new proposal.
+#[derive(Clone, Debug, Default)]
+pub struct Author {
+    /// The proposer's SPIFFE ID.
+    pub proposer: String,
+    /// See [`Proposal::tenant`].
+    pub tenant: Option<String>,
+    /// The UID of its Proposal resource, if it has one.
+    pub source: Option<String>,
+}
+
 /// The place of a proposal in its life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
@@ -71,6 +82,10 @@ pub struct Proposal {
     pub proposer: String,
     /// The UID of its Proposal resource, if it has one.
     pub source: Option<String>,
+    /// The namespace of its Proposal resource, else of the proposing pod. Absent for the mesh's
+    /// own namespace and for other callers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// When it was made, in milliseconds since the epoch.
     pub created_ms: u64,
     /// Where it is.
@@ -115,7 +130,7 @@ pub struct Risk {
     pub level: String,
     /// Its factors.
     pub terms: Vec<Term>,
-    /// Whether it may widen the proposer's own rights, and so never merges by itself.
+    /// Whether it may change rights or another agent's questions, and so never merges by itself.
     pub widens_rights: bool,
     /// The distinct approvers that it needs.
     pub approvals: u8,

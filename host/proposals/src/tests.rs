@@ -45,13 +45,14 @@ impl World for Memory {
             before: state.text.clone(),
             after: proposal.content.clone(),
             checks: Vec::new(),
+            effect: Effect::default(),
         })
     }
 
-    fn assess(&self, _: &Proposal, _: u32, _: Vec<u64>) -> Result<Risk, String> {
+    fn assess(&self, _: &Proposal, _: Effect, _: u32, others_ms: Vec<u64>) -> Result<Risk, String> {
         let approvals = self.0.lock().unwrap().approvals;
         Ok(Risk {
-            score: 0.0,
+            score: others_ms.len() as f64,
             level: String::new(),
             terms: Vec::new(),
             widens_rights: false,
@@ -75,7 +76,11 @@ impl World for Memory {
         })
     }
 
-    fn verify<'a>(&'a self, _: &'a Proposal) -> BoxFuture<'a, Result<(), String>> {
+    fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), String>> {
+        if proposal.target.name == "stuck" {
+            self.1.notify_one();
+            return Box::pin(pending());
+        }
         self.call(|state| {
             if state.breaks {
                 Err("broken".into())
@@ -107,18 +112,29 @@ async fn proposed(state: State, dir: &Path) -> (Memory, Arc<Proposals>) {
         Arc::default(),
     );
     let proposals = world.open(dir);
+    propose(&proposals, "p", "Budget/a", None).await.unwrap();
+    (world, proposals)
+}
+
+async fn propose(
+    proposals: &Proposals,
+    id: &str,
+    target: &str,
+    tenant: Option<&str>,
+) -> Result<Arc<Proposal>, Failure> {
     let draft = Draft {
-        target: "Budget/a".to_owned().try_into().unwrap(),
-        content: Some("new".into()),
+        target: target.to_owned().try_into().unwrap(),
+        content: Some(format!("new{}", tenant.unwrap_or_default())),
         delete: false,
         tests: None,
         reason: "r".into(),
     };
-    proposals
-        .create("p".into(), draft, "spiffe://m/agents/a", None)
-        .await
-        .unwrap();
-    (world, proposals)
+    let author = Author {
+        proposer: "spiffe://m/agents/a".into(),
+        tenant: tenant.map(Into::into),
+        source: None,
+    };
+    proposals.create(id.into(), draft, author).await
 }
 
 async fn outcome(world: &Memory, proposals: Arc<Proposals>) -> (Phase, String) {
@@ -132,7 +148,7 @@ async fn outcome(world: &Memory, proposals: Arc<Proposals>) -> (Phase, String) {
 #[tokio::test]
 async fn a_crash_at_any_point_ends_as_if_there_was_none() {
     for (breaks, phase, text) in [(false, Phase::Merged, "new"), (true, Phase::Failed, "old")] {
-        for calls in 0..10 {
+        for calls in 0..11 {
             let dir = tempfile::tempdir().unwrap();
             let (world, proposals) = proposed(
                 State {
@@ -210,4 +226,60 @@ async fn an_unapproved_proposal_expires() {
         outcome(&world, proposals).await,
         (Phase::Expired, "old".into())
     );
+}
+
+#[tokio::test]
+async fn a_change_whose_effect_grew_since_the_review_waits_for_more_approvals() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = State {
+        approvals: 1,
+        ..State::default()
+    };
+    let (world, proposals) = proposed(state, dir.path()).await;
+    Arc::clone(&proposals).advance("p".into()).await;
+    proposals
+        .approve("p", "spiffe://m/users/b", "")
+        .await
+        .unwrap();
+    world.0.lock().unwrap().approvals = 2;
+    assert_eq!(
+        outcome(&world, Arc::clone(&proposals)).await,
+        (Phase::Reviewing, "old".into())
+    );
+    proposals
+        .approve("p", "spiffe://m/users/c", "")
+        .await
+        .unwrap();
+    assert_eq!(
+        outcome(&world, proposals).await,
+        (Phase::Merged, "new".into())
+    );
+}
+
+#[tokio::test]
+async fn a_tenants_proposals_do_not_limit_delay_or_raise_the_risk_of_anothers() {
+    let (dir, world) = (tempfile::tempdir().unwrap(), Memory::default());
+    let proposals = world.open(dir.path());
+    for number in 0..=20 {
+        let made = propose(
+            &proposals,
+            &format!("a{number}"),
+            "Scale/a/stuck",
+            Some("a"),
+        )
+        .await;
+        assert_eq!(made.is_ok(), number < 20);
+    }
+    let stuck = tokio::spawn(Arc::clone(&proposals).advance("a0".into()));
+    world.1.notified().await;
+    propose(&proposals, "p", "Scale/b/web", Some("b"))
+        .await
+        .unwrap();
+    let merging = outcome(&world, Arc::clone(&proposals));
+    let merged = tokio::time::timeout(std::time::Duration::from_secs(30), merging).await;
+    assert_eq!(merged.unwrap().0, Phase::Merged);
+    // The score of this world is the number of other proposals that count.
+    let others = |id| proposals.get(id).unwrap().risk.as_ref().unwrap().score;
+    assert_eq!([others("a0"), others("p")], [19.0, 0.0]);
+    stuck.abort();
 }

@@ -14,6 +14,17 @@ pub struct Review {
     pub after: Option<String>,
     /// The checks that ran.
     pub checks: Vec<Check>,
+    /// The effect of the change.
+    pub effect: Effect,
+}
+
+/// The effect of a change on the mesh as it is now. The default needs an approval.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Effect {
+    /// Whether it leaves everyone's rights and other agents' questions as they are.
+    pub is_harmless: bool,
+    /// The added tests that exercise it, less the removed tests.
+    pub tests: i32,
 }
 
 /// Why a target was not written.
@@ -34,7 +45,13 @@ pub trait World: Send + Sync {
     ///
     /// # Errors
     /// When the decider fails.
-    fn assess(&self, proposal: &Proposal, lines: u32, others_ms: Vec<u64>) -> Result<Risk, String>;
+    fn assess(
+        &self,
+        proposal: &Proposal,
+        effect: Effect,
+        lines: u32,
+        others_ms: Vec<u64>,
+    ) -> Result<Risk, String>;
 
     /// Replaces the text `from` by `to`. Succeeds if the target has `to` already.
     fn write<'a>(
@@ -46,6 +63,11 @@ pub trait World: Send + Sync {
 
     /// Waits until a written change is in force, or has failed.
     fn verify<'a>(&'a self, proposal: &'a Proposal) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Waits until a restored target is in force again, where that can be known.
+    fn restored(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
 
     /// Records a step durably, and returns its event's name.
     fn record<'a>(

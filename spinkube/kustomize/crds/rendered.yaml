@@ -1603,6 +1603,12 @@ spec:
               delete:
                 description: Delete the target.
                 type: boolean
+              groups:
+                description: All of the creator's groups. Filled in where the cluster
+                  has MutatingAdmissionPolicy.
+                items:
+                  type: string
+                type: array
               proposer:
                 description: The creator's user name, as `kubectl auth whoami` shows
                   it.

@@ -604,8 +604,9 @@ spec:
 
 ---
 # Source: kgents/templates/proposals.yaml
-# The mesh trusts `spec.proposer` to keep proposers from approving their own changes. This holds in
-# all namespaces, since one may be added to `proposals.namespaces` after it has Proposals.
+# The mesh trusts `spec.proposer` to keep proposers from approving their own changes, and
+# `spec.groups` to apply its policies. This holds in all namespaces, since one may be added to
+# `proposals.namespaces` after it has Proposals.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -618,6 +619,11 @@ spec:
   validations:
     - expression: object.spec.proposer == request.userInfo.username
       messageExpression: '"spec.proposer must be your user name, " + request.userInfo.username'
+    - expression: >-
+        !has(object.spec.groups)
+        || (request.userInfo.groups.all(one, one in object.spec.groups)
+        && object.spec.groups.all(one, one in request.userInfo.groups))
+      message: spec.groups must be all of your groups, as `kubectl auth whoami` shows them
 ---
 # Source: kgents/templates/proposals.yaml
 apiVersion: admissionregistration.k8s.io/v1

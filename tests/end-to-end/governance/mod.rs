@@ -5,6 +5,7 @@ mod erasure;
 pub mod inference;
 mod ledger;
 mod policies;
+mod proposal_effects;
 mod proposals;
 pub mod retention;
 

@@ -108,7 +108,10 @@ fn decisions_are_explained_shadowed_and_replayed() {
         .map(|one| format!("{} {}", one["caller"], one["allowed"]));
     let changes = changes.collect::<Vec<_>>().join(" ");
     assert!(
-        replayed["changed"] == 2 && changes.contains("eve") && changes.contains("bob"),
+        replayed["changed"] == 3
+            && ["ada", "bob", "eve"]
+                .iter()
+                .all(|user| changes.contains(user)),
         "{replayed}"
     );
 }
@@ -149,4 +152,76 @@ fn n_gent_tells_a_caller_without_audit_only_of_its_own_events() {
     ] {
         assert_eq!(ada.get(path).status, 403, "{path}");
     }
+}
+
+#[test]
+fn a_replay_covers_every_action_that_a_request_needed() {
+    let all = "permit (principal, action, resource);";
+    let (mesh, agent) = (
+        Mesh::with(setup("", &[("policies/all.cedar", all)])),
+        Agent::start(),
+    );
+    mesh.add(&agent);
+    // The changes to eve's requests as `ACTION RESOURCE`, and the number of those in doubt.
+    let replay = |rest: &str| {
+        let sources = json!([{ "name": "all.cedar", "text": format!("{all}\nforbid ({rest};") }]);
+        let request = json!({ "sources": sources, "since_seconds": 3600 });
+        let found = mesh.client().post("/v1/policies/replay", &request).json();
+        let changes = found["changes"].as_array().unwrap().iter();
+        let changes =
+            changes.map(|one| format!("{} {}", one["action"], one["resource"]).replace('"', ""));
+        (
+            changes.collect::<Vec<_>>(),
+            found["not_reproducible"].as_u64().unwrap(),
+        )
+    };
+    let of_eve = |action: &str| {
+        replay(&format!(
+            r#"principal == User::"eve", action == Action::"{action}", resource)"#
+        ))
+    };
+    let eve = mesh.client_of("eve");
+    eve.say("/", "parrot");
+    let task = eve.say("/agents/parrot", "begin").json()["result"]["task"]["id"].clone();
+    eve.rpc("/", "GetTask", &json!({ "id": task }));
+    eve.rpc("/", "CancelTask", &json!({ "id": task }));
+    eve.say("/agents/b-gent", "how many tokens are left?");
+    eve.say("/agents/t-gent", "may ada call parrot?");
+    for path in ["/v1/status", "/v1/audit/events", "/v1/agents"] {
+        assert_eq!(eve.get(path).status, 200);
+    }
+    assert_eq!(of_eve("erase"), (vec![], 0));
+    for change in [
+        "ask ",
+        "route parrot",
+        "list parrot",
+        "invoke b-gent",
+        "read-task parrot",
+        "cancel-task parrot",
+        "balance mesh",
+        "explain ",
+        "observe ",
+        "audit ",
+    ] {
+        let (changes, _) = of_eve(change.split_once(' ').unwrap().0);
+        assert!(
+            changes.contains(&change.to_owned()),
+            "{change}: {changes:?}"
+        );
+    }
+
+    // These could change a request, but its event cannot tell.
+    for rest in [
+        r#"principal == User::"eve", action == Action::"list", resource == Agent::"echo")"#,
+        r#"principal in Group::"oauth.interns", action == Action::"ask", resource)"#,
+    ] {
+        assert!(replay(rest).1 > 0, "{rest}");
+    }
+    eve.say("/agents/b-gent", "allocate 500 tokens to eve");
+    assert_eq!(of_eve("allocate").0, ["allocate eve"]);
+    let large =
+        r#"principal, action == Action::"allocate", resource) when { context.tokens > 100 }"#;
+    assert_eq!(replay(large), (vec![], 1));
+    eve.post("/v1/pheromones", &json!({ "type": "WARNING" }));
+    assert_eq!(of_eve("emit"), (vec![], 2));
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{assert_has, budget, setup};
 
-const POLICY: &str = r#"permit (principal, action in [Action::"propose", Action::"approve"], resource) unless { principal == User::"eve" };
+pub(super) const POLICY: &str = r#"permit (principal, action in [Action::"propose", Action::"approve"], resource) unless { principal == User::"eve" };
 forbid (principal == User::"ivy", action == Action::"approve", resource);
 permit (principal is Reflex, action, resource);"#;
 
@@ -23,11 +23,11 @@ fn draft(target: &str, content: &str) -> Value {
     json!({ "target": target, "content": content, "reason": "a test" })
 }
 
-fn propose(client: &Client, target: &str, content: &str) -> Value {
+pub(super) fn propose(client: &Client, target: &str, content: &str) -> Value {
     client.post("/v1/proposals", &draft(target, content)).json()
 }
 
-fn approve(client: &Client, proposal: &Value) -> Value {
+pub(super) fn approve(client: &Client, proposal: &Value) -> Value {
     client
         .post(
             &format!("/v1/proposals/{}/approve", proposal["id"].as_str().unwrap()),
@@ -194,7 +194,7 @@ fn every_proposal_ends_although_the_mesh_is_killed() {
         let _connection = request
             .json(&draft(
                 "RoutingExamples/b-gent",
-                &examples(&format!("wording {delay_ms}")),
+                &examples(&format!("are {delay_ms} tokens left in the budget")),
             ))
             .start()
             .unwrap();
@@ -208,7 +208,7 @@ fn every_proposal_ends_although_the_mesh_is_killed() {
     propose(
         &mesh.client(),
         "RoutingExamples/b-gent",
-        &examples("the last"),
+        &examples("what is left"),
     );
     let all = mesh.client().get("/v1/proposals").json()["proposals"]
         .as_array()

@@ -29,6 +29,13 @@ impl Label {
     }
 }
 
+impl Example {
+    /// The request.
+    pub fn get(&self) -> &str {
+        &self.0
+    }
+}
+
 impl FromStr for Label {
     type Err = String;
 

@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use kgents_exchange::ports::{Action, PolicyRequest};
-use kgents_exchange::principal::Principal;
 use kgents_kubernetes::{Error, kinds, request};
-use kgents_proposals::{Draft, Proposal, Proposals};
+use kgents_proposals::{Author, Draft, Proposal, Proposals};
 use kube::Api;
 use kube::api::{DynamicObject, ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
@@ -88,8 +86,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// RBAC has permitted the resource, and an admission policy has checked its `proposer`. Of Cedar,
-    /// only a `forbid` applies, since the proposer's groups are not known.
+    /// RBAC has permitted the resource, and an admission policy has checked its `proposer` and
+    /// `groups`. Of Cedar, only a `forbid` applies.
     async fn admit(
         &self,
         proposals: &Proposals,
@@ -106,16 +104,9 @@ impl Cluster {
             .remove("proposer")
             .and_then(|user| user.as_str().map(str::to_owned))
             .unwrap_or_default();
-        let path = match user
-            .strip_prefix("system:serviceaccount:")
-            .and_then(|account| account.split_once(':'))
-        {
-            Some((namespace, name)) => format!("/agents/{name}.{namespace}"),
-            None => kgents_identity::kubernetes::user_path(&user),
-        };
-        let home = self.mesh.trust_domain();
-        let who = Principal::parse(&format!("spiffe://{home}{path}"), home)
-            .map_err(|error| error.to_string())?;
+        let groups: Option<Vec<String>> =
+            serde_json::from_value(spec.remove("groups").unwrap_or_default())
+                .map_err(|error| error.to_string())?;
         let mut draft: Draft =
             serde_json::from_value(spec.into()).map_err(|error| error.to_string())?;
         if draft
@@ -126,28 +117,16 @@ impl Cluster {
         {
             return Err("the target must be in the Proposal's namespace".to_owned());
         }
-        let decisions = self
-            .mesh
-            .nucleus
-            .exchange
-            .evaluate_all(
-                &who,
-                &[PolicyRequest::concerning(
-                    Action::Propose,
-                    &draft.target.to_string(),
-                )],
-            )
-            .map_err(|failure| failure.message)?;
-        if let Some(decision) = decisions
-            .iter()
-            .find(|one| !one.allowed && &*one.policy != "default-deny")
-        {
-            return Err(format!("the policy `{}` forbids it", decision.policy));
-        }
+        let who = self.proposer(&user, groups, &draft.target).await?;
         let uid = object.metadata.uid.clone().unwrap_or_default();
         let id = format!("p-{}", uid.rsplit('-').next().unwrap_or_default());
+        let author = Author {
+            proposer: who.svid().to_owned(),
+            tenant: self.mesh.tenant(namespace),
+            source: Some(uid),
+        };
         proposals
-            .create(id, draft, who.svid(), Some(uid))
+            .create(id, draft, author)
             .await
             .map_err(|failure| sentence(&failure))
     }

@@ -8,6 +8,7 @@ use kgents_federation::Federation;
 use kgents_governance::{Governance, MeshFolder, Settings};
 use kgents_inference::{Gateway, Price, Provider, Surcharge};
 use kgents_nucleus::nucleus::Nucleus;
+use kgents_reflex_compiler::Example;
 
 use super::reflexes::ReflexLoader;
 use crate::config::providers::{CapField, Feature};
@@ -31,8 +32,8 @@ impl MeshFolder for Folder {
         &self.dir
     }
 
-    fn try_reflex(&self, text: &str) -> Result<(), String> {
-        self.rules.try_out(text)
+    fn try_reflex(&self, text: &str, others: &[Example]) -> Result<Vec<bool>, String> {
+        self.rules.try_out(text, others)
     }
 
     fn reload(&self) -> Vec<String> {

@@ -4,6 +4,7 @@
 
 mod built_in;
 mod files;
+mod trial;
 
 use crate::config::folder::{self, RuleFile};
 use crate::config::mesh_file::Shipped;
@@ -243,21 +244,6 @@ impl ReflexLoader {
             component: Some(digest),
             taken_back: None,
         })
-    }
-
-    /// Compiles a specification and runs its examples, without deploying it.
-    ///
-    /// # Errors
-    /// Its problems.
-    pub fn try_out(&self, text: &str) -> Result<(), String> {
-        let file = RuleFile {
-            path: PathBuf::new(),
-            is_component: false,
-            read: Ok(Vec::new()),
-        };
-        self.compile(&file, text.as_bytes())
-            .map(drop)
-            .map_err(|failure| failure.problems.join("; "))
     }
 
     /// The component that a file is, or becomes.

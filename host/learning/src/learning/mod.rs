@@ -14,6 +14,7 @@ pub mod negative_feedback;
 pub mod operator_examples;
 pub mod retrain_policy;
 pub mod sentences;
+pub mod topics;
 pub mod trainer;
 mod training;
 pub mod training_set;

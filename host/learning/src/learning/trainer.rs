@@ -197,6 +197,11 @@ impl Trainer {
         }
     }
 
+    /// The operators' files in force.
+    pub fn taught(&self) -> Arc<[ExampleFile]> {
+        Arc::clone(&self.shared.taught.lock())
+    }
+
     /// Keeps a decision at hand, for feedback on it.
     pub fn decided(&self, event: &str, decided: Decided) {
         self.shared.feedback.decided(event, decided);

@@ -37,6 +37,13 @@ pub struct Example {
     wanted: Vec<Seen>,
 }
 
+impl Example {
+    /// The actions that must occur; empty if the rule must not act.
+    pub fn wanted(&self) -> &[Seen] {
+        &self.wanted
+    }
+}
+
 /// Reads a situation as examples give one, for example `{ group: a, sensed: [ {} ] }`;
 /// and what the rule remembers, if the text says so.
 ///

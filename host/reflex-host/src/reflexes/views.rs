@@ -100,6 +100,18 @@ impl Reflexes {
         ReflexList { reflexes }
     }
 
+    /// The names of those that may choose the agent for a query that names none.
+    pub fn routing(&self) -> Vec<String> {
+        let may_route = |reflex: &Deployed| {
+            let version = reflex.version();
+            let Manifest { trigger, may, .. } = version.manifest();
+            matches!(trigger, Trigger::Request { to: None, .. }) && may.contains(&Deed::Route)
+        };
+        let deployed = self.deployed.read();
+        let routing = deployed.values().filter(|reflex| may_route(reflex));
+        routing.map(|reflex| reflex.name.to_string()).collect()
+    }
+
     /// One of them, with what it did lately and why it did nothing.
     ///
     /// # Errors

@@ -1,0 +1,135 @@
+//! Derives from an audit event the policy requests that its call needed.
+
+use kgents_audit::event::Spec;
+use kgents_exchange::ports::Action as A;
+
+/// An action, and the name of its resource; the name is empty for the mesh.
+pub(super) type Need = (A, String);
+
+/// The agents that the router and l-gent consider.
+const ELIGIBLE: [A; 3] = [A::List, A::Route, A::Invoke];
+
+/// The policy requests behind one call.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Needs {
+    /// The call is denied unless all of these are permitted.
+    pub required: Vec<Need>,
+    /// Actions that shape the response. They were asked of any resource, and denied nothing.
+    pub filters: Vec<A>,
+    /// Whether the event shows all that was asked. False for a type of event that is not known here.
+    pub is_complete: bool,
+}
+
+impl Needs {
+    pub fn of(spec: &Spec, is_visitor: bool) -> Self {
+        let mut needs = Self::default();
+        let is_known = needs.add(spec).is_some();
+        let agent = needs.required.iter().find(|(action, _)| *action == A::List);
+        if let Some((_, agent)) = agent.cloned() {
+            match (is_visitor, &spec.processing.to_cluster) {
+                (true, _) => needs.require(&[A::Export], &agent),
+                (false, Some(_)) => needs.require(&[A::Import], &agent),
+                (false, None) => {}
+            }
+        }
+        // A reflex routed or limited it, with permissions of its own.
+        let by_reflex = spec
+            .routing
+            .as_ref()
+            .is_some_and(|routing| routing.method == "rule")
+            || spec.decision.reason.as_deref() == Some("RATE_LIMITED");
+        // A visitor's region is recorded only when its call is forwarded.
+        needs.is_complete = is_known && !by_reflex && (!is_visitor || spec.processing.sent);
+        needs
+    }
+
+    /// `None` if the event lacks a part; the known parts are added.
+    fn add(&mut self, spec: &Spec) -> Option<()> {
+        let target = spec.action.target.as_str();
+        let agent = Some(target).filter(|target| *target != "mesh");
+        match (spec.action.kind.as_str(), spec.action.method.as_str()) {
+            ("ROUTE", _) => self.routed(agent),
+            ("INVOKE", _) => {
+                let is_routed = spec.routing.as_ref().map_or(agent.is_none(), |routing| {
+                    routing.latency_us.is_some() || routing.method != "exact"
+                });
+                match is_routed {
+                    true => self.routed(agent),
+                    false => self.require(&[A::Invoke, A::List], target),
+                }
+                self.built_in(target, spec.action.operation.as_deref())?;
+            }
+            ("LIST_TASKS", _) if agent.is_none() => self.filters.extend([A::List, A::ReadTask]),
+            ("GET_TASK" | "SUBSCRIBE" | "LIST_TASKS" | "PUSH_CONFIG" | "NOTIFY", _) => {
+                self.require(&[A::ReadTask, A::List], agent?);
+            }
+            ("CANCEL_TASK", _) => self.require(&[A::CancelTask, A::List], agent?),
+            ("CARD", _) | (_, "DescribeAgent") => self.require(&[A::List], agent?),
+            ("DESCRIBE", _) => self.require(&[A::Invoke, A::List], agent?),
+            (_, "ListAgents") => self.filters.push(A::List),
+            ("REGISTER", _) => {
+                self.require(&[A::Register], agent?);
+                self.filters.push(A::Register);
+            }
+            (_, "RemoveAgent") => self.require(&[A::Remove, A::List], agent?),
+            (_, "ForgetReflex") => self.require(&[A::Overrule], ""),
+            ("INFER", _) => self.require(&[A::Infer], target.strip_prefix("model:")?),
+            ("TEACH", _) => {
+                self.require(&[A::Teach], "");
+                self.filters
+                    .extend(ELIGIBLE.into_iter().chain([A::Overrule]));
+            }
+            (_, "ListReflexes" | "DescribeReflex") => self.require(&[A::Observe], ""),
+            (_, "GetStatus") => {
+                self.require(&[A::Observe], "");
+                self.filters.extend([A::List, A::Audit, A::TopConsumers]);
+            }
+            (_, "ListBudgets") => self.filters.extend([A::Balance, A::TopConsumers]),
+            ("AUDIT", _) => self.require(&[A::Audit], ""),
+            ("ERASE", _) => self.require(&[A::Erase], ""),
+            ("HOLD", _) => self.require(&[A::Hold], ""),
+            ("EXPLAIN", _) => self.require(&[A::Explain], ""),
+            ("PROPOSE", _) => self.require(&[A::Propose], agent?),
+            (_, "ApproveProposal") => self.require(&[A::Approve], agent?),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn routed(&mut self, agent: Option<&str>) {
+        self.require(&[A::Ask], "");
+        if let Some(agent) = agent {
+            self.require(&[A::Invoke, A::Route, A::List], agent);
+        }
+        self.filters.extend(ELIGIBLE);
+    }
+
+    /// Adds the action of a built-in agent's operation, such as `balance mesh`.
+    fn built_in(&mut self, agent: &str, operation: Option<&str>) -> Option<()> {
+        if agent == "l-gent" {
+            self.filters.extend(ELIGIBLE);
+        }
+        let Some(operation) = operation else {
+            return Some(());
+        };
+        let (name, resource) = operation.split_once(' ').unwrap_or((operation, ""));
+        match *A::ALL.iter().find(|action| action.name() == name)? {
+            A::Audit => self.filters.push(A::Audit),
+            action @ (A::Balance | A::TopConsumers | A::Explain) => {
+                self.require(&[action], resource)
+            }
+            // The event lacks the amount.
+            action @ (A::Allocate | A::Settle) => {
+                self.require(&[action], resource);
+                return None;
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn require(&mut self, actions: &[A], resource: &str) {
+        self.required
+            .extend(actions.iter().map(|action| (*action, resource.to_owned())));
+    }
+}
