@@ -115,8 +115,10 @@ impl Needs {
         let (name, resource) = operation.split_once(' ').unwrap_or((operation, ""));
         match *A::ALL.iter().find(|action| action.name() == name)? {
             A::Audit => self.filters.push(A::Audit),
-            action @ (A::Balance | A::TopConsumers | A::Explain) => {
-                self.require(&[action], resource)
+            action @ (A::Balance | A::Explain) => self.require(&[action], resource),
+            A::TopConsumers => {
+                self.require(&[A::TopConsumers], resource);
+                self.filters.push(A::TopConsumers);
             }
             // The event lacks the amount.
             action @ (A::Allocate | A::Settle) => {
