@@ -17,6 +17,7 @@ use time::OffsetDateTime;
 
 use crate::error::Error;
 use crate::files;
+use crate::verify::GRANTED;
 
 const FILE: &str = "ca.json";
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -177,6 +178,20 @@ impl Authorities {
         subject: Subject<'_>,
         now_ms: u64,
     ) -> Result<Vec<u8>, Error> {
+        self.issue_granted(request, subject, (now_ms, now_ms))
+    }
+
+    /// The same for the holder of a token from `granted_ms`. See
+    /// [`Certificate::granted_ms`](crate::Certificate::granted_ms).
+    ///
+    /// # Errors
+    /// When the request is invalid or not signed by its key.
+    pub fn issue_granted(
+        &self,
+        request: &[u8],
+        subject: Subject<'_>,
+        (granted_ms, now_ms): (u64, u64),
+    ) -> Result<Vec<u8>, Error> {
         let authority = self.authorities.get(self.signing(now_ms));
         let authority = authority.ok_or_else(|| Error::Svid("there is no CA".to_owned()))?;
         let key = KeyPair::try_from(authority.key.as_slice())?;
@@ -185,6 +200,10 @@ impl Authorities {
         let expires_ms = now_ms.saturating_add(millis(subject.ttl));
         let mut params = params(subject.id, subject.hosts, now_ms, expires_ms)?;
         params.distinguished_name.push(DnType::CommonName, "kgents");
+        params.distinguished_name.push(
+            DnType::OrganizationalUnitName,
+            format!("{GRANTED}{granted_ms}"),
+        );
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

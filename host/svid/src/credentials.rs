@@ -5,12 +5,12 @@ use std::sync::Arc;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::NoServerSessionStorage;
-use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
 
 use crate::error::Error;
-use crate::federated::{Bundles, ByTrustDomain, trust_domain_of};
+use crate::federated::{Bundles, ClientVerifier, trust_domain_of};
+use crate::revocations::Revocations;
 use crate::verify::{Certificate, ExpectedServer, client_verifier, provider, roots};
 
 pub(crate) const ALPN: [&str; 2] = ["h2", "http/1.1"];
@@ -43,7 +43,7 @@ impl Credentials {
         let secret = PrivateKeyDer::Pkcs8(key.clone().into());
         let certified = Arc::new(CertifiedKey::from_der(der, secret, &provider())?.into());
         let roots = roots(&bundle)?;
-        let server = server(client_verifier(Arc::clone(&roots))?, &certified)?;
+        let server = server(&roots, None, &certified)?;
         Ok(Self {
             certificate,
             chain,
@@ -65,13 +65,9 @@ impl Credentials {
             trust_domain_of(&self.certificate.id).to_owned(),
             self.bundle.clone(),
         );
-        let (bundles, own) = (Arc::new(bundles), client_verifier(Arc::clone(&self.roots))?);
-        let clients = ByTrustDomain {
-            bundles: Arc::clone(&bundles),
-            own,
-        };
+        let bundles = Arc::new(bundles);
         Ok(Self {
-            server: server(Arc::new(clients), &self.certified)?,
+            server: server(&self.roots, Some(Arc::clone(&bundles)), &self.certified)?,
             federated: bundles,
             ..self.clone()
         })
@@ -88,11 +84,23 @@ impl Credentials {
     /// # Errors
     /// When TLS cannot be set up.
     pub fn client(&self, server_id: &str) -> Result<ClientConfig, Error> {
+        self.client_unless_revoked(server_id, Arc::default())
+    }
+
+    /// The same, which also refuses a server whose certificate is revoked.
+    ///
+    /// # Errors
+    /// When TLS cannot be set up.
+    pub fn client_unless_revoked(
+        &self,
+        server_id: &str,
+        revoked: Arc<Revocations>,
+    ) -> Result<ClientConfig, Error> {
         let roots = match self.federated.get(trust_domain_of(server_id)) {
             Some(bundle) => roots(bundle)?,
             None => Arc::clone(&self.roots),
         };
-        let builder = client(roots, server_id)?;
+        let builder = client(roots, server_id, revoked)?;
         let mut config =
             builder.with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&self.certified));
         config.resumption = Resumption::disabled();
@@ -104,14 +112,17 @@ impl Credentials {
     /// # Errors
     /// When the bundle is invalid.
     pub fn anonymous_client(bundle: &[Vec<u8>], server_id: &str) -> Result<ClientConfig, Error> {
-        Ok(client(roots(bundle)?, server_id)?.with_no_client_auth())
+        Ok(client(roots(bundle)?, server_id, Arc::default())?.with_no_client_auth())
     }
 }
 
 fn server(
-    clients: Arc<dyn ClientCertVerifier>,
+    roots: &Arc<RootCertStore>,
+    bundles: Option<Arc<Bundles>>,
     certified: &Arc<SingleCertAndKey>,
 ) -> Result<Arc<ServerConfig>, Error> {
+    let own = client_verifier(Arc::clone(roots))?;
+    let clients = Arc::new(ClientVerifier { bundles, own });
     let mut server = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(clients)
@@ -125,10 +136,12 @@ fn server(
 fn client(
     roots: Arc<RootCertStore>,
     server_id: &str,
+    revoked: Arc<Revocations>,
 ) -> Result<ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, Error> {
     let verifier = ExpectedServer {
         roots,
         id: server_id.to_owned(),
+        revoked,
         algorithms: provider().signature_verification_algorithms,
     };
     Ok(ClientConfig::builder_with_provider(provider())

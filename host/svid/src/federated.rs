@@ -21,14 +21,16 @@ pub fn trust_domain_of(id: &str) -> &str {
     id.split('/').nth(2).unwrap_or_default()
 }
 
+/// Accepts a client with a trusted leaf SVID, or without a certificate.
 #[derive(Debug)]
-pub(crate) struct ByTrustDomain {
-    pub bundles: Arc<Bundles>,
-    /// Verifies handshake signatures, which do not depend on the CA.
+pub(crate) struct ClientVerifier {
+    /// `None` outside a federation, where `own` verifies every chain.
+    pub bundles: Option<Arc<Bundles>>,
+    /// Also verifies handshake signatures, which do not depend on the CA.
     pub own: Arc<dyn ClientCertVerifier>,
 }
 
-impl ClientCertVerifier for ByTrustDomain {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -43,9 +45,11 @@ impl ClientCertVerifier for ByTrustDomain {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let certificate = Certificate::parse(leaf)
-            .map_err(|_| CertificateError::ApplicationVerificationFailure)?;
-        let bundle = self.bundles.get(trust_domain_of(&certificate.id));
+        let certificate = Certificate::of_peer(leaf, intermediates)?;
+        let Some(bundles) = &self.bundles else {
+            return self.own.verify_client_cert(leaf, intermediates, now);
+        };
+        let bundle = bundles.get(trust_domain_of(&certificate.id));
         let verifier = bundle.and_then(|bundle| client_verifier(roots(bundle).ok()?).ok());
         verifier
             .ok_or(CertificateError::UnknownIssuer)?

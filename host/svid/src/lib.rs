@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - A peer is accepted only with a chain to the bundle and one SPIFFE ID of the trust domain.
+//! - Its certificate is a leaf SVID: no CA, and without the right to sign certificates or CRLs.
 //! - A client names the ID that it expects; host names play no part.
 //! - Sessions are not resumed, since that would skip verification.
 //!
@@ -16,12 +17,14 @@ mod credentials;
 mod error;
 mod federated;
 pub mod files;
+mod revocations;
 mod verify;
 
 pub use authorities::{Authorities, AuthorityInfo, KeyRequest, Subject};
 pub use credentials::Credentials;
 pub use error::Error;
 pub use federated::{Bundles, trust_domain_of};
+pub use revocations::Revocations;
 pub use verify::{Certificate, Refusal};
 
 /// The SPIFFE ID of a mesh's nucleus. It is not a principal's, so no token can name it.

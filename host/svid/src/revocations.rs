@@ -1,0 +1,73 @@
+//! The revoked identities.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::verify::Certificate;
+
+/// For each revoked SPIFFE ID, the time up to which its credentials are void, in milliseconds
+/// since the epoch. Every sidecar gets this list, so it has digests in place of the IDs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revocations(BTreeMap<String, u64>);
+
+impl Revocations {
+    /// When this ID was last revoked.
+    pub fn revoked_ms(&self, id: &str) -> Option<u64> {
+        if self.0.is_empty() {
+            return None;
+        }
+        self.0.get(&digest(id)).copied()
+    }
+
+    /// Whether a certificate is void.
+    pub fn covers(&self, certificate: &Certificate) -> bool {
+        self.revoked_ms(&certificate.id)
+            .is_some_and(|revoked_ms| certificate.granted_ms <= revoked_ms)
+    }
+}
+
+impl FromIterator<(String, u64)> for Revocations {
+    fn from_iter<I: IntoIterator<Item = (String, u64)>>(all: I) -> Self {
+        let all = all.into_iter();
+        Self(all.map(|(id, at_ms)| (digest(&id), at_ms)).collect())
+    }
+}
+
+fn digest(id: &str) -> String {
+    hex::encode(Sha256::digest(id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Authorities, KeyRequest, Subject};
+    use std::time::Duration;
+
+    const NOW_MS: u64 = 1_800_000_000_500;
+
+    #[test]
+    fn a_revocation_voids_every_svid_of_an_earlier_grant_whenever_it_was_signed() {
+        let authorities = Authorities::generate("mesh.local", NOW_MS).unwrap();
+        let revoked: Revocations = [("spiffe://mesh.local/agents/a".to_owned(), NOW_MS)]
+            .into_iter()
+            .collect();
+        for (name, granted_ms, signed_ms, is_void) in [
+            ("a", NOW_MS, NOW_MS, true),
+            ("a", NOW_MS - 1, NOW_MS + 100_000, true),
+            ("a", NOW_MS + 1, NOW_MS + 1, false),
+            ("b", NOW_MS - 1, NOW_MS - 1, false),
+        ] {
+            let subject = Subject {
+                id: &format!("spiffe://mesh.local/agents/{name}"),
+                hosts: &[],
+                ttl: Duration::from_secs(60),
+            };
+            let request = KeyRequest::generate().unwrap().request;
+            let der = authorities.issue_granted(&request, subject, (granted_ms, signed_ms));
+            let certificate = Certificate::parse(&der.unwrap()).unwrap();
+            assert_eq!(revoked.covers(&certificate), is_void, "{certificate:?}");
+        }
+    }
+}
