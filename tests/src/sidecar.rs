@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -127,6 +127,28 @@ impl Sidecar {
         let mut child = self.child.take().unwrap();
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         assert!(child.wait().unwrap().success(), "{}", self.log());
+    }
+
+    /// Changes the value of a flag, for its next start.
+    pub fn set_argument(&mut self, flag: &str, value: &str) {
+        let at = self.arguments.iter().position(|word| word == flag).unwrap();
+        value.clone_into(&mut self.arguments[at + 1]);
+    }
+
+    /// Suspends or resumes it.
+    pub fn freeze(&self, is_frozen: bool) {
+        let signal = if is_frozen {
+            Signal::STOP
+        } else {
+            Signal::CONT
+        };
+        kill_process(Pid::from_child(self.child.as_ref().unwrap()), signal).unwrap();
+    }
+
+    /// Waits until it exits by itself.
+    pub fn exited(&mut self) -> ExitStatus {
+        let child = self.child.as_mut().unwrap();
+        until("a sidecar to exit", || child.try_wait().unwrap())
     }
 
     /// Kills it.

@@ -49,8 +49,18 @@ impl AgentAuditEvent {
                 name: name.into(),
                 recorded_by: None,
                 caller_event: None,
+                caller_unverified: false,
             },
             spec,
+        }
+    }
+
+    /// The name and SPIFFE ID of the caller that the event counts for in reports and anomalies.
+    #[must_use]
+    pub fn attributed_caller(&self) -> (&str, &str) {
+        match self.metadata.caller_unverified {
+            true => ("(unverified)", ""),
+            false => (&self.spec.agent.name, &self.spec.agent.svid),
         }
     }
 }
@@ -67,6 +77,9 @@ pub struct Metadata {
     /// The event under which the caller's sidecar recorded the same call. The two count once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caller_event: Option<String>,
+    /// Whether only the callee's sidecar says who the caller was.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub caller_unverified: bool,
 }
 
 /// What happened.
@@ -270,7 +283,8 @@ pub fn timestamp(timestamp_ms: u64) -> String {
 }
 
 /// Parses the output of [`timestamp`] into milliseconds since the Unix epoch.
-pub(crate) fn read_timestamp(text: &str) -> Option<u64> {
+#[must_use]
+pub fn read_timestamp(text: &str) -> Option<u64> {
     let at: DateTime = text.strip_suffix('Z')?.parse().ok()?;
     u64::try_from(at.duration_since(EPOCH).as_millis()).ok()
 }

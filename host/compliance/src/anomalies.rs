@@ -82,7 +82,7 @@ impl Detector {
     pub fn add(&mut self, row: &Row<'_>, day: Date, period: &Period) {
         let spec = &row.event.spec;
         let caller = entry(&mut self.callers, row.caller(), || Caller {
-            name: spec.agent.name.clone(),
+            name: row.event.attributed_caller().0.to_owned(),
             ..Caller::default()
         });
         if spec.processing.claimed_tokens.is_some() && period.has(day) {

@@ -34,7 +34,10 @@ impl LiveDetector {
     /// Takes in the next event.
     pub fn add(&mut self, row: &Row<'_>) {
         let day = self.period.day_of(row.time);
-        self.first_day = self.first_day.min(day);
+        // A sidecar dates its own events.
+        if row.event.metadata.recorded_by.is_none() {
+            self.first_day = self.first_day.min(day);
+        }
         if Detector::reads(row) {
             self.detector.add(row, day, &self.period);
             if !self.active.contains(row.caller()) {

@@ -118,7 +118,10 @@ impl Report {
             (Counts::default(), Detector::default(), Date::MAX);
         let unfinished = trails.scan(|row| {
             let day = period.day_of(row.time);
-            first_day = first_day.min(day);
+            // A sidecar dates its own events.
+            if row.event.metadata.recorded_by.is_none() {
+                first_day = first_day.min(day);
+            }
             erasures.add(row, period.has(day));
             if Detector::reads(row) && day <= period.end {
                 detector.add(row, day, &period);

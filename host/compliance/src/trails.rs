@@ -102,12 +102,8 @@ impl<'a> Row<'a> {
 
     /// The caller's SPIFFE ID, or its name if it has none.
     pub(crate) fn caller(&self) -> &str {
-        let agent = &self.event.spec.agent;
-        if agent.svid.is_empty() {
-            &agent.name
-        } else {
-            &agent.svid
-        }
+        let (name, svid) = self.event.attributed_caller();
+        if svid.is_empty() { name } else { svid }
     }
 
     /// The code of its denial or failure.

@@ -157,6 +157,11 @@ impl Federation {
             .await
     }
 
+    /// Whether other clusters may call this agent.
+    pub(crate) fn exports(&self, agent: &Agent) -> Result<bool, Failure> {
+        Ok(is_exportable(agent) && self.permits(Action::Export, &[agent])? == [true])
+    }
+
     /// The caller and the call, if this member may make it.
     pub(crate) fn check_call(
         &self,
@@ -184,6 +189,11 @@ impl Federation {
             region: member.details.region.clone(),
         });
         let (call, event) = message.call.decode(self.is_primary());
+        let peer = Peer {
+            who,
+            event,
+            revocation: self.membership_check(member.id),
+        };
         let call = call.map_err(|failure| match failure.kind {
             FailureKind::Unsupported => unsupported(&self.settings.cluster),
             _ => failure,
@@ -196,9 +206,9 @@ impl Federation {
                     A::GetStatus | A::ListTrailFiles | A::ReadTrailFile | A::EraseSubject
                 ) =>
             {
-                return Ok((Peer { who, event }, call));
+                return Ok((peer, call));
             }
-            (Target::Mesh, O::RegisterAgent(_)) => return Ok((Peer { who, event }, call)),
+            (Target::Mesh, O::RegisterAgent(_)) => return Ok((peer, call)),
             (Target::Agent(name), O::SendMessage(message) | O::StreamMessage(message))
                 if message.push.is_none() =>
             {
@@ -217,15 +227,15 @@ impl Federation {
         };
         let directory = self.nucleus.registry.directory();
         let agent = directory.agent(name).filter(|agent| is_exportable(agent));
-        if self.permits(Action::Export, agent.map(|agent| &**agent).as_slice())? != [true] {
+        if !agent.map_or(Ok(false), |agent| self.exports(agent))? {
             refuse(
-                who.svid(),
+                peer.who.svid(),
                 agent.map_or("mesh", |agent| &agent.name),
                 "NOT_EXPORTED",
             );
             return Err(unknown(name));
         }
-        Ok((Peer { who, event }, call))
+        Ok((peer, call))
     }
 }
 

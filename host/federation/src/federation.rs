@@ -56,7 +56,7 @@ pub struct Federation {
     /// Locked before `node`.
     pub(crate) secrets: Mutex<Secrets>,
     pub(crate) node: Mutex<Node>,
-    pub(crate) view: ArcSwap<View>,
+    pub(crate) view: Arc<ArcSwap<View>>,
     pub(crate) peers: Peers,
     pub(crate) checkpoints: Mutex<Checkpoints>,
     /// Locked before all others.
@@ -123,7 +123,7 @@ impl Federation {
             gateway,
             secrets: Mutex::new(secrets),
             node: Mutex::new(node),
-            view: ArcSwap::default(),
+            view: Arc::default(),
             peers: Peers::default(),
             checkpoints: Mutex::new(checkpoints),
             derived: Mutex::default(),

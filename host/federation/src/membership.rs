@@ -205,7 +205,13 @@ impl Federation {
             })?;
             node.evict(id, name, self.now_ms()).map_err(unavailable)?;
         }
-        self.settle().await
+        let settled = self.settle().await;
+        // Gossip alone needs more rounds the more members there are.
+        for member in self.view.load().members.values().cloned() {
+            let federation = Arc::clone(self);
+            tokio::spawn(async move { federation.meet(&member).await });
+        }
+        settled
     }
 
     pub(crate) async fn rotate_key(self: &Arc<Self>) -> Result<(), Failure> {

@@ -43,7 +43,10 @@ impl Federation {
             )
         };
         let old = self.view.load_full();
-        let view = view.filter(|view| *view != *old).map(Arc::new);
+        // A cluster that leaves must trust the members until it has told them.
+        let view = view
+            .filter(|view| *view != *old && !derived.is_leaving)
+            .map(Arc::new);
         let is_renewed = derived
             .credentials
             .as_ref()
@@ -54,6 +57,9 @@ impl Federation {
                 credentials.federated(view.bundles()).map_err(unavailable)?,
             ));
             self.view.store(Arc::clone(&view));
+            let is_gone = |one: &Member| !view.members.contains_key(&one.id);
+            self.peers
+                .disconnect(|id| old.with_svid(id).is_some_and(is_gone));
         }
         if is_changed && derived.viewed.is_some() {
             for (these, those, what) in [

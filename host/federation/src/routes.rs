@@ -9,7 +9,8 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use kgents_a2a::exchange_wire::ExchangeRequest;
 use kgents_audit::witness::REQUEST_BYTES_MAX;
-use kgents_exchange::exchange::{blocking, bug};
+use kgents_directory::unknown;
+use kgents_exchange::exchange::{RevocationCheck, blocking, bug};
 use kgents_nucleus::nucleus::Nucleus;
 use kgents_peer::call;
 use kgents_peer::server::{read, respond};
@@ -65,6 +66,15 @@ impl Federation {
                 .set(Arc::clone(&to_clusters) as _);
         }
         nucleus.upstream.divert(to_clusters);
+        let weak = Arc::downgrade(&federation);
+        nucleus.exchange.add_stream_check(move |who, agent| {
+            match (who.home_cluster().and(agent), weak.upgrade()) {
+                (Some(agent), Some(federation)) if !federation.exports(agent)? => {
+                    Err(unknown(&agent.name))
+                }
+                _ => Ok(()),
+            }
+        });
         federation.refresh(true).map(|()| federation)
     }
 
@@ -127,7 +137,7 @@ impl Federation {
                     .await
                     .map_err(|_| bug())?
             }
-            (_, Connection::Cluster { id, expires_ms }) if now_ms < expires_ms => {
+            (_, Connection::Cluster { id, expires_ms, .. }) if now_ms < expires_ms => {
                 let view = self.view.load_full();
                 let member = view.members.get(&Id::from(id)).ok_or_else(stranger)?;
                 return self.answer_member(member, handler, request).await;
@@ -135,6 +145,15 @@ impl Federation {
             _ => Err(stranger()),
         };
         Ok(respond(answer))
+    }
+
+    /// Fails once that cluster is no member.
+    pub(crate) fn membership_check(&self, id: Id) -> RevocationCheck {
+        let view = Arc::clone(&self.view);
+        RevocationCheck::new(move || match view.load().members.contains_key(&id) {
+            true => Ok(()),
+            false => Err(stranger()),
+        })
     }
 
     async fn answer_member(
@@ -220,7 +239,11 @@ impl Tls for Federation {
             );
             None
         };
-        let Certificate { id, expires_ms } = match handshake {
+        let Certificate {
+            id,
+            expires_ms,
+            granted_ms,
+        } = match handshake {
             Handshake::Plaintext => return Some(Connection::Plaintext),
             Handshake::Done(None) => return Some(Connection::Tls),
             Handshake::Failed(error) => return refuse("", Refusal::of(error)?),
@@ -230,10 +253,13 @@ impl Tls for Federation {
             Some(member) => Some(Connection::Cluster {
                 id: *member.id.as_bytes(),
                 expires_ms,
+                revocation: self.membership_check(member.id),
             }),
             None if id == nucleus_id(&self.settings.trust_domain) => Some(Connection::Mutual {
                 agent: None,
                 expires_ms,
+                granted_ms,
+                revocation: RevocationCheck::new(|| Ok(())),
             }),
             None => refuse(&id, Refusal::WrongIdentity),
         }

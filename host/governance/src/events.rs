@@ -94,7 +94,7 @@ pub(crate) async fn find(
         let is_match = |event: &AgentAuditEvent| {
             owner
                 .as_ref()
-                .is_none_or(|owner| *owner == event.spec.agent.svid)
+                .is_none_or(|owner| owner == event.attributed_caller().1)
                 && row(event).is_some_and(|row| filter.matches(&row))
         };
         let (mut found, mut end) = (

@@ -7,10 +7,11 @@
 //! | Kubernetes user | `User::"k8s.NAME"` | `k8s.GROUP` |
 
 use crate::issuer::{Issuer, IssuerKeys, IssuerSettings, key_set, segment};
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use kgents_exchange::principal::Principal;
 use kgents_types::{Failure, FailureKind};
 use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The `aud` of ServiceAccount tokens for the mesh. Tokens for the API server are refused.
@@ -20,7 +21,10 @@ pub const PREFIX: &str = "k8s.";
 
 /// Verifies the ServiceAccount tokens of one cluster, once its keys are known.
 #[derive(Default)]
-pub struct ServiceAccounts(ArcSwapOption<Issuer>);
+pub struct ServiceAccounts {
+    issuer: ArcSwapOption<Issuer>,
+    revoked: ArcSwap<BTreeMap<String, u64>>,
+}
 
 impl ServiceAccounts {
     /// Accepts tokens of this issuer that a key of this JWKS signed, and no others.
@@ -39,13 +43,19 @@ impl ServiceAccounts {
         };
         let mut issuer = Issuer::new(settings, trust_domain);
         issuer.mapping = Some(service_account);
-        self.0.store(Some(Arc::new(issuer)));
+        self.issuer.store(Some(Arc::new(issuer)));
         Ok(())
+    }
+
+    /// Refuses the tokens of each `NAME.NAMESPACE` that were issued up to its time, in milliseconds
+    /// since the epoch.
+    pub fn set_revoked(&self, revoked: BTreeMap<String, u64>) {
+        self.revoked.store(Arc::new(revoked));
     }
 
     /// Resolves when a token names a key that is not known.
     pub async fn unknown_key(&self) {
-        match self.0.load_full() {
+        match self.issuer.load_full() {
             Some(issuer) => issuer.missed.notified().await,
             None => std::future::pending().await,
         }
@@ -53,14 +63,33 @@ impl ServiceAccounts {
 
     /// `None` for a token that does not claim to be from this cluster.
     pub fn verify(&self, token: &str, now_ms: u64) -> Option<Result<Principal, Failure>> {
-        let issuer = self.0.load();
+        let issuer = self.issuer.load();
         let issuer = issuer.as_ref().filter(|issuer| issuer.is_claimed(token))?;
-        Some(issuer.verify(token, now_ms).map_err(|failure| {
+        let verified = issuer.verify(token, now_ms).map_err(|failure| {
             failure.hint(format!(
                 "send a projected ServiceAccount token with `audience: {AUDIENCE}`"
             ))
-        }))
+        });
+        Some(verified.and_then(|pod| self.unless_revoked(pod, token)))
     }
+
+    fn unless_revoked(&self, pod: Principal, token: &str) -> Result<Principal, Failure> {
+        match self.revoked.load().get(pod.name()) {
+            Some(revoked_ms) if issued_ms(token) <= *revoked_ms => {
+                let message = format!("this token of `{}` was revoked", pod.name());
+                Err(Failure::new(FailureKind::Unauthenticated, message)
+                    .hint("replace the pod, which then gets a new token"))
+            }
+            _ => Ok(pod),
+        }
+    }
+}
+
+/// When a verified token was issued, in milliseconds since the epoch; 0 if it does not say.
+pub fn issued_ms(token: &str) -> u64 {
+    let claims = jsonwebtoken::dangerous::insecure_decode_claims::<Value>(token).ok();
+    let seconds = claims.and_then(|claims| claims.get("iat")?.as_u64());
+    seconds.unwrap_or(0).saturating_mul(1000)
 }
 
 /// The SPIFFE path of a Kubernetes user.
@@ -99,6 +128,25 @@ mod tests {
         assert_eq!(pod.namespace(), Some("team-a"));
         assert!(map("ada").is_err());
         assert!(map("system:serviceaccount:a:../users/ada").is_err());
+    }
+
+    #[test]
+    fn a_revocation_voids_the_earlier_tokens_of_one_service_account() {
+        use base64::Engine as _;
+        let accounts = ServiceAccounts::default();
+        accounts.set_revoked([("planner.a".to_owned(), 10_500)].into());
+        for (account, claims, is_accepted) in [
+            ("a:planner", r#"{"iat":10}"#, false),
+            ("a:planner", "{}", false),
+            ("a:planner", r#"{"iat":11}"#, true),
+            ("b:planner", r#"{"iat":10}"#, true),
+        ] {
+            let parts = [r#"{"alg":"RS256"}"#, claims, "signature"];
+            let token = parts.map(|part| base64::prelude::BASE64_URL_SAFE_NO_PAD.encode(part));
+            let pod = map(&format!("system:serviceaccount:{account}")).unwrap();
+            let checked = accounts.unless_revoked(pod, &token.join("."));
+            assert_eq!(checked.is_ok(), is_accepted, "{account} {claims}");
+        }
     }
 
     #[test]

@@ -3,8 +3,10 @@
 //! apart from the agent's.
 
 use crate::client::{Endpoint, Peers, read_body};
+use crate::receipt::ReceiptKey;
 use crate::server::{json, read, respond};
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -13,7 +15,6 @@ use kgents_a2a::exchange_wire::{ExchangeRequest, LINE_BYTES_MAX};
 use kgents_exchange::activity::Activity;
 use kgents_exchange::exchange::{InboundCall, Peer};
 use kgents_exchange::ports::{Answer, CallContext};
-use kgents_exchange::principal::Principal;
 use kgents_server::http_handler::{Body, HttpHandler, respond_in_lines};
 use kgents_types::{Call, Failure, FailureKind, Operation, Payload, Target};
 use kgents_upstream::dial::MtlsResponse;
@@ -125,6 +126,15 @@ impl PeerCall {
         }
     }
 
+    /// Adds the caller's receipt for `callee` to the name of its event.
+    #[must_use]
+    pub fn with_receipt(mut self, key: Option<&ReceiptKey>, callee: &str) -> Self {
+        if let Some((event, key)) = self.event.as_mut().zip(key) {
+            *event = key.attach(event, callee);
+        }
+        self
+    }
+
     /// What travels with it.
     pub const fn context(&mut self) -> &mut Context {
         &mut self.context
@@ -197,10 +207,10 @@ impl PeerCall {
     }
 }
 
-/// Serves [`CALL`] for the agent `who`.
+/// Serves [`CALL`] for the agent `peer`.
 pub async fn serve(
     handler: &HttpHandler,
-    who: Principal,
+    peer: Peer,
     request: Request<Incoming>,
 ) -> Response<Body> {
     let bytes_max = ExchangeRequest::bytes_max(handler.body_max);
@@ -209,7 +219,7 @@ pub async fn serve(
         Err(failure) => return respond(Err(failure)),
     };
     let (call, event) = call.decode(false);
-    run(handler, Peer { who, event }, call).await
+    run(handler, Peer { event, ..peer }, call).await
 }
 
 /// Runs a peer's call through the exchange.
@@ -240,12 +250,18 @@ pub async fn send(
     about: &CallContext<'_>,
 ) -> Result<Answer, Failure> {
     let answering = async {
-        let response = peers.post(to, path, json(message)).await?;
+        let mut disconnected = Box::pin(peers.disconnected(&to.id));
+        let response = tokio::select! {
+            biased;
+            response = peers.post(to, path, json(message)) => response?,
+            failure = &mut disconnected => return Err(failure),
+        };
         if !response.status().is_success() {
             return read_body(response).await.and(Err(broken()));
         }
         let mut lines = Lines {
             response,
+            disconnected,
             reader: ExchangeReader::new(LINE_BYTES_MAX),
         };
         let (head, answer) = match lines.next().await? {
@@ -269,6 +285,8 @@ pub async fn send(
 
 struct Lines {
     response: MtlsResponse,
+    /// Must not be polled again once it has resolved.
+    disconnected: BoxFuture<'static, Failure>,
     reader: ExchangeReader,
 }
 
@@ -278,7 +296,12 @@ impl Lines {
             if let Some(step) = self.reader.step().map_err(|_| broken())? {
                 return Ok(step);
             }
-            match self.response.data().await {
+            let data = tokio::select! {
+                biased;
+                failure = &mut self.disconnected => return Err(failure),
+                data = self.response.data() => data,
+            };
+            match data {
                 Some(data) => self.reader.feed(&data),
                 None if self.reader.is_over() => return Err(broken()),
                 None => self.reader.close(),

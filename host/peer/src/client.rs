@@ -1,8 +1,9 @@
 //! Sends requests to other processes of the mesh, with the current SVID.
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
-use kgents_svid::{Credentials, Refusal};
+use kgents_exchange::exchange::RevocationCheck;
+use kgents_svid::{Certificate, Credentials, Refusal, Revocations};
 use kgents_types::{Failure, FailureKind};
 use kgents_upstream::dial::{MtlsClient, MtlsError, MtlsResponse};
 use parking_lot::{Mutex, RwLock};
@@ -11,6 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 /// An address that could not be connected to is tried last for this long.
 const EJECTED_FOR: Duration = Duration::from_secs(5);
@@ -33,6 +35,9 @@ pub struct Peers {
     current: ArcSwapOption<Pools>,
     turn: AtomicUsize,
     ejected: Mutex<HashMap<String, Instant>>,
+    revoked: Arc<ArcSwap<Revocations>>,
+    /// By peer identity. Dropping a sender ends the calls in flight to that peer.
+    in_flight: RwLock<HashMap<String, watch::Sender<()>>>,
 }
 
 struct Pools {
@@ -55,6 +60,52 @@ impl Peers {
             .load()
             .as_ref()
             .map(|pools| Arc::clone(&pools.credentials))
+    }
+
+    /// Refuses these identities from now on, and disconnects from those that are newly revoked.
+    pub fn set_revoked(&self, revoked: Revocations) {
+        if **self.revoked.load() == revoked {
+            return;
+        }
+        let before = self.revoked.swap(Arc::new(revoked.clone()));
+        self.disconnect(|id| before.revoked_ms(id) != revoked.revoked_ms(id));
+    }
+
+    /// The revoked identities.
+    pub fn revoked(&self) -> Arc<Revocations> {
+        self.revoked.load_full()
+    }
+
+    /// Drops the connections to the peers whose ID `matches`, and ends the calls in flight to them.
+    pub fn disconnect(&self, matches: impl Fn(&str) -> bool) {
+        if let Some(pools) = self.current.load().as_ref() {
+            pools.by_id.write().retain(|id, _| !matches(id));
+        }
+        self.in_flight.write().retain(|id, _| !matches(id));
+    }
+
+    /// Resolves at the next [`Self::disconnect`] from this peer, with the failure of its calls.
+    pub(crate) fn disconnected(&self, id: &str) -> impl Future<Output = Failure> + use<> {
+        let known = self.in_flight.read().get(id).map(watch::Sender::subscribe);
+        let mut receiver = known.unwrap_or_else(|| {
+            let mut all = self.in_flight.write();
+            all.entry(id.to_owned()).or_default().subscribe()
+        });
+        let id = id.to_owned();
+        async move {
+            let _ = receiver.changed().await;
+            let message = format!("`{id}` was revoked or left the mesh during the call");
+            Failure::new(FailureKind::Unreachable, message)
+        }
+    }
+
+    /// The check for a client that presented this certificate.
+    pub(crate) fn revocation_check(&self, certificate: Certificate) -> RevocationCheck {
+        let revoked = Arc::clone(&self.revoked);
+        RevocationCheck::new(move || match revoked.load().covers(&certificate) {
+            true => Err(crate::identity::revoked(&certificate.id)),
+            false => Ok(()),
+        })
     }
 
     /// Posts to one address of an endpoint, in turn. Another is tried only if nothing was sent.
@@ -113,14 +164,14 @@ impl Peers {
         if let Some(client) = pools.by_id.read().get(id) {
             return Ok(Arc::clone(client));
         }
+        // Under the lock, so that `disconnect` cannot miss a pool with an older list.
+        let mut by_id = pools.by_id.write();
         let config = pools
             .credentials
-            .client(id)
+            .client_unless_revoked(id, self.revoked())
             .map_err(|error| unavailable(&error))?;
         let client = Arc::new(MtlsClient::new(config).map_err(|error| unavailable(&error))?);
-        Ok(Arc::clone(
-            pools.by_id.write().entry(id.to_owned()).or_insert(client),
-        ))
+        Ok(Arc::clone(by_id.entry(id.to_owned()).or_insert(client)))
     }
 }
 

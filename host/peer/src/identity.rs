@@ -2,6 +2,10 @@
 
 use kgents_directory::Agent;
 use kgents_exchange::principal::{Principal, PrincipalKind};
+use kgents_types::{Failure, FailureKind};
+
+/// The fact that marks the failure of a revoked identity.
+const REVOKED_FACT: &str = "revoked";
 
 /// The agent that an X.509-SVID of `trust_domain` names. `NAME.NAMESPACE` is a ServiceAccount,
 /// and is in its namespace's group as with a token.
@@ -29,11 +33,24 @@ pub fn agent_name(who: &Principal) -> &str {
 /// Whether `who` is the identity of this agent. That of an AgentCard resource is the
 /// ServiceAccount with its name, in its namespace.
 pub fn serves(who: &Principal, agent: &Agent) -> bool {
-    let namespace = who.name().rsplit_once('.').map(|(_, namespace)| namespace);
     !agent.is_builtin()
         && !agent.is_remote()
         && agent_name(who) == agent.name
-        && namespace == agent.origin.namespace()
+        && who.namespace() == agent.origin.namespace()
+}
+
+/// The refusal of a credential of `id` that was revoked.
+pub fn revoked(id: &str) -> Failure {
+    let message = format!("the identity `{id}` was revoked");
+    Failure::new(FailureKind::Unauthenticated, message)
+        .hint("pass a new token with --join (kgents identity join AGENT), or replace the pod")
+        .fact(REVOKED_FACT, id)
+}
+
+/// Whether this is the failure of [`revoked`].
+pub fn is_revoked(failure: &Failure) -> bool {
+    let mut facts = failure.metadata.iter();
+    facts.any(|(name, _)| name == REVOKED_FACT)
 }
 
 #[cfg(test)]

@@ -17,6 +17,10 @@ use std::sync::Arc;
 pub const SETTINGS: &str = "settings";
 /// The trusted CAs in DER; postcard.
 pub const BUNDLE: &str = "bundle";
+/// The `Revocations`.
+pub const REVOKED: &str = "revoked";
+/// The bytes of the sidecar's `ReceiptKey`.
+pub const RECEIPT_KEY: &str = "receipt-key";
 /// The number of processes that share a rate limit.
 pub const PROCESSES: &str = "processes";
 /// Before a namespace, or nothing for the mesh folder: its `PolicySources`.

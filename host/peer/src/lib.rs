@@ -3,6 +3,7 @@
 //! [`messages`] are a sidecar's requests to the nucleus, and [`items`] the state that it
 //! replicates. [`call`] carries a call from one exchange to the next. [`Peers`] is the client of
 //! all three, [`server`] their common server side, and [`identity`] says who may be whom.
+//! A [`receipt`] proves who made a call.
 //!
 //! Invariant: a receiver trusts nothing that a sidecar derived from a request. It decodes the
 //! request again, and takes the caller from the certificate.
@@ -13,6 +14,7 @@ pub mod identity;
 pub mod items;
 pub mod join;
 pub mod messages;
+pub mod receipt;
 pub mod server;
 
 pub use client::{Endpoint, Peers, read_body};

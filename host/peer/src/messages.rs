@@ -25,6 +25,8 @@ pub const LEASE: &str = "/v1/sidecar/lease";
 pub const PERMITS: &str = "/v1/sidecar/permits";
 /// A text, answered by the bytes of its embedding.
 pub const EMBED: &str = "/v1/sidecar/embed";
+/// The longest text of [`EMBED`]. Encoders read only the start of a text.
+pub const EMBED_BYTES_MAX: usize = 16 * 1024;
 /// An [`OwnersRequest`], answered by a list of `TaskOwner`.
 pub const OWNERS: &str = "/v1/sidecar/owners";
 
@@ -95,6 +97,9 @@ pub struct Status {
     pub records: u64,
     /// To be signed with the answer.
     pub nonce: String,
+    /// Whether its calls carry a receipt. Those of earlier versions do not.
+    #[serde(default)]
+    pub sends_receipts: bool,
 }
 
 /// A sidecar stops.

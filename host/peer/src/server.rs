@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kgents_a2a::Encoded;
+use kgents_server::http_handler::peers::failed;
 use kgents_server::http_handler::{Body, HttpHandler, whole};
 use kgents_server::tls::{Connection, Handshake};
 use kgents_svid::{Certificate, Refusal};
@@ -42,35 +43,30 @@ pub fn json(value: &impl Serialize) -> Bytes {
 
 /// A response with this body, or with the failure as JSON.
 pub fn respond(result: Result<Bytes, Failure>) -> Response<Body> {
-    let (status, content_type, body) = match result {
-        Ok(body) => (StatusCode::OK, "application/octet-stream", body),
-        Err(failure) => {
-            let status = StatusCode::from_u16(failure.codes().status);
-            (
-                status.unwrap_or(StatusCode::BAD_REQUEST),
-                "application/json",
-                json(&failure),
-            )
-        }
+    let body = match result {
+        Ok(body) => body,
+        Err(failure) => return failed(&failure),
     };
     whole(
         &ReplyHead::default(),
         Encoded {
-            status,
-            content_type,
+            status: StatusCode::OK,
+            content_type: "application/octet-stream",
             headers: Vec::new(),
             body,
         },
     )
 }
 
-/// The connection of a client with an SVID of `trust_domain`.
+/// The connection of a client with an SVID of `trust_domain`. A revoked client may connect, so
+/// that the refusal of its request can say why.
 ///
 /// # Errors
 /// Why it is none, with the verified ID if there is one; `None` if the client is not at fault.
 pub fn mutual(
     handshake: Handshake<'_>,
     trust_domain: &str,
+    peers: &crate::Peers,
 ) -> Result<Connection, Option<(Refusal, String)>> {
     let unknown = |refusal| Some((refusal, String::new()));
     let leaf = match handshake {
@@ -79,12 +75,16 @@ pub fn mutual(
         Handshake::Failed(error) => return Err(Refusal::of(error).and_then(unknown)),
         Handshake::Done(Some(leaf)) => leaf,
     };
-    let Certificate { id, expires_ms } =
-        Certificate::parse(leaf).map_err(|_| unknown(Refusal::WrongIdentity))?;
-    match crate::identity::principal(&id, trust_domain) {
-        None if id != kgents_svid::nucleus_id(trust_domain) => {
-            Err(Some((Refusal::WrongIdentity, id)))
+    let certificate = Certificate::parse(leaf).map_err(|_| unknown(Refusal::WrongIdentity))?;
+    match crate::identity::principal(&certificate.id, trust_domain) {
+        None if certificate.id != kgents_svid::nucleus_id(trust_domain) => {
+            Err(Some((Refusal::WrongIdentity, certificate.id)))
         }
-        agent => Ok(Connection::Mutual { agent, expires_ms }),
+        agent => Ok(Connection::Mutual {
+            agent,
+            expires_ms: certificate.expires_ms,
+            granted_ms: certificate.granted_ms,
+            revocation: peers.revocation_check(certificate),
+        }),
     }
 }

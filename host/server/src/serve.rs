@@ -96,8 +96,8 @@ pub async fn serve_with<A, F, B>(
             let Ok(Some((io, connection, is_http2))) = opened else {
                 return;
             };
-            let known =
-                (!matches!(connection, Connection::Plaintext)).then(|| Arc::new(connection));
+            let client = Arc::new(connection);
+            let known = (!matches!(*client, Connection::Plaintext)).then(|| Arc::clone(&client));
             let service = service_fn(move |mut request: Request<Incoming>| {
                 if let Some(known) = &known {
                     request.extensions_mut().insert(Arc::clone(known));
@@ -108,7 +108,12 @@ pub async fn serve_with<A, F, B>(
             });
             let server = builder(is_http2);
             let connection = server.serve_connection(TokioIo::new(io), service);
-            if let Err(error) = watcher.watch(connection.into_owned()).await {
+            let served = tokio::select! {
+                biased;
+                served = watcher.watch(connection.into_owned()) => served,
+                () = client.revoked() => return,
+            };
+            if let Err(error) = served {
                 tracing::debug!(error, "a connection ended with an error");
             }
         });

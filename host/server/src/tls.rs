@@ -1,17 +1,23 @@
 //! Tells TLS from plaintext on one port, and does the handshake.
 
+use kgents_exchange::exchange::RevocationCheck;
 use kgents_exchange::principal::Principal;
 use rustls::ServerConfig;
 use rustls::server::Acceptor;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
 
 /// The first byte of a TLS handshake. Source: RFC 8446, section 5.1.
 pub(crate) const HANDSHAKE: u8 = 22;
+/// How often the client of an open connection is checked for revocation.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// Longer than the exchange needs to end that client's streams with an error.
+const CLOSE_AFTER: Duration = Duration::from_millis(1500);
 const TLS_REQUIRED: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 53\r\n\r\n\
     this port requires mutual TLS; call through the mesh\n";
@@ -52,6 +58,10 @@ pub enum Connection {
         agent: Option<Principal>,
         /// When its certificate expires, in milliseconds since the epoch.
         expires_ms: u64,
+        /// When the token was issued that it got the certificate for.
+        granted_ms: u64,
+        /// Fails once the certificate is revoked.
+        revocation: RevocationCheck,
     },
     /// Mutual TLS with the nucleus of another cluster.
     Cluster {
@@ -59,7 +69,22 @@ pub enum Connection {
         id: [u8; 32],
         /// When its certificate expires.
         expires_ms: u64,
+        /// Fails once that cluster is no member.
+        revocation: RevocationCheck,
     },
+}
+
+impl Connection {
+    /// Resolves when the connection must be closed, because its client is revoked.
+    pub(crate) async fn revoked(&self) {
+        let (Self::Mutual { revocation, .. } | Self::Cluster { revocation, .. }) = self else {
+            return std::future::pending().await;
+        };
+        while revocation.check().is_ok() {
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+        tokio::time::sleep(CLOSE_AFTER).await;
+    }
 }
 
 pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -1,22 +1,35 @@
 //! Takes in what sidecars spent and recorded. A sidecar speaks only for its own agent.
 
+use crate::quota::Quota;
+use crate::shipped::{Evidence, Sender, Served, is_at, unverified};
 use crate::sidecars::Sidecars;
 use bytes::Bytes;
-use kgents_audit::{DecisionOutcome, Record};
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, Record};
 use kgents_budget::Entry;
 use kgents_budget::lease::{LeaseLimits, Renewal};
+use kgents_directory::Directory;
 use kgents_exchange::exchange::{blocking, bug};
-use kgents_exchange::ownership::{TaskOwner, caller, conversations_with};
+use kgents_exchange::ownership::{TaskOwner, caller};
+use kgents_exchange::ports::{Action, Policy as _, PolicyDecision, PolicyRequest, Resource};
 use kgents_exchange::principal::Principal;
 use kgents_peer::identity;
-use kgents_peer::messages::{
-    Batch, Carried, LeaseAnswer, LeaseRequest, OwnersRequest, PermitsAnswer,
-};
+use kgents_peer::messages::{Batch, LeaseAnswer, LeaseRequest, OwnersRequest, PermitsAnswer};
+use kgents_peer::receipt::ReceiptKey;
 use kgents_peer::server::json;
 use kgents_reflex_host::reflexes::PermitRequest;
-use kgents_store::journal::Shipped;
-use kgents_types::{Failure, FailureKind};
+use kgents_types::Failure;
+use std::collections::HashSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// The permits of one request, for all of its limits. Each is taken under the lock of all limits.
+const PERMITS_MAX: u32 = 100_000;
+/// The longest name of a caller: the SPIFFE ID of another trust domain.
+const CALLER_BYTES_MAX: usize = 300;
+
+/// An identity with a turn of its quota, which lasts as long as the work does.
+type Turn = (Principal, OwnedSemaphorePermit);
 
 impl Sidecars {
     pub(crate) async fn lease(
@@ -28,7 +41,7 @@ impl Sidecars {
         let holders = {
             let mut members = self.members.lock();
             members.own(&who, &id)?;
-            members.active()
+            members.neighbours(&who)
         };
         to_completion(async move {
             let journal = &self.nucleus.journal;
@@ -60,47 +73,101 @@ impl Sidecars {
         .await
     }
 
-    pub(crate) fn permits(&self, who: &Principal, requests: &[PermitRequest]) -> Bytes {
-        let served = self.served(who);
-        let lend = |request: &PermitRequest| {
-            let limit = &request.limit;
-            let is_as_caller = limit
-                .caller
-                .as_ref()
-                .is_none_or(|caller| caller == who.entity());
-            let is_as_callee = served.is_some()
-                && limit
-                    .agent
-                    .as_deref()
-                    .is_none_or(|agent| Some(agent) == served);
-            (is_as_caller || is_as_callee).then(|| self.nucleus.reflexes.lend_permits(request))?
+    pub(crate) async fn permits(
+        self: Arc<Self>,
+        (who, turn): Turn,
+        requests: Vec<PermitRequest>,
+    ) -> Result<Bytes, Failure> {
+        let view = self.views.lock().get(who.svid()).cloned();
+        let Some(view) = view else {
+            return Ok(json(&PermitsAnswer { lent: Vec::new() }));
         };
-        json(&PermitsAnswer {
-            lent: requests.iter().map(lend).collect(),
+        let view = view.lock_owned().await;
+        blocking(move || {
+            let (_turn, quota, mut left) = (turn, self.quotas.of(&who), PERMITS_MAX);
+            let directory = self.nucleus.registry.directory();
+            // A caller that may not invoke an agent must not use up the limits on it.
+            let may_call = |agent: &String| {
+                Some(&**agent) == self.served(&who)
+                    || matches!(
+                        self.denial(&directory, (&who, Action::Invoke, agent)),
+                        Ok(None)
+                    )
+            };
+            let lend = |mut request: PermitRequest| {
+                let limit = &request.limit;
+                if !view.has_limit(limit)
+                    || !limit.agent.as_ref().is_none_or(may_call)
+                    || limit
+                        .caller
+                        .as_ref()
+                        .is_some_and(|name| name.len() > CALLER_BYTES_MAX)
+                    || !quota.keep_bucket(limit, quota.now())
+                {
+                    return None;
+                }
+                request.permits = request.permits.min(left);
+                let lent = self.nucleus.reflexes.lend_permits(&request)?;
+                left = left.saturating_sub(lent.permits);
+                Some(lent)
+            };
+            let lent = requests.into_iter().map(lend).collect();
+            Ok(json(&PermitsAnswer { lent }))
         })
+        .await
     }
 
     pub(crate) async fn ingest(
         self: Arc<Self>,
-        who: Principal,
+        (who, turn): Turn,
         batch: Batch,
     ) -> Result<Bytes, Failure> {
-        self.members.lock().own(&who, &batch.id)?;
-        let served = self.served(&who);
-        let check =
-            |(index, record): (u64, Record)| shipped(&batch.id, (&who, served), index, record);
-        let records = batch
-            .records
-            .into_iter()
-            .map(check)
-            .collect::<Result<Vec<_>, _>>()?;
+        let Batch {
+            id,
+            from,
+            mut records,
+        } = batch;
+        self.members.lock().own(&who, &id)?;
         to_completion(async move {
+            let (_turn, mut view) = (turn, self.view(&who).lock_owned().await);
+            let known = self
+                .nucleus
+                .journal
+                .sidecar(&id)
+                .map(|account| account.shipped);
+            records.retain(|(index, _)| known.is_none_or(|known| from <= known && known <= *index));
+            let (sidecars, sidecar) = (Arc::clone(&self), id.clone());
+            let records = blocking(move || {
+                let exchange = &sidecars.nucleus.exchange;
+                let directory = sidecars.nucleus.registry.directory();
+                let sender = Sender {
+                    id: &sidecar,
+                    who: &who,
+                    cluster: &exchange.cluster,
+                    agent: match directory.agent(identity::agent_name(&who)) {
+                        Some(agent) if identity::serves(&who, agent) => Served::Own,
+                        Some(_) => Served::Foreign,
+                        None => Served::Unregistered,
+                    },
+                    now_ms: exchange.clock.now_ms(),
+                    claim_tokens_max: exchange.limits.claim_tokens_max,
+                };
+                let without_receipts = sidecars.members.lock().without_receipts();
+                let mut facts = Facts {
+                    sidecars: &sidecars,
+                    sender: &sender,
+                    directory: &directory,
+                    quota: &sidecars.quotas.of(&who),
+                    called: &mut view.called,
+                    without_receipts,
+                    failure: None,
+                };
+                let admitted = sender.admit(records, &mut facts);
+                facts.failure.map_or(Ok(admitted), Err)
+            });
+            let records = records.await?;
             Ok(json(
-                &self
-                    .nucleus
-                    .journal
-                    .ingest(&batch.id, batch.from, records)
-                    .await?,
+                &self.nucleus.journal.ingest(&id, from, records).await?,
             ))
         })
         .await
@@ -109,32 +176,37 @@ impl Sidecars {
     /// A sidecar learns of its agent's own tasks, and of the tasks and conversations at its agent.
     pub(crate) async fn owners(
         &self,
-        who: Principal,
+        (who, turn): Turn,
         asked: OwnersRequest,
     ) -> Result<Bytes, Failure> {
         let served = self.served(&who).map(str::to_owned);
         let catalog = Arc::clone(&self.nucleus.exchange.evidence);
         blocking(move || {
+            let _turn = turn;
             let owner = |agent: &str, task: &str| TaskOwner {
                 agent: agent.to_owned(),
                 task: task.to_owned(),
                 caller: asked.caller.clone(),
             };
+            let is_own = asked.caller == caller(&who);
             let mut owners = Vec::new();
-            match &asked.task {
-                Some(task) => owners.extend(
-                    catalog
-                        .owners(&asked.caller, task)?
-                        .iter()
-                        .map(|agent| owner(agent, task)),
-                ),
-                None => {
-                    for (agent, tasks) in catalog.owned(&asked.caller)? {
-                        owners.extend(tasks.iter().map(|task| owner(&agent, task)));
+            for (name, is_own) in [(&asked.caller, is_own), (&unverified(&asked.caller), false)] {
+                let mut found = Vec::new();
+                match &asked.task {
+                    _ if !is_own && served.is_none() => {}
+                    Some(task) => {
+                        let agents = catalog.owners(name, task)?;
+                        found.extend(agents.iter().map(|agent| owner(agent, task)));
+                    }
+                    None => {
+                        for (agent, tasks) in catalog.owned(name)? {
+                            found.extend(tasks.iter().map(|task| owner(&agent, task)));
+                        }
                     }
                 }
+                found.retain(|it| is_own || served.as_ref().is_some_and(|agent| is_at(it, agent)));
+                owners.append(&mut found);
             }
-            owners.retain(|owner| owner.caller == caller(&who) || is_at(owner, served.as_deref()));
             Ok(json(&owners))
         })
         .await
@@ -148,51 +220,93 @@ impl Sidecars {
             .is_some_and(|agent| identity::serves(who, agent))
             .then_some(name)
     }
-}
 
-fn is_at(owner: &TaskOwner, agent: Option<&str>) -> bool {
-    agent.is_some_and(|agent| match owner.is_task() {
-        true => owner.agent == agent,
-        false => owner.caller == conversations_with(agent),
-    })
-}
-
-/// A record as it enters the trail. Owners count only from the agent's own sidecar.
-fn shipped(
-    id: &str,
-    (who, served): (&Principal, Option<&str>),
-    index: u64,
-    mut record: Record,
-) -> Result<Shipped, Failure> {
-    let involves =
-        |svid: &str, target: &str| svid == who.svid() || target == identity::agent_name(who);
-    let (is_own, mut owners) = match &mut record {
-        Record::Intent(intent) => (involves(&intent.svid, &intent.target), Carried::new()),
-        Record::Outcome(outcome) => {
-            outcome.event.metadata.recorded_by = Some(id.to_owned());
-            let spec = &outcome.event.spec;
-            let is_refusal = spec.decision.outcome != DecisionOutcome::Allowed;
-            let owners = outcome
-                .carried
-                .as_ref()
-                .and_then(|raw| serde_json::from_str(raw.get()).ok());
-            (
-                is_refusal || involves(&spec.agent.svid, &spec.action.target),
-                owners.unwrap_or_default(),
-            )
-        }
-    };
-    // Checked here, since a record that the log rejects would count as a failure of the disk.
-    if !is_own || record.encode(&mut Vec::new()).is_err() {
-        let message = format!("record {index} is invalid, or about a call between others");
-        return Err(Failure::new(FailureKind::Denied, message));
+    /// The decision that keeps `who` from listing a registered agent, or from this action on it.
+    fn denial(
+        &self,
+        directory: &Directory,
+        (who, action, agent): (&Principal, Action, &str),
+    ) -> Result<Option<PolicyDecision>, Failure> {
+        let Some(agent) = directory.agent(agent) else {
+            return Ok(None);
+        };
+        let asks = [Action::List, action].map(|it| PolicyRequest::new(it, Resource::Agent(agent)));
+        let decisions = self.nucleus.policies.judge(who, &asks)?;
+        Ok(decisions.into_iter().find(|decision| !decision.allowed))
     }
-    owners.retain(|owner| is_at(owner, served));
-    Ok(Shipped {
-        next: index.saturating_add(1),
-        record,
-        owners,
-    })
+}
+
+/// The evidence for one batch of records.
+struct Facts<'a> {
+    sidecars: &'a Sidecars,
+    sender: &'a Sender<'a>,
+    directory: &'a Directory,
+    quota: &'a Quota,
+    called: &'a mut HashSet<String>,
+    without_receipts: HashSet<String>,
+    /// Set if the policies could not be evaluated. The sidecar then ships the batch again.
+    failure: Option<Failure>,
+}
+
+impl Evidence for Facts<'_> {
+    fn denial(
+        &mut self,
+        target: &str,
+        is_invoke: bool,
+        data_class: Option<&str>,
+    ) -> Option<String> {
+        if self.failure.is_some() || target == "mesh" || self.called.contains(target) {
+            return None;
+        }
+        let action = if is_invoke {
+            Action::Invoke
+        } else {
+            Action::List
+        };
+        let ask = |who| self.sidecars.denial(self.directory, (who, action, target));
+        // An event's class may be the caller's declaration or the card's.
+        let declaring = data_class.map(|class| self.sender.who.clone().declaring(class));
+        let denial = match (ask(self.sender.who), &declaring) {
+            (Ok(Some(_)), Some(declaring)) => ask(declaring),
+            (denial, _) => denial,
+        };
+        if is_invoke && matches!(denial, Ok(None)) && self.directory.agent(target).is_some() {
+            self.called.insert(target.to_owned());
+        }
+        let denial = denial.map_err(|failure| self.failure = Some(failure));
+        Some(denial.ok()??.policy.to_string())
+    }
+
+    fn proves_caller(&mut self, svid: &str, caller_event: Option<&str>, index: u64) -> bool {
+        let key = ReceiptKey::new(&self.sidecars.receipt_key.derive(svid));
+        let callee = identity::agent_name(self.sender.who);
+        let Some(receipt) = caller_event.filter(|text| key.verifies(text, callee)) else {
+            return caller_event.is_some() && self.without_receipts.contains(svid);
+        };
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let (receipt, record) = (
+            hasher.hash_one(receipt),
+            hasher.hash_one((self.sender.id, index)),
+        );
+        let first = self
+            .sidecars
+            .receipts
+            .get_or_insert_with(&receipt, || Ok::<_, ()>(record));
+        first == Ok(record)
+    }
+
+    fn has_room(&mut self, record: &Record) -> bool {
+        self.quota.keep_record(record)
+    }
+
+    fn rejection(&mut self, what: &str) -> AgentAuditEvent {
+        let sender = (self.sender.who.svid(), self.sender.id);
+        let mut event = self
+            .sidecars
+            .event("SIDECAR", sender, what, Some("RECORD_REJECTED"));
+        event.spec.decision.outcome = DecisionOutcome::Denied;
+        event
+    }
 }
 
 fn described(entries: &[Entry]) -> String {

@@ -1,9 +1,11 @@
-//! Keeps the CAs, the nucleus's own SVID and the listener's certificate current.
+//! Keeps the CAs, the revocations, the nucleus's own SVID and the listener's certificate current.
 
 use crate::keys::Keys;
 use crate::settings::Settings;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kgents_exchange::exchange::Exchange;
+use kgents_identity::kubernetes::ServiceAccounts;
+use kgents_nucleus::nucleus::Nucleus;
 use kgents_peer::Peers;
 use kgents_peer::server::mutual;
 use kgents_server::tls::{Connection, Handshake, Tls};
@@ -27,11 +29,14 @@ pub(crate) struct Certificates {
     /// The last problem of each source, so that it is logged once.
     problems: Mutex<BTreeMap<&'static str, String>>,
     exchange: Exchange,
+    /// Locked while the revocations are read, so that an older list cannot replace a newer one.
+    pods: Mutex<Arc<ServiceAccounts>>,
 }
 
 impl Certificates {
     /// Fails if a configured file is unusable. Later its last good contents stay in force.
-    pub fn open(keys: Keys, settings: Settings, exchange: Exchange) -> Result<Self, Error> {
+    pub fn open(keys: Keys, settings: Settings, nucleus: &Nucleus) -> Result<Self, Error> {
+        let exchange = nucleus.exchange.clone();
         let now_ms = exchange.clock.now_ms();
         let certificates = Self {
             authorities: ArcSwap::from_pointee(keys.authorities(&settings.trust_domain, now_ms)?),
@@ -42,7 +47,9 @@ impl Certificates {
             from_files: ArcSwapOption::default(),
             problems: Mutex::default(),
             exchange,
+            pods: Mutex::new(Arc::clone(&nucleus.service_accounts)),
         };
+        certificates.read_revoked()?;
         certificates.read_foreign()?;
         certificates.read_files()?;
         certificates.renew(now_ms)?;
@@ -54,6 +61,7 @@ impl Certificates {
         let now_ms = self.exchange.clock.now_ms();
         for (source, result) in [
             ("the CA", self.read_authorities(now_ms)),
+            ("the revocations", self.read_revoked()),
             ("sidecars.trust", self.read_foreign()),
             ("tls", self.read_files()),
             ("the nucleus's SVID", self.renew(now_ms)),
@@ -83,16 +91,23 @@ impl Certificates {
         own.chain(self.foreign.load().iter().cloned()).collect()
     }
 
-    /// Signs an SVID.
-    pub fn issue(&self, request: &[u8], id: &str, hosts: &[String]) -> Result<Vec<u8>, Error> {
+    /// Signs an SVID for the holder of a token from `granted_ms`.
+    pub fn issue(
+        &self,
+        request: &[u8],
+        (id, granted_ms): (&str, u64),
+        hosts: &[String],
+    ) -> Result<Vec<u8>, Error> {
         let subject = Subject {
             id,
             hosts,
             ttl: self.settings.svid_ttl,
         };
-        self.authorities
-            .load()
-            .issue(request, subject, self.exchange.clock.now_ms())
+        self.authorities.load().issue_granted(
+            request,
+            subject,
+            (granted_ms, self.exchange.clock.now_ms()),
+        )
     }
 
     fn read_authorities(&self, now_ms: u64) -> Result<(), Error> {
@@ -107,6 +122,16 @@ impl Certificates {
             authorities = self.keys.rotate(trust_domain, *age_max, now_ms)?;
         }
         self.authorities.store(Arc::new(authorities));
+        Ok(())
+    }
+
+    /// Puts the revocations in force. Blocks.
+    pub fn read_revoked(&self) -> Result<(), Error> {
+        let pods = self.pods.lock();
+        let (revoked, domain) = (self.keys.revoked()?, &self.settings.trust_domain);
+        let by_id = |(name, at_ms): (_, &u64)| (format!("spiffe://{domain}/agents/{name}"), *at_ms);
+        self.peers.set_revoked(revoked.iter().map(by_id).collect());
+        pods.set_revoked(revoked);
         Ok(())
     }
 
@@ -141,7 +166,7 @@ impl Certificates {
             let KeyRequest { key, request } = KeyRequest::generate()?;
             let svid = self.issue(
                 &request,
-                &nucleus_id(&self.settings.trust_domain),
+                (&nucleus_id(&self.settings.trust_domain), now_ms),
                 &self.settings.hosts,
             )?;
             self.peers
@@ -168,7 +193,7 @@ impl Tls for Certificates {
             }
             Handshake::Plaintext => Some(Connection::Plaintext),
             Handshake::Done(None) => Some(Connection::Tls),
-            _ => mutual(handshake, &self.settings.trust_domain)
+            _ => mutual(handshake, &self.settings.trust_domain, &self.peers)
                 .inspect_err(|refused| {
                     if let Some((refusal, id)) = refused {
                         self.exchange.refuse_peer(

@@ -1,6 +1,7 @@
 //! The sidecars that joined with a token, by the digest of their secret.
 
 use crate::keys::Keys;
+use kgents_peer::identity;
 use kgents_peer::join::JoinGrant;
 use kgents_svid::{Error, files};
 use kgents_sync::signing::PublicKey;
@@ -25,13 +26,13 @@ impl Joins {
         Ok(Self { keys, grants })
     }
 
-    /// The agent that a secret stands for, and whether `token` has just bound it. Blocks.
-    pub fn agent(
+    /// The grant that a secret stands for, and whether `token` has just bound it. Blocks.
+    pub fn grant(
         &mut self,
         secret: &str,
         token: Option<&str>,
         (key, now_ms): (PublicKey, u64),
-    ) -> Result<(String, bool), Failure> {
+    ) -> Result<(JoinGrant, bool), Failure> {
         let revoked = self.keys.revoked().map_err(|error| unavailable(&error))?;
         let is_revoked = |grant: &JoinGrant| {
             revoked
@@ -41,11 +42,15 @@ impl Joins {
         let digest = hex::encode(Sha256::digest(secret));
         let known = self.grants.get(&digest);
         if let Some(grant) = known.filter(|grant| !is_revoked(grant)) {
-            return Ok((grant.agent.clone(), false));
+            return Ok((grant.clone(), false));
         }
         let grant = match token.map(JoinGrant::read) {
-            None if known.is_some() => return Err(refused("this sidecar's identity was revoked")),
-            None => return Err(refused("this sidecar has not joined the mesh")),
+            None => {
+                let revoked = known.map(|grant| identity::revoked(&grant.agent));
+                return Err(
+                    revoked.unwrap_or_else(|| refused("this sidecar has not joined the mesh"))
+                );
+            }
             Some(Some((signer, grant))) if signer == key && secret.len() == SECRET_BYTES => grant,
             Some(_) => return Err(refused("the join token is not from this mesh")),
         };
@@ -60,12 +65,15 @@ impl Joins {
             return Err(refused("the join token has expired"));
         } else if uses >= if grant.is_reusable { USES_MAX } else { 1 } {
             return Err(refused("the join token was already used"));
+        } else if let Some(known) = known {
+            // A revoked secret may be stolen. The sidecar tries again with a new one.
+            return Err(identity::revoked(&known.agent));
         }
-        let (agent, mut grants) = (grant.agent.clone(), self.grants.clone());
-        grants.insert(digest, grant);
+        let mut grants = self.grants.clone();
+        grants.insert(digest, grant.clone());
         files::write_json(&self.keys.file(FILE), &grants).map_err(|error| unavailable(&error))?;
         self.grants = grants;
-        Ok((agent, true))
+        Ok((grant, true))
     }
 }
 

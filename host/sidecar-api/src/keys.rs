@@ -79,7 +79,7 @@ impl Keys {
         Ok(authorities)
     }
 
-    /// For each revoked agent, the time up to which its join tokens are void.
+    /// For each revoked agent, or `ACCOUNT.NAMESPACE`, the time up to which its tokens are void.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -87,14 +87,16 @@ impl Keys {
         Ok(files::read_json(&self.0.join(REVOKED))?.unwrap_or_default())
     }
 
-    /// Voids an agent's join tokens so far. Sidecars that joined with them get no further SVID.
+    /// Voids an identity's tokens so far, and the SVIDs that were issued for them.
     ///
     /// # Errors
     /// When the file cannot be read or written.
     pub fn revoke(&self, agent: &str, now_ms: u64) -> Result<(), Error> {
         let _lock = self.lock()?;
         let mut revoked = self.revoked()?;
-        revoked.insert(agent.to_owned(), now_ms);
+        // A clock that was set back must not bring tokens back.
+        let at_ms = revoked.entry(agent.to_owned()).or_default();
+        *at_ms = now_ms.max(*at_ms);
         files::write_json(&self.0.join(REVOKED), &revoked)
     }
 

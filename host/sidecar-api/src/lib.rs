@@ -2,8 +2,11 @@
 //! their leases and takes in their audit records. It also has the TLS of the nucleus's listener.
 //!
 //! [`keys`] are the files that commands share with it. `certificates` keeps the CA and the
-//! listener current, `joins` and `members` know the sidecars, `publish` and `detour` serve them,
-//! and `routes` and `accounting` answer their requests.
+//! listener current, `joins` and `members` know the sidecars, and `detour` calls them.
+//! `publish` takes snapshots, and `view` selects from them with `statements` and `model`. `routes`
+//! and `accounting` answer requests within a `quota`, and `shipped` checks audit records.
+//!
+//! Invariant: any pod can get an identity here, so no request is trusted beyond that identity.
 //!
 //! Design: sidecars use the listener of all callers, so a mesh needs no further port or setting.
 
@@ -13,10 +16,15 @@ mod detour;
 mod joins;
 pub mod keys;
 mod members;
+mod model;
 mod publish;
+mod quota;
 mod routes;
 mod settings;
+mod shipped;
 mod sidecars;
+mod statements;
+mod view;
 
 pub use members::SidecarView;
 pub use settings::Settings;

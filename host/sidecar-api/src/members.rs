@@ -5,11 +5,10 @@ use kgents_exchange::principal::Principal;
 use kgents_peer::items::EndpointItem;
 use kgents_peer::messages::Status;
 use kgents_peer::{Endpoint, identity};
-use kgents_svid::{Error, files};
-use kgents_sync::Cursor;
+use kgents_svid::{Error, Revocations, files};
 use kgents_types::{Failure, FailureKind};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -19,6 +18,12 @@ const SILENT_AFTER: Duration = Duration::from_secs(10);
 const LISTED_FOR_MS: u64 = 24 * 60 * 60 * 1000;
 /// Running sidecars of one identity.
 const REPLICAS_MAX: usize = 1024;
+/// Running sidecars of one namespace. As many more stay listed after they have stopped.
+const NAMESPACE_SIDECARS_MAX: usize = 4096;
+/// Identities of one namespace with a running sidecar. The nucleus keeps a view for each.
+const NAMESPACE_IDENTITIES_MAX: usize = 512;
+/// The longest host name, with a port.
+const ADDRESS_BYTES_MAX: usize = 260;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -28,11 +33,19 @@ pub(crate) enum State {
     Draining,
     Stopped,
     Lost,
+    Revoked,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Member {
     pub svid: String,
+    #[serde(default)]
+    namespace: Option<String>,
+    /// When the token of its SVID was issued.
+    #[serde(default)]
+    granted_ms: Option<u64>,
+    #[serde(default)]
+    sends_receipts: bool,
     pub state: State,
     version: String,
     address: Option<String>,
@@ -43,8 +56,9 @@ pub(crate) struct Member {
     /// Since the start of the nucleus at the earliest, whose own absence is no sidecar's fault.
     #[serde(skip, default = "Instant::now")]
     seen: Instant,
+    /// The number of the last snapshot that it is known to have.
     #[serde(skip)]
-    cursor: Cursor,
+    confirmed: u64,
 }
 
 /// A sidecar, as `kgents sidecars list` shows it.
@@ -55,7 +69,7 @@ pub struct SidecarView {
     pub id: String,
     /// Its SPIFFE ID.
     pub svid: String,
-    /// `running`, `silent`, `draining`, `stopped` or `lost`.
+    /// `running`, `silent`, `draining`, `stopped`, `lost` or `revoked`.
     pub state: String,
     /// Its version.
     pub version: String,
@@ -82,6 +96,11 @@ impl Member {
         matches!(self.state, State::Running | State::Draining)
     }
 
+    pub fn is_revoked(&self, revoked: &Revocations) -> bool {
+        let times = self.granted_ms.zip(revoked.revoked_ms(&self.svid));
+        times.is_some_and(|(granted_ms, revoked_ms)| granted_ms <= revoked_ms)
+    }
+
     pub fn silence(&self) -> Duration {
         self.seen.elapsed()
     }
@@ -89,7 +108,7 @@ impl Member {
     pub fn view(
         &self,
         id: &str,
-        (published, now_ms): (Cursor, u64),
+        (published, now_ms): (u64, u64),
         account: &kgents_store::store::SidecarAccount,
     ) -> SidecarView {
         let state = match self.state {
@@ -98,11 +117,7 @@ impl Member {
             State::Draining => "draining",
             State::Stopped => "stopped",
             State::Lost => "lost",
-        };
-        let confirmed = if self.cursor.epoch == published.epoch {
-            self.cursor.sequence
-        } else {
-            0
+            State::Revoked => "revoked",
         };
         SidecarView {
             id: id.to_owned(),
@@ -111,7 +126,7 @@ impl Member {
             version: self.version.clone(),
             address: self.address.clone(),
             seen_ms_ago: now_ms.saturating_sub(self.seen_ms),
-            lag: published.sequence.saturating_sub(confirmed),
+            lag: published.saturating_sub(self.confirmed),
             unshipped: self.records.saturating_sub(account.shipped),
             leased_tokens: account.grant.held(),
         }
@@ -131,14 +146,15 @@ impl Members {
     /// Notes a sidecar's status, and returns its state before.
     pub fn report(
         &mut self,
-        who: &Principal,
+        (who, granted_ms): (&Principal, u64),
         status: &Status,
         now_ms: u64,
     ) -> Result<Option<State>, Failure> {
         let is_address = |address: &String| {
-            address
-                .parse::<http::uri::Authority>()
-                .is_ok_and(|it| it.port().is_some() && !address.contains('@'))
+            address.len() <= ADDRESS_BYTES_MAX
+                && address
+                    .parse::<http::uri::Authority>()
+                    .is_ok_and(|it| it.port().is_some() && !address.contains('@'))
         };
         let is_segment = kgents_exchange::principal::is_segment;
         let is_own = status
@@ -155,28 +171,96 @@ impl Members {
                 "invalid sidecar id, version or address",
             ));
         }
-        let before = self.all.get(&status.id);
-        let is_replica = |other: &&Member| other.svid == who.svid() && other.is_active();
-        if before.is_none() && self.all.values().filter(is_replica).count() >= REPLICAS_MAX {
-            let message = format!("`{}` already has {REPLICAS_MAX} sidecars", who.name());
-            return Err(Failure::new(FailureKind::Refused, message));
+        if !self.all.get(&status.id).is_some_and(Member::is_active) {
+            self.make_room(who)?;
         }
+        let before = self.all.get(&status.id);
         let state = before.map(|before| before.state);
         let member = Member {
             svid: who.svid().to_owned(),
+            namespace: who.namespace().map(str::to_owned),
+            granted_ms: Some(granted_ms),
+            sends_receipts: status.sends_receipts,
             state: State::Running,
             version: status.version.clone(),
             address: status.address.clone(),
             seen_ms: now_ms,
             records: status.records,
             seen: Instant::now(),
-            cursor: status.cursor,
+            confirmed: before.map_or(0, |before| before.confirmed),
         };
         self.is_unsaved |= before.is_none_or(|before| {
-            (before.state, &before.address) != (member.state, &member.address)
+            (before.state, &before.address, before.granted_ms)
+                != (member.state, &member.address, member.granted_ms)
         });
         self.all.insert(status.id.clone(), member);
         Ok(state)
+    }
+
+    /// Makes room for another running sidecar of `who`, if there may be one.
+    fn make_room(&mut self, who: &Principal) -> Result<(), Failure> {
+        let namespace = who.namespace();
+        let is_neighbour = |(_, other): &(&String, &Member)| {
+            other.svid == who.svid()
+                || (namespace.is_some() && other.namespace.as_deref() == namespace)
+        };
+        let (active, gone): (Vec<_>, Vec<_>) = self
+            .all
+            .iter()
+            .filter(is_neighbour)
+            .partition(|(_, it)| it.is_active());
+        let replicas = active
+            .iter()
+            .filter(|(_, it)| it.svid == who.svid())
+            .count();
+        let identities: HashSet<_> = active.iter().map(|(_, it)| &it.svid).collect();
+        if replicas >= REPLICAS_MAX
+            || active.len() >= NAMESPACE_SIDECARS_MAX
+            || (replicas == 0 && identities.len() >= NAMESPACE_IDENTITIES_MAX)
+        {
+            let message = format!(
+                "`{}` cannot have another sidecar; the limits are {REPLICAS_MAX} for an identity, and \
+                 {NAMESPACE_SIDECARS_MAX} sidecars and {NAMESPACE_IDENTITIES_MAX} identities for a namespace",
+                who.name()
+            );
+            return Err(Failure::new(FailureKind::Refused, message));
+        }
+        let oldest = gone.iter().min_by_key(|(_, it)| it.seen_ms);
+        let oldest = oldest.filter(|_| gone.len() >= NAMESPACE_SIDECARS_MAX);
+        if let Some(id) = oldest.map(|(id, _)| (*id).clone()) {
+            self.all.remove(&id);
+        }
+        Ok(())
+    }
+
+    pub fn is_running(&self, id: &str) -> bool {
+        self.all
+            .get(id)
+            .is_some_and(|it| it.state == State::Running)
+    }
+
+    /// Notes that a sidecar has the snapshot with this number.
+    pub fn confirm(&mut self, id: &str, number: u64) {
+        if let Some(member) = self.all.get_mut(id) {
+            member.confirmed = number;
+        }
+    }
+
+    /// The number of active sidecars in the namespace of `who`, or else outside Kubernetes.
+    pub fn neighbours(&self, who: &Principal) -> usize {
+        let active = self.all.values().filter(|member| member.is_active());
+        active
+            .filter(|it| it.namespace.as_deref() == who.namespace())
+            .count()
+    }
+
+    /// The SPIFFE IDs with an active sidecar of a version that sends no receipts.
+    pub fn without_receipts(&self) -> HashSet<String> {
+        let old = self
+            .all
+            .values()
+            .filter(|it| it.is_active() && !it.sends_receipts);
+        old.map(|member| member.svid.clone()).collect()
     }
 
     /// The sidecar with this id, if it is `who`'s. It counts as heard from.
@@ -288,4 +372,30 @@ fn addresses(agent: &Agent, members: &[&Member]) -> Vec<String> {
     let has_heard = running().any(|member| is_heard(member));
     let usable = running().filter(|member| is_heard(member) || !has_heard);
     usable.filter_map(|member| member.address.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_has_a_limited_number_of_identities_and_counts_only_its_own_sidecars() {
+        let mut members = Members::open("/nonexistent/sidecars.json".into()).unwrap();
+        let who = |name: &str| {
+            identity::principal(&format!("spiffe://mesh.local/agents/{name}"), "mesh.local")
+                .unwrap()
+        };
+        let mut starts = |name: &str, replica: u32| {
+            let status = Status {
+                id: format!("{name}-{replica:08}"),
+                version: "1".to_owned(),
+                ..Status::default()
+            };
+            members.report((&who(name), 0), &status, 0).is_ok()
+        };
+        assert!((0..NAMESPACE_IDENTITIES_MAX).all(|n| starts(&format!("{n}.a"), 0)));
+        assert!(!starts("more.a", 0));
+        assert!(starts("0.a", 1) && starts("more.b", 0));
+        assert_eq!(members.neighbours(&who("more.b")), 1);
+    }
 }

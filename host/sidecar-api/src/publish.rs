@@ -1,89 +1,144 @@
-//! Turns the nucleus's state into the items that sidecars replicate. Each part is encoded again
-//! only when its version has changed.
+//! Takes immutable snapshots of everything that sidecars replicate, for the views to select from.
+//! A part that has not changed is the same `Arc` as before.
 
+use crate::model::Model;
+use crate::statements::Statement;
 use bytes::Bytes;
+use kgents_authorization::{PolicySources, PolicyStore};
 use kgents_directory::{Agent, Directory, Embeddings as _, Status, all_texts};
+use kgents_engine::LoadError;
 use kgents_engine::reflexes::Trigger;
 use kgents_exchange::ports::Policy as _;
 use kgents_nucleus::nucleus::Nucleus;
-use kgents_peer::items::{self, AgentItem, EndpointItem, ModelItem, ModelState, ReflexItem};
+use kgents_peer::items::{self, AgentItem, EndpointItem, ModelState, ReflexItem};
 use kgents_peer::server::json;
-use kgents_reflex_host::reflexes::{Reflexes, Rule};
+use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes, Rule};
 use kgents_routing::model::{ModelSource as _, Overrides};
-use kgents_sync::Publisher;
+use kgents_svid::Revocations;
 use serde::Serialize;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// What does not come from the nucleus itself.
 pub(crate) struct Surroundings<'a> {
     pub settings: items::Settings,
     pub bundle: Vec<Vec<u8>>,
+    pub revoked: &'a Revocations,
     pub processes: usize,
-    pub endpoints: &'a BTreeMap<String, EndpointItem>,
+    pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
 }
 
+/// Everything that some sidecar may get, at one moment.
+#[derive(Clone, Default)]
+pub(crate) struct Snapshot {
+    /// Grows with each change.
+    pub number: u64,
+    pub settings: Option<items::Settings>,
+    /// The items that every sidecar gets, by key.
+    pub common: BTreeMap<&'static str, Bytes>,
+    pub whitening: Option<Bytes>,
+    pub agents: Arc<BTreeMap<Arc<str>, Arc<AgentEntry>>>,
+    pub endpoints: Arc<BTreeMap<String, EndpointItem>>,
+    pub ailing: Arc<BTreeMap<String, Status>>,
+    /// By namespace; that of the mesh folder is empty.
+    pub policies: Arc<BTreeMap<String, Arc<PolicySet>>>,
+    /// Evaluates exactly `policies`.
+    pub store: Option<Arc<PolicyStore>>,
+    pub reflexes: Arc<BTreeMap<String, Arc<ReflexEntry>>>,
+    pub limits: Arc<Vec<LimitSpec>>,
+    pub overrides: Arc<Overrides>,
+    pub model: Option<Arc<Model>>,
+}
+
+pub(crate) struct AgentEntry {
+    pub agent: Arc<Agent>,
+    pub item: Bytes,
+    /// Whether the item cannot change while the card stays.
+    is_final: bool,
+}
+
+pub(crate) struct PolicySet {
+    pub whole: PolicySources,
+    pub statements: Vec<Statement>,
+}
+
+pub(crate) struct ReflexEntry {
+    rule: Arc<dyn Rule>,
+    pub to: Option<String>,
+    pub from: Option<String>,
+    pub runs_in_sidecars: bool,
+    pub item: Option<Bytes>,
+}
+
+/// The newest snapshot, and the versions that it was made from.
+#[derive(Default)]
 pub(crate) struct Published {
-    pub publisher: Publisher,
+    next: Snapshot,
+    current: Arc<Snapshot>,
     policies: Option<u64>,
     /// With the number of changes to MCP offers.
     directory: Option<(Arc<Directory>, u64)>,
-    /// The `Agent::number` of each agent whose item needs no update.
-    agents: HashMap<String, u64>,
     health: Option<(u64, u64)>,
-    model: Option<u64>,
     overrides: Option<Arc<Overrides>>,
-    reflexes: HashMap<String, Arc<dyn Rule>>,
 }
 
 impl Published {
-    pub fn new(epoch: u64) -> Self {
-        Self {
-            publisher: Publisher::new(epoch),
-            policies: None,
-            directory: None,
-            agents: HashMap::new(),
-            health: None,
-            model: None,
-            overrides: None,
-            reflexes: HashMap::new(),
-        }
-    }
-
-    /// Brings all items up to date. Blocks.
-    pub fn refresh(&mut self, nucleus: &Nucleus, around: &Surroundings<'_>) {
-        self.set(items::SETTINGS, &around.settings);
-        self.set(items::PROCESSES, &around.processes);
-        self.publisher.set(items::BUNDLE, binary(&around.bundle));
+    /// The current snapshot. Blocks.
+    pub fn refresh(
+        &mut self,
+        nucleus: &Nucleus,
+        around: Surroundings<'_>,
+    ) -> Result<Arc<Snapshot>, LoadError> {
         // Before the policies: an agent must not be published ahead of those that were meant for it.
         self.agents(nucleus);
-        self.policies(nucleus);
+        self.policies(nucleus)?;
         self.reflexes(nucleus);
         self.model(nucleus);
-        self.publisher
-            .retain(items::ENDPOINT, |name| around.endpoints.contains_key(name));
-        for (name, endpoint) in around.endpoints {
-            self.set(&format!("{}{name}", items::ENDPOINT), endpoint);
+        let bundle = binary(&around.bundle).unwrap_or_default();
+        for (key, value) in [
+            (items::PROCESSES, json(&around.processes)),
+            (items::BUNDLE, bundle),
+            (items::REVOKED, json(around.revoked)),
+        ] {
+            self.next.common.insert(key, value);
         }
+        if self.next.endpoints != around.endpoints {
+            self.next.endpoints = around.endpoints;
+            self.next.number += 1;
+        }
+        self.next.settings = Some(around.settings);
+        if (&self.next.settings, &self.next.common)
+            != (&self.current.settings, &self.current.common)
+        {
+            self.next.number += 1;
+        }
+        if self.next.number != self.current.number {
+            self.next.number = self.current.number + 1;
+            self.current = Arc::new(self.next.clone());
+        }
+        Ok(Arc::clone(&self.current))
     }
 
-    fn set(&mut self, key: &str, value: &impl Serialize) {
-        self.publisher.set(key, Some(json(value)));
-    }
-
-    fn policies(&mut self, nucleus: &Nucleus) {
+    fn policies(&mut self, nucleus: &Nucleus) -> Result<(), LoadError> {
         let generation = nucleus.policies.generation();
-        if self.policies.replace(generation) == Some(generation) {
-            return;
+        if self.policies == Some(generation) {
+            return Ok(());
         }
-        let mut names = HashSet::new();
-        for set in nucleus.policies.sources() {
-            let name = set.namespace.as_ref().map_or("", |(_, name)| name);
-            self.set(&format!("{}{name}", items::POLICIES), &set);
-            names.insert(name.to_owned());
-        }
-        self.publisher
-            .retain(items::POLICIES, |name| names.contains(name));
+        let store = nucleus.policies.with_changed(&[])?;
+        let set = |whole: PolicySources| {
+            let name = whole.namespace.as_ref().map_or("", |(_, name)| name);
+            let (name, known) = (name.to_owned(), self.next.policies.get(name));
+            let known = known.filter(|known| known.whole == whole).cloned();
+            let set = known.unwrap_or_else(|| {
+                let statements = Statement::split(&whole.sources);
+                Arc::new(PolicySet { whole, statements })
+            });
+            (name, set)
+        };
+        self.next.policies = Arc::new(store.sources().into_iter().map(set).collect());
+        (self.next.store, self.policies) = (Some(Arc::new(store)), Some(generation));
+        self.next.number += 1;
+        Ok(())
     }
 
     fn agents(&mut self, nucleus: &Nucleus) {
@@ -93,50 +148,28 @@ impl Published {
             let is_ailing =
                 |agent: &&Arc<Agent>| matches!(agent.status(), Status::Failed | Status::Degraded);
             let ailing = directory.agents().filter(is_ailing);
-            let ailing: BTreeMap<_, _> =
-                ailing.map(|agent| (&agent.name, agent.status())).collect();
-            self.set(items::HEALTH, &ailing);
+            let ailing = ailing.map(|agent| (agent.name.clone(), agent.status()));
+            self.next.ailing = Arc::new(ailing.collect());
+            self.next.number += 1;
         }
         let before = self.directory.replace((Arc::clone(&directory), offers));
         if before.is_some_and(|before| Arc::ptr_eq(&before.0, &directory) && before.1 == offers) {
             return;
         }
-        let embedder = nucleus.registry.embedder();
-        let whitening = embedder
-            .whitening()
-            .map(|whitening| whitening.to_bytes().into());
-        self.publisher.set(items::WHITENING, whitening);
-        self.agents.retain(|name, number| {
-            directory
-                .agent(name)
-                .is_some_and(|agent| agent.number() == *number)
-        });
-        self.publisher
-            .retain(items::AGENT, |name| directory.agent(name).is_some());
-        for agent in directory.agents() {
-            if self.agents.contains_key(&agent.name) {
-                continue;
-            }
-            let vector = |text| {
-                Some(
-                    embedder
-                        .cached(&[text])?
-                        .iter()
-                        .flat_map(|one| one.to_bytes())
-                        .collect(),
-                )
-            };
-            let vectors: Vec<Option<Vec<u8>>> = all_texts(&agent.card).map(vector).collect();
-            if vectors.iter().all(Option::is_some) && !agent.card.is_server() {
-                self.agents.insert(agent.name.clone(), agent.number());
-            }
-            let item = AgentItem::of(
-                agent,
-                vectors.into_iter(),
-                nucleus.exchange.dial.offer(agent),
-            );
-            self.set(&format!("{}{}", items::AGENT, agent.name), &item);
+        let whitening = nucleus.registry.embedder().whitening();
+        let whitening = whitening.map(|whitening| Bytes::from(whitening.to_bytes()));
+        if self.next.whitening != whitening {
+            self.next.whitening = whitening;
         }
+        let entry = |agent: &Arc<Agent>| match self.next.agents.get_key_value(&*agent.name) {
+            Some((name, known)) => (Arc::clone(name), agent_entry(nucleus, agent, Some(known))),
+            None => (
+                agent.name.as_str().into(),
+                agent_entry(nucleus, agent, None),
+            ),
+        };
+        self.next.agents = Arc::new(directory.agents().map(entry).collect());
+        self.next.number += 1;
     }
 
     fn model(&mut self, nucleus: &Nucleus) {
@@ -146,76 +179,94 @@ impl Published {
         let revision = model.as_ref().map_or(0, |model| {
             model.revision.load(std::sync::atomic::Ordering::Relaxed)
         });
-        self.set(
-            items::MODEL_STATE,
-            &ModelState {
-                revision,
-                is_settled,
-                says,
-            },
-        );
-        if !self
-            .overrides
-            .as_ref()
-            .is_some_and(|before| Arc::ptr_eq(before, &overrides))
-        {
-            self.set(items::OVERRIDES, &overrides.hashed());
-            self.overrides = Some(overrides);
+        let state = ModelState {
+            revision,
+            is_settled,
+            says,
+        };
+        self.next.common.insert(items::MODEL_STATE, json(&state));
+        let before = self.overrides.replace(Arc::clone(&overrides));
+        if !before.is_some_and(|before| Arc::ptr_eq(&before, &overrides)) {
+            self.next.overrides = Arc::new(overrides.hashed());
+            self.next.number += 1;
         }
-        let number = model.as_ref().map(|model| model.number);
-        if std::mem::replace(&mut self.model, number) == number {
-            return;
+        let known = self.next.model.as_ref().map(|known| known.trained.number);
+        if known != model.as_ref().map(|model| model.number) {
+            self.next.model = model.map(|model| Arc::new(Model::new(model)));
+            self.next.number += 1;
         }
-        let item = model.as_ref().map(|model| ModelItem {
-            tables: model.model.tables.clone(),
-            report: serde_json::to_string(&model.model.report).unwrap_or_default(),
-            number: model.number,
-            base: model.base.to_string(),
-        });
-        self.publisher
-            .set(items::MODEL, item.as_ref().and_then(binary));
-        self.publisher.set(
-            items::MODEL_EMBEDDINGS,
-            model.and_then(|model| binary(&model.model.tuned)),
-        );
     }
 
     fn reflexes(&mut self, nucleus: &Nucleus) {
-        self.set(items::LIMITS, &nucleus.reflexes.published_limits());
-        let rules = nucleus.reflexes.request_rules().into_iter();
-        let rules: HashMap<_, _> = rules
-            .map(|(rule, owner)| (rule.manifest().name.clone(), (rule, owner)))
-            .collect();
-        self.publisher
-            .retain(items::REFLEX, |name| rules.contains_key(name));
-        for (name, (rule, owner)) in &rules {
-            if self
-                .reflexes
-                .get(name)
-                .is_some_and(|before| Arc::ptr_eq(before, rule))
-            {
-                continue;
-            }
-            let Trigger::Request { to, from } = rule.manifest().trigger.clone() else {
-                continue;
-            };
-            let code = Reflexes::fits_sidecar(rule.manifest())
-                .then(|| rule.precompiled())
-                .flatten();
-            let failed = |error: &_| tracing::error!(reflex = name, %error, "cannot compile a reflex for sidecars");
-            let code = code.and_then(|code| code.inspect_err(failed).ok());
-            self.publisher.set(
-                &format!("{}{name}", items::REFLEX),
-                binary(&(ReflexItem { to, from, code }, owner)),
-            );
+        let limits = nucleus.reflexes.published_limits();
+        if *self.next.limits != limits {
+            self.next.limits = Arc::new(limits);
+            self.next.number += 1;
         }
-        self.reflexes = rules
-            .into_iter()
-            .map(|(name, (rule, _))| (name, rule))
-            .collect();
+        let (rules, before) = (nucleus.reflexes.request_rules(), &self.next.reflexes);
+        let known = |rule: &Arc<dyn Rule>| {
+            let known = before.get(&rule.manifest().name);
+            known.filter(|known| Arc::ptr_eq(&known.rule, rule))
+        };
+        if rules.len() == before.len() && rules.iter().all(|(rule, _)| known(rule).is_some()) {
+            return;
+        }
+        let entry = |(rule, owner): &(Arc<dyn Rule>, Owner)| {
+            let entry = known(rule).cloned().or_else(|| reflex_entry(rule, owner))?;
+            Some((rule.manifest().name.clone(), entry))
+        };
+        self.next.reflexes = Arc::new(rules.iter().filter_map(entry).collect());
+        self.next.number += 1;
     }
 }
 
-fn binary(value: &impl Serialize) -> Option<Bytes> {
+fn agent_entry(
+    nucleus: &Nucleus,
+    agent: &Arc<Agent>,
+    known: Option<&Arc<AgentEntry>>,
+) -> Arc<AgentEntry> {
+    let known = known.filter(|known| known.agent.number() == agent.number());
+    if let Some(known) = known.filter(|known| known.is_final) {
+        return Arc::clone(known);
+    }
+    let vector = |text| {
+        let cached = nucleus.registry.embedder().cached(&[text])?;
+        Some(cached.iter().flat_map(|one| one.to_bytes()).collect())
+    };
+    let vectors: Vec<Option<Vec<u8>>> = all_texts(&agent.card).map(vector).collect();
+    let is_final = vectors.iter().all(Option::is_some) && !agent.card.is_server();
+    let offer = nucleus.exchange.dial.offer(agent);
+    let item = json(&AgentItem::of(agent, vectors.into_iter(), offer));
+    let known = known.filter(|known| known.item == item).cloned();
+    known.unwrap_or_else(|| {
+        Arc::new(AgentEntry {
+            agent: Arc::clone(agent),
+            item,
+            is_final,
+        })
+    })
+}
+
+fn reflex_entry(rule: &Arc<dyn Rule>, owner: &Owner) -> Option<Arc<ReflexEntry>> {
+    let manifest = rule.manifest();
+    let Trigger::Request { to, from } = manifest.trigger.clone() else {
+        return None;
+    };
+    let code = Reflexes::fits_sidecar(manifest)
+        .then(|| rule.precompiled())
+        .flatten();
+    let failed = |error: &_| tracing::error!(reflex = manifest.name, %error, "cannot compile a reflex for sidecars");
+    let code = code.and_then(|code| code.inspect_err(failed).ok());
+    let item = ReflexItem { to, from, code };
+    Some(Arc::new(ReflexEntry {
+        rule: Arc::clone(rule),
+        runs_in_sidecars: item.code.is_some(),
+        item: binary(&(&item, owner)),
+        to: item.to,
+        from: item.from,
+    }))
+}
+
+pub(crate) fn binary(value: &impl Serialize) -> Option<Bytes> {
     postcard::to_allocvec(value).ok().map(Bytes::from)
 }

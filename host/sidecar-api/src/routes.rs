@@ -10,9 +10,11 @@ use hyper::body::Incoming;
 use kgents_a2a::card::{CARD_BYTES_MAX, Card};
 use kgents_audit::AgentAuditEvent;
 use kgents_directory::SIDECAR_SOURCE;
-use kgents_exchange::exchange::{blocking, bug};
+use kgents_exchange::exchange::{Peer, blocking, bug};
 use kgents_exchange::ports::Effects;
 use kgents_exchange::principal::Principal;
+use kgents_identity::kubernetes::issued_ms;
+use kgents_peer::join::JoinGrant;
 use kgents_peer::messages::{self, Proof, Status, Stopping, SvidRequest, Trust};
 use kgents_peer::server::{json, read, respond};
 use kgents_peer::{call, identity};
@@ -23,12 +25,27 @@ use kgents_server::tls::Connection;
 use kgents_types::{Failure, FailureKind, Payload};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Requests other than cards, texts and audit records.
 const SMALL_BYTES_MAX: usize = 64 * 1024;
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Some thousands of rate limits.
+const PERMITS_BYTES_MAX: usize = 1024 * 1024;
 /// How long a request for changes waits for some, unless `max_age` is short.
 const HOLD: Duration = Duration::from_secs(2);
+
+/// A body that keeps a turn of its quota until it is sent, so that slow readers hold few.
+struct Sending {
+    body: Vec<u8>,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Sending {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
 
 impl Routes for Sidecars {
     fn answer<'a>(
@@ -38,11 +55,8 @@ impl Routes for Sidecars {
     ) -> BoxFuture<'a, Response<Body>> {
         Box::pin(async move {
             match (request.uri().path(), peer(request.extensions())) {
-                (call::CALL, Some(peer)) => call::serve(handler, peer.who, request).await,
-                (_, peer) => respond(
-                    self.route(handler, peer.map(|peer| peer.who), request)
-                        .await,
-                ),
+                (call::CALL, Some(peer)) => call::serve(handler, peer, request).await,
+                (_, peer) => respond(self.route(handler, peer, request).await),
             }
         })
     }
@@ -52,22 +66,26 @@ impl Sidecars {
     async fn route(
         self: Arc<Self>,
         handler: &HttpHandler,
-        who: Option<Principal>,
+        peer: Option<Peer>,
         request: Request<Incoming>,
     ) -> Result<Bytes, Failure> {
-        let is_tls = matches!(
-            connection(request.extensions()),
-            Connection::Tls | Connection::Mutual { .. }
-        );
+        let (is_tls, granted_ms) = match connection(request.extensions()) {
+            Connection::Mutual { granted_ms, .. } => (true, *granted_ms),
+            other => (matches!(other, Connection::Tls), 0),
+        };
         let (path, small) = (request.uri().path().to_owned(), SMALL_BYTES_MAX);
-        let who = match (path.as_str(), who) {
+        let who = match (path.as_str(), peer) {
             (messages::TRUST, _) => {
                 return self.trust(&read::<String>(handler, request, small).await?);
             }
             (messages::SVID, _) if is_tls => {
                 return self.svid(read(handler, request, small).await?).await;
             }
-            (_, Some(who)) => who,
+            (messages::SYNC, Some(peer)) => {
+                let status = read(handler, request, small).await?;
+                return self.sync((peer, granted_ms), status).await;
+            }
+            (_, Some(peer)) => peer.who,
             (_, None) => {
                 return Err(Failure::new(
                     FailureKind::Unauthenticated,
@@ -75,26 +93,30 @@ impl Sidecars {
                 ));
             }
         };
+        let turn = self.quotas.of(&who).enter().await?;
         match path.as_str() {
-            messages::SYNC => self.sync(who, read(handler, request, small).await?).await,
             messages::CARD => {
                 self.register(&who, read(handler, request, CARD_BYTES_MAX).await?)
                     .await
             }
             messages::STOP => self.stop(&who, &read(handler, request, small).await?).await,
             messages::AUDIT => {
-                self.ingest(who, read(handler, request, BATCH_BYTES_MAX).await?)
+                self.ingest((who, turn), read(handler, request, BATCH_BYTES_MAX).await?)
                     .await
             }
             messages::LEASE => self.lease(who, read(handler, request, small).await?).await,
-            messages::PERMITS => Ok(self.permits(
-                &who,
-                &read::<Vec<_>>(handler, request, BATCH_BYTES_MAX).await?,
-            )),
-            messages::OWNERS => self.owners(who, read(handler, request, small).await?).await,
-            messages::EMBED => {
-                self.embed(read(handler, request, handler.body_max).await?)
+            messages::PERMITS => {
+                let requests = read(handler, request, PERMITS_BYTES_MAX).await?;
+                self.permits((who, turn), requests).await
+            }
+            messages::OWNERS => {
+                self.owners((who, turn), read(handler, request, small).await?)
                     .await
+            }
+            messages::EMBED => {
+                // JSON needs up to six bytes for one.
+                let text = read(handler, request, 6 * messages::EMBED_BYTES_MAX + 2).await?;
+                self.embed(&who, text).await
             }
             _ => Err(Failure::new(FailureKind::UnknownMethod, "no such route")),
         }
@@ -113,19 +135,21 @@ impl Sidecars {
 
     async fn svid(self: Arc<Self>, asked: SvidRequest) -> Result<Bytes, Failure> {
         let exchange = &self.nucleus.exchange;
-        let id = self.prove(asked.proof).await.inspect_err(|failure| {
+        let (id, granted_ms) = self.prove(asked.proof).await.inspect_err(|failure| {
             if failure.kind == FailureKind::Unauthenticated {
                 exchange.refuse_peer("", "mesh", &failure.message, failure.kind.code());
             }
         })?;
-        let svid = self.certificates.issue(&asked.request, &id, &[]);
+        let svid = self
+            .certificates
+            .issue(&asked.request, (&id, granted_ms), &[]);
         let svid =
             svid.map_err(|error| Failure::new(FailureKind::InvalidParams, error.to_string()))?;
         Ok(json(&[svid]))
     }
 
-    /// The SPIFFE ID that a proof stands for.
-    async fn prove(self: &Arc<Self>, proof: Proof) -> Result<String, Failure> {
+    /// The SPIFFE ID that a proof stands for, and when its token was issued.
+    async fn prove(self: &Arc<Self>, proof: Proof) -> Result<(String, u64), Failure> {
         let now_ms = self.nucleus.exchange.clock.now_ms();
         let (secret, join) = match proof {
             Proof::Secret { secret, join } => (secret, join),
@@ -139,26 +163,42 @@ impl Sidecars {
                             "the token is not a ServiceAccount token of the mesh's cluster";
                         Err(Failure::new(FailureKind::Unauthenticated, message))
                     });
-                return Ok(pod?.svid().to_owned());
+                return Ok((pod?.svid().to_owned(), issued_ms(&token)));
             }
         };
         let (sidecars, now) = (Arc::clone(self), (self.mesh_key(), now_ms));
-        let (agent, is_new) =
-            blocking(move || sidecars.joins.lock().agent(&secret, join.as_deref(), now)).await?;
+        let (
+            JoinGrant {
+                agent, issued_ms, ..
+            },
+            is_new,
+        ) = blocking(move || sidecars.joins.lock().grant(&secret, join.as_deref(), now)).await?;
         let id = format!("spiffe://{}/agents/{agent}", self.settings().trust_domain);
         if is_new {
             self.record(self.event("JOIN", (&id, &agent), "with a join token", None))
                 .await?;
         }
-        Ok(id)
+        Ok((id, issued_ms))
     }
 
-    async fn sync(self: Arc<Self>, who: Principal, status: Status) -> Result<Bytes, Failure> {
-        let (arrived, now_ms) = (Instant::now(), self.nucleus.exchange.clock.now_ms());
-        let before = self.members.lock().report(&who, &status, now_ms)?;
+    /// Notes a sidecar's status, and audits its start.
+    async fn report(
+        self: &Arc<Self>,
+        (who, granted_ms): (&Principal, u64),
+        status: &Status,
+    ) -> Result<(), Failure> {
+        let (quota, now_ms) = (self.quotas.of(who), self.nucleus.exchange.clock.now_ms());
+        if !self.members.lock().is_running(&status.id) {
+            quota.start_sidecar(quota.now())?;
+        }
+        let before = self
+            .members
+            .lock()
+            .report((who, granted_ms), status, now_ms)?;
         if before != Some(State::Running) {
-            let sidecars = Arc::clone(&self);
+            let (sidecars, turn) = (Arc::clone(self), quota.enter().await?);
             blocking(move || {
+                let _turn = turn;
                 sidecars
                     .members
                     .lock()
@@ -167,30 +207,59 @@ impl Sidecars {
             })
             .await?;
             let what = match before {
-                Some(State::Lost) => "returned after it was lost; it ships the missing records",
+                Some(State::Lost | State::Revoked) => {
+                    "returned after it was lost; it ships the missing records"
+                }
                 _ => "started",
             };
             self.record(self.event("SIDECAR", (who.svid(), &status.id), what, None))
                 .await?;
             self.wake.notify_one();
         }
+        Ok(())
+    }
+
+    async fn sync(
+        self: Arc<Self>,
+        (peer, granted_ms): (Peer, u64),
+        status: Status,
+    ) -> Result<Bytes, Failure> {
+        let arrived = Instant::now();
+        self.report((&peer.who, granted_ms), &status).await?;
         let until = arrived + HOLD.min(self.settings().age_max / 4);
+        let (view, quota) = (self.view(&peer.who), self.quotas.of(&peer.who));
+        let mut progress = self.progress.subscribe();
         // The items must have been checked after the request came, or their age would be unknown.
-        let is_due = |(cursor, at): &(_, Instant)| {
-            *at >= arrived && (*cursor != status.cursor || *at >= until)
-        };
-        self.progress
-            .subscribe()
-            .wait_for(is_due)
-            .await
-            .map_err(|_| bug())?;
+        let checked = progress.wait_for(|(_, at)| *at >= arrived).await.is_ok();
+        checked.then_some(()).ok_or_else(bug)?;
+        loop {
+            peer.revocation.check()?;
+            let (snapshot, at) = progress.borrow_and_update().clone();
+            let number = snapshot.number;
+            if view.lock().await.is_behind(&snapshot) {
+                let turn = quota.enter().await?;
+                let mut view = Arc::clone(&view).lock_owned().await;
+                blocking(move || {
+                    let _turn = turn;
+                    view.refresh(snapshot);
+                    Ok(())
+                })
+                .await?;
+            }
+            if view.lock().await.cursor() != status.cursor {
+                break;
+            }
+            self.members.lock().confirm(&status.id, number);
+            if at >= until {
+                break;
+            }
+            progress.changed().await.map_err(|_| bug())?;
+        }
+        let (_turn, view) = (quota.enter().await?, view.lock_owned().await);
         blocking(move || {
-            let published = self.published.read();
-            let update = published.publisher.since(status.cursor);
-            self.signer
-                .sign(messages::sync_scope(&status.nonce), &update)
-                .map(Bytes::from)
-                .map_err(|_| bug())
+            let signing = (&self.signer, messages::sync_scope(&status.nonce));
+            let body = view.update(status.cursor, signing).map_err(|_| bug())?;
+            Ok(Bytes::from_owner(Sending { body, _turn }))
         })
         .await
     }
@@ -252,7 +321,12 @@ impl Sidecars {
         Ok(json(&()))
     }
 
-    async fn embed(&self, text: String) -> Result<Bytes, Failure> {
+    async fn embed(&self, who: &Principal, text: String) -> Result<Bytes, Failure> {
+        if text.len() > messages::EMBED_BYTES_MAX {
+            return Err(kgents_a2a::ingress::too_large(messages::EMBED_BYTES_MAX));
+        }
+        let quota = self.quotas.of(who);
+        quota.embed(who.svid(), quota.now())?;
         let catalog = Arc::clone(&self.nucleus.exchange.evidence);
         let question = blocking(move || Ok(catalog.question(&text))).await?;
         let missing = || {

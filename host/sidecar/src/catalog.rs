@@ -61,6 +61,7 @@ impl Catalog for ReplicaCatalog {
         if !self.has_encoder() {
             return QueryEmbedding::default();
         }
+        let text = text.get(..text.floor_char_boundary(messages::EMBED_BYTES_MAX));
         let vector = self
             .link
             .post_blocking(messages::EMBED, &text)

@@ -119,6 +119,12 @@ impl Folder {
         &self.state.secret
     }
 
+    /// Replaces a secret that was revoked.
+    pub fn replace_secret(&mut self) -> anyhow::Result<()> {
+        self.state.secret = random_hex::<32>()?;
+        Ok(files::write_json(&self.path.join(STATE), &self.state)?)
+    }
+
     /// Opens the log of `who`, and returns the sidecar's id too. A new log gets a new id.
     pub fn open_log(&mut self, who: &Principal) -> anyhow::Result<(String, Log)> {
         let shown = self.path.display();

@@ -46,6 +46,8 @@ pub struct Identity {
     parts: Mutex<Parts>,
     /// A CA was added or removed.
     rotated: Notify,
+    /// Set when the nucleus has refused the SVID as revoked.
+    revoked: watch::Sender<Option<Failure>>,
 }
 
 /// A failure that waiting does not mend.
@@ -53,8 +55,49 @@ pub struct Identity {
 #[error("{0}")]
 struct Refused(String);
 
+/// The refusal of a revoked credential.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Revoked(String);
+
+fn described(failure: &Failure) -> String {
+    let hint = failure.hint.as_deref().unwrap_or_default();
+    format!("{}; {hint}", failure.message)
+}
+
 impl Identity {
-    pub fn new(args: &Args, folder: &Folder) -> Self {
+    /// Waits for the first SVID, and renews it from then on. A new token replaces a revoked secret.
+    pub async fn obtain(args: &Args, folder: &mut Folder) -> anyhow::Result<Arc<Self>> {
+        loop {
+            let identity = Arc::new(Self::new(args, folder));
+            let (renewing, mut current) = (Arc::clone(&identity), identity.current.subscribe());
+            let renewing = tokio::spawn(async move { renewing.keep_current().await });
+            let refused = tokio::select! {
+                _ = current.wait_for(Option::is_some) => return Ok(identity),
+                refused = renewing => refused?,
+            };
+            if !refused.is::<Revoked>() || args.join.is_none() {
+                return Err(refused);
+            }
+            folder.replace_secret()?;
+        }
+    }
+
+    /// Takes note of the nucleus's refusal of a request.
+    pub fn note_refusal(&self, failure: &Failure) {
+        if kgents_peer::identity::is_revoked(failure) {
+            self.revoked.send_replace(Some(failure.clone()));
+        }
+    }
+
+    /// Resolves when the identity is revoked, with the reason to stop.
+    pub async fn revoked(&self) -> anyhow::Error {
+        let _ = self.revoked.subscribe().wait_for(Option::is_some).await;
+        let why = self.revoked.borrow().as_ref().map(described);
+        Revoked(why.unwrap_or_default()).into()
+    }
+
+    fn new(args: &Args, folder: &Folder) -> Self {
         let source = match (&args.token_file, &args.spiffe_socket) {
             (Some(file), _) => Source::TokenFile(file.clone()),
             (_, Some(socket)) => Source::WorkloadApi(socket.clone()),
@@ -71,6 +114,7 @@ impl Identity {
             source,
             parts: Mutex::default(),
             rotated: Notify::new(),
+            revoked: watch::Sender::default(),
         }
     }
 
@@ -84,13 +128,12 @@ impl Identity {
     }
 
     /// Renews the SVID for ever. Fails only if the first one is refused.
-    pub async fn keep_current(&self) -> anyhow::Error {
+    async fn keep_current(&self) -> anyhow::Error {
         let mut trouble = Trouble::default();
         loop {
             let renewed = self.renew().await;
-            if self.peers.credentials().is_some()
-                || !renewed.as_ref().is_err_and(anyhow::Error::is::<Refused>)
-            {
+            let is_final = |error: &anyhow::Error| error.is::<Refused>() || error.is::<Revoked>();
+            if self.peers.credentials().is_some() || !renewed.as_ref().is_err_and(is_final) {
                 trouble.note("get an SVID", &renewed);
             } else if let Err(refused) = renewed {
                 return refused;
@@ -220,19 +263,15 @@ impl Identity {
                 .await;
             let response =
                 response.with_context(|| format!("cannot reach the nucleus at {}", self.server))?;
-            read_body(response).await.map_err(
-                |Failure {
-                     kind,
-                     message,
-                     hint,
-                     ..
-                 }| match kind {
-                    FailureKind::Unauthenticated => {
-                        Refused(format!("{message}; {}", hint.unwrap_or_default())).into()
+            read_body(response)
+                .await
+                .map_err(|failure| match failure.kind {
+                    _ if kgents_peer::identity::is_revoked(&failure) => {
+                        Revoked(described(&failure)).into()
                     }
-                    _ => anyhow!("{message} at {}", self.server),
-                },
-            )
+                    FailureKind::Unauthenticated => Refused(described(&failure)).into(),
+                    _ => anyhow!("{} at {}", failure.message, self.server),
+                })
         };
         tokio::time::timeout(TIMEOUT, asking)
             .await

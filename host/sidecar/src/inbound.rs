@@ -11,6 +11,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use kgents_a2a::exchange_wire::ExchangeRequest;
 use kgents_directory::Agent;
+use kgents_exchange::exchange::Peer;
 use kgents_exchange::ports::{
     Answer, Budget, CallContext, Identity, InterceptedCall, Interceptor, Reservation, Route,
     RouteRequest, Router, RuleDenial, Throttled, Upstream as _, Verdict,
@@ -180,9 +181,16 @@ impl Routes for Inbound {
                         .unwrap_or_else(|failure| respond(Err(failure)));
                 }
                 Connection::Mutual {
-                    agent: Some(who), ..
+                    agent: Some(who),
+                    revocation,
+                    ..
                 } if request.uri().path() == call::CALL => {
-                    return call::serve(handler, who, request).await;
+                    let peer = Peer {
+                        who,
+                        event: None,
+                        revocation,
+                    };
+                    return call::serve(handler, peer, request).await;
                 }
                 Connection::Mutual { agent, .. } => agent,
                 _ => None,

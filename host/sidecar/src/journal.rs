@@ -32,9 +32,17 @@ impl Audit for Journal {
             .map_err(unavailable)
     }
 
-    fn conclude(&self, event: AgentAuditEvent, effects: Effects) -> Result<LogPosition, Failure> {
+    fn conclude(
+        &self,
+        mut event: AgentAuditEvent,
+        effects: Effects,
+    ) -> Result<LogPosition, Failure> {
         let mut carried = None;
         if self.is_inbound {
+            // A refused request may have named another agent, but it came to this one.
+            self.shipper
+                .agent()
+                .clone_into(&mut event.spec.action.target);
             let owners: Carried = effects
                 .task
                 .into_iter()

@@ -9,12 +9,13 @@ use anyhow::{Context as _, ensure};
 use arc_swap::ArcSwap;
 use http::{Response, StatusCode, header};
 use kgents_server::http_handler::{Body, HttpHandler, Select, metrics, text};
-use kgents_server::serve::{FAREWELL, GRACE, serve};
+use kgents_server::serve::{FAREWELL, serve};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 use tokio::net::{TcpListener, UdpSocket, UnixListener};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -160,15 +161,15 @@ impl Bound {
 }
 
 impl Serving {
-    /// Takes no more requests, and gives those in flight their grace period.
-    pub async fn stop(self, handlers: &Handlers) {
+    /// Takes no more requests, and gives those in flight this grace period.
+    pub async fn stop(self, handlers: &Handlers, grace: Duration) {
         let both = [&handlers.outbound, &handlers.inbound];
         self.stop.send_replace(true);
         for handler in both {
             handler.mcp.close();
         }
         let mut finishing = std::pin::pin!(self.tasks.join_all());
-        let is_late = tokio::time::timeout(GRACE, &mut finishing).await.is_err();
+        let is_late = tokio::time::timeout(grace, &mut finishing).await.is_err();
         for handler in both {
             handler.exchange.cut_off();
         }

@@ -152,7 +152,9 @@ impl Detour for Outbound {
         let target = Target::Agent(agent.name.clone());
         match self.direct(&agent.name).filter(|_| is_paid) {
             Some(item) => Box::pin(async move {
-                let call = PeerCall::new(target, operation, about);
+                let key = self.replica.receipt_key.load_full();
+                let call = PeerCall::new(target, operation, about)
+                    .with_receipt(key.as_deref(), &agent.name);
                 call::send(&self.link.peers, &item.endpoint, (call::CALL, &call), about).await
             }),
             None => Box::pin(self.relay(target, operation, about)),

@@ -20,6 +20,7 @@ use kgents_exchange::metrics::Metrics;
 use kgents_peer::messages::{self, Stopping};
 use kgents_peer::{Endpoint, identity};
 use kgents_reflex_host::metrics::ReflexMetrics;
+use kgents_server::serve::GRACE;
 use kgents_telemetry::Telemetry;
 use prometheus_client::registry::Registry;
 use std::num::NonZeroUsize;
@@ -39,7 +40,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs a sidecar until SIGTERM or Ctrl-C. It waits for a nucleus that is away.
 ///
 /// # Errors
-/// When it cannot listen or use its data folder, or the nucleus refuses its identity.
+/// When it cannot listen or use its data folder, or the nucleus refuses or revokes its identity.
 pub fn run(
     args: &Args,
     data: &Path,
@@ -63,20 +64,26 @@ pub fn run(
         });
         let bound = Bound::open(args).await?;
         let mut folder = Folder::open(data, args)?;
-        let identity = Arc::new(Identity::new(args, &folder));
-        let renewing = Arc::clone(&identity);
-        let renewing = tokio::spawn(async move { renewing.keep_current().await });
+        let identity = tokio::select! {
+            identity = Identity::obtain(args, &mut folder) => identity?,
+            () = &mut stop => return Ok(()),
+        };
+        let starting = Sidecar::start(args, &mut folder, Arc::clone(&identity), (bound, &deciders));
         let mut sidecar = tokio::select! {
-            started = Sidecar::start(args, &mut folder, identity, (bound, &deciders)) => started?,
-            refused = renewing => return Err(refused?),
+            started = starting => started?,
+            revoked = identity.revoked() => return Err(revoked),
             () = &mut stop => return Ok(()),
         };
         ready(&sidecar.wiring.listening);
-        tokio::select! {
-            () = sidecar.follow(args) => {}
-            () = stop => {}
+        let revoked = tokio::select! {
+            () = sidecar.follow(args) => None,
+            revoked = identity.revoked() => Some(revoked),
+            () = stop => None,
+        };
+        match revoked {
+            Some(revoked) => sidecar.abort().await.and(Err(revoked)),
+            None => sidecar.stop().await,
         }
-        sidecar.stop().await
     });
     runtime.shutdown_background();
     ended
@@ -201,6 +208,16 @@ impl Sidecar {
         tokio::join!(syncing, registering);
     }
 
+    /// Ends the calls in flight at once. Its records stay in the data folder until it joins again.
+    async fn abort(self) -> anyhow::Result<()> {
+        self.accounting.abort();
+        self.serving
+            .stop(&self.handlers.load_full(), Duration::ZERO)
+            .await;
+        let closed = self.wiring.journal.log.close().await;
+        closed.context("cannot close the audit log")
+    }
+
     async fn stop(self) -> anyhow::Result<()> {
         let (link, journal) = (&self.wiring.inbound.link, &self.wiring.journal);
         let stopping = |is_drained| Stopping {
@@ -213,7 +230,7 @@ impl Sidecar {
         {
             tokio::time::sleep(ANNOUNCE).await;
         }
-        self.serving.stop(&self.handlers.load_full()).await;
+        self.serving.stop(&self.handlers.load_full(), GRACE).await;
         self.telemetry.flush().await;
         self.accounting.abort();
         let _ = self.accounting.await;
@@ -242,19 +259,14 @@ impl Sidecar {
     }
 }
 
-/// Waits for the first SVID, and opens the log of its identity.
+/// Opens the log of the identity.
 async fn connect(
     args: &Args,
     folder: &mut Folder,
     identity: Arc<Identity>,
     bound: &Bound,
 ) -> anyhow::Result<Follower> {
-    let credentials = identity
-        .current
-        .subscribe()
-        .wait_for(Option::is_some)
-        .await?
-        .clone();
+    let credentials = identity.peers.credentials();
     let (svid, trust_domain) = (
         credentials
             .map(|it| it.certificate.id.clone())

@@ -18,6 +18,8 @@ const SHIP_EVERY: Duration = Duration::from_millis(50);
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 /// About a megabyte, unless many policies are listed in each event.
 const BATCH_RECORDS_MAX: usize = 2048;
+/// A batch ends after this many bytes, well below the limit of the nucleus.
+const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 pub struct Shipper {
     link: Arc<Link>,
@@ -45,6 +47,11 @@ impl Shipper {
             bookmark: Mutex::default(),
             rounds: Rounds::default(),
         })
+    }
+
+    /// The name of the sidecar's agent.
+    pub fn agent(&self) -> &str {
+        kgents_peer::identity::agent_name(&self.link.who)
     }
 
     pub fn unshipped(&self) -> u64 {
@@ -139,11 +146,15 @@ impl Shipper {
             .log
             .replay(Position::at(start))
             .resuming(*self.bookmark.lock());
-        let records = replay
-            .by_ref()
-            .take(count)
-            .map(|item| item.map(|(place, record)| (place.index(), record)));
-        let mut records = records.collect::<Result<Vec<_>, _>>()?;
+        let (mut records, mut bytes) = (Vec::new(), Vec::new());
+        for item in replay.by_ref().take(count) {
+            let (place, record) = item?;
+            record.encode(&mut bytes)?;
+            records.push((place.index(), record));
+            if bytes.len() >= BATCH_BYTES {
+                break;
+            }
+        }
         let outcomes = records
             .iter()
             .filter(|(_, record)| matches!(record, Record::Outcome(_)));

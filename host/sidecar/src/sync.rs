@@ -53,9 +53,11 @@ impl Follower {
             cursor: self.cursor,
             records: self.log.records(),
             nonce: random_hex::<16>()?,
+            sends_receipts: true,
         };
         let asked = Instant::now();
-        let signed = self.link.post(messages::SYNC, &status).await?;
+        let signed = self.link.post(messages::SYNC, &status).await;
+        let signed = signed.inspect_err(|failure| self.identity.note_refusal(failure))?;
         let update: Update<'_> = self
             .mesh_key
             .verify(messages::sync_scope(&status.nonce), &signed)?;
@@ -64,6 +66,9 @@ impl Follower {
         if let Some((_, Some(bundle))) = update.items.iter().find(|(key, _)| *key == items::BUNDLE)
         {
             self.identity.set_bundle(postcard::from_bytes(bundle)?)?;
+        }
+        if let Some((_, Some(list))) = update.items.iter().find(|(key, _)| *key == items::REVOKED) {
+            self.link.peers.set_revoked(serde_json::from_slice(list)?);
         }
         let applied = tokio::task::block_in_place(|| apply(&update, asked))?;
         self.cursor = update.cursor;

@@ -213,7 +213,7 @@ impl Tls for MutualTls {
     }
 
     fn admit(&self, from: SocketAddr, handshake: Handshake<'_>) -> Option<Connection> {
-        let admitted = mutual(handshake, &self.trust_domain);
+        let admitted = mutual(handshake, &self.trust_domain, &self.peers);
         if let Err(Some((refusal, id))) = &admitted {
             let handler = &self.handlers.load().inbound;
             let agent = handler.agent.as_deref().unwrap_or_default();

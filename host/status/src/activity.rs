@@ -69,7 +69,10 @@ impl Activity {
         }
         // Each call counts in its caller's cluster, so that clusters add up.
         slot.requests += u64::from(spec.agent.cluster == cluster);
-        let pair = (spec.agent.name.clone(), spec.action.target.clone());
+        let pair = (
+            event.attributed_caller().0.to_owned(),
+            spec.action.target.clone(),
+        );
         if slot.calls.len() < PAIRS_MAX || slot.calls.contains_key(&pair) {
             let (count, errors) = slot.calls.entry(pair).or_default();
             *count += 1;

@@ -3,7 +3,9 @@
 use std::fs;
 use std::process::Command;
 
+use kgents_tests::http::message;
 use kgents_tests::{Agent, Mesh, until};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::{
     agent_of, answered, cluster, federation, invite, join, until_gone, until_health, until_peer,
@@ -85,10 +87,27 @@ fn a_cluster_joins_by_a_file_and_keeps_its_peers_over_restarts_and_rotations() {
 #[test]
 fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again() {
     let ([us, eu, apac], agent) = (federation(["us", "eu", "apac"]), Agent::start());
-    [&us, &apac].into_iter().for_each(|mesh| mesh.add(&agent));
+    [&us, &eu, &apac]
+        .into_iter()
+        .for_each(|mesh| mesh.add(&agent));
     until_health(&eu, "parrot--apac", "healthy");
     until_health(&apac, "parrot--us", "healthy");
+    until_health(&apac, "parrot--eu", "healthy");
+    let streams = [(&eu, "parrot--apac"), (&apac, "parrot--eu")].map(|(mesh, agent)| {
+        let (client, path) = (mesh.client(), format!("/agents/{agent}"));
+        let request = client.rpc_request(&path, "SendStreamingMessage", &message("linger"));
+        let mut stream = request.open();
+        assert!(stream.event().unwrap().get("result").is_some());
+        stream
+    });
     us.cli(&["federation", "evict", "apac"]).ended(0);
+    for mut stream in streams {
+        let last = stream.event().unwrap();
+        assert!(
+            last.get("error").is_some() && !last.to_string().contains("timed out"),
+            "{last}"
+        );
+    }
     assert!(
         apac.client()
             .say("/agents/parrot--us", "hello")
@@ -118,6 +137,29 @@ fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again()
             .iter()
             .any(|event| event["spec"]["action"]["operation"] == "was evicted by this cluster")
     );
+}
+
+#[test]
+fn a_forbid_of_export_ends_the_open_streams_of_other_clusters() {
+    let ([us, eu], agent) = (federation(["us", "eu"]), Agent::start());
+    eu.add(&agent);
+    until_health(&us, "parrot--eu", "healthy");
+    let (client, path) = (us.client(), "/agents/parrot--eu");
+    let request = client.rpc_request(path, "SendStreamingMessage", &message("linger"));
+    let mut stream = request.open();
+    assert!(stream.event().unwrap().get("result").is_some());
+    // Suspended, the caller's cluster does not end the stream itself.
+    let pid = Pid::from_raw(us.pid().cast_signed()).unwrap();
+    kill_process(pid, Signal::STOP).unwrap();
+    eu.write(
+        "policies/no.cedar",
+        r#"forbid (principal, action == Action::"export", resource);"#,
+    );
+    until("the agent's stream to end", || {
+        (agent.abandoned() > 0).then_some(())
+    });
+    let mut trail = eu.trail().into_iter();
+    assert!(trail.all(|event| event["spec"]["decision"]["reason"] != "TIMED_OUT"));
 }
 
 #[test]

@@ -62,10 +62,21 @@ fn post(config: ClientConfig, address: &str, path: &str, body: &serde_json::Valu
 }
 
 pub fn post_bytes(config: ClientConfig, address: &str, path: &str, body: &[u8]) -> String {
+    String::from_utf8_lossy(&post_raw(config, address, path, body)).into_owned()
+}
+
+pub type Tls = rustls::StreamOwned<rustls::ClientConnection, TcpStream>;
+
+pub fn connect(config: ClientConfig, address: &str) -> Tls {
     let session =
         rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
-    let mut stream = rustls::StreamOwned::new(session, TcpStream::connect(address).unwrap());
+    let stream = Tls::new(session, TcpStream::connect(address).unwrap());
     stream.sock.set_nodelay(true).unwrap();
+    stream
+}
+
+pub fn post_raw(config: ClientConfig, address: &str, path: &str, body: &[u8]) -> Vec<u8> {
+    let mut stream = connect(config, address);
     let head = "host: localhost\r\nconnection: close\r\ncontent-type: application/json\r\na2a-version: 1.0";
     let _ = write!(
         stream,
@@ -75,10 +86,10 @@ pub fn post_bytes(config: ClientConfig, address: &str, path: &str, body: &[u8]) 
     let _ = stream.write_all(body);
     let mut response = Vec::new();
     let _ = stream.read_to_end(&mut response);
-    String::from_utf8_lossy(&response).into_owned()
+    response
 }
 
-fn hello() -> serde_json::Value {
+pub fn hello() -> serde_json::Value {
     json!({ "jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": message("hello") })
 }
 

@@ -4,7 +4,10 @@ mod budgets;
 mod calls;
 pub mod identity;
 mod injection;
+mod isolation;
 mod outages;
+pub mod pod;
+mod revocation;
 mod streams;
 
 use std::net::TcpListener;

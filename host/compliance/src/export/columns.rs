@@ -40,8 +40,8 @@ const FLAGS: [(&str, Flag); 3] = [
 const TEXTS: [(&str, Text); 24] = [
     ("event", |row| Some(&row.event.metadata.name)),
     ("trail", |row| Some(row.trail)),
-    ("caller", |row| Some(&row.event.spec.agent.name)),
-    ("svid", |row| Some(&row.event.spec.agent.svid)),
+    ("caller", |row| Some(row.event.attributed_caller().0)),
+    ("svid", |row| Some(row.event.attributed_caller().1)),
     ("cluster", |row| Some(&row.event.spec.agent.cluster)),
     ("action", |row| Some(&row.event.spec.action.kind)),
     ("target", |row| Some(&row.event.spec.action.target)),

@@ -39,7 +39,7 @@ pub(super) fn api_activity(row: &Row<'_>) -> Value {
             "product": { "name": "kgents", "vendor_name": "kgents" },
             "profiles": ["security_control", "trace"],
         },
-        "actor": { "user": { "name": spec.agent.name, "uid": row.caller() } },
+        "actor": { "user": { "name": row.event.attributed_caller().0, "uid": row.caller() } },
         "api": { "operation": spec.action.method, "service": { "name": spec.action.target } },
         "src_endpoint": { "name": spec.agent.cluster },
         "policy": { "name": spec.decision.policy },

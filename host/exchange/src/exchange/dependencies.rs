@@ -31,6 +31,33 @@ pub struct Peer {
     pub who: Principal,
     /// The audit event under which its sidecar records this call.
     pub event: Option<String>,
+    /// Fails once the certificate is revoked, or its cluster is evicted.
+    pub revocation: RevocationCheck,
+}
+
+/// Tells whether the certificate of an open connection is still accepted.
+#[derive(Clone)]
+pub struct RevocationCheck(Arc<dyn Fn() -> Result<(), Failure> + Send + Sync>);
+
+impl RevocationCheck {
+    /// `check` runs for every request and stream event, so it must be cheap.
+    pub fn new(check: impl Fn() -> Result<(), Failure> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(check))
+    }
+
+    /// Checks now.
+    ///
+    /// # Errors
+    /// Why the peer is no longer accepted.
+    pub fn check(&self) -> Result<(), Failure> {
+        self.0()
+    }
+}
+
+impl std::fmt::Debug for RevocationCheck {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RevocationCheck")
+    }
 }
 
 /// What goes back.

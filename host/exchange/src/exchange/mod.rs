@@ -40,10 +40,11 @@ pub use audit_context::AuditContext;
 pub use authorize::denied;
 pub use control::{ChangeCounts, ControlPlane, Inference, PushRequest};
 pub use declared::{SUBJECT_BYTES_MAX, SUBJECT_LABEL};
-pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody};
+pub use dependencies::{InboundCall, Limits, Parts, Peer, Reply, ReplyBody, RevocationCheck};
 pub use events::EventStream;
 pub use interaction::Interaction;
 pub use notice::Notice;
+pub use operation_facts::is_call_kind;
 pub use reauthorize::{Reauthorization, Revocation};
 pub use request_rules::rule;
 pub use shutdown::blocking;
@@ -176,7 +177,7 @@ impl Exchange {
     /// As [`Identity::identify`](crate::ports::Identity::identify).
     pub fn identify(&self, peer: Option<&Peer>, token: Option<&str>) -> Result<Principal, Failure> {
         match peer {
-            Some(peer) => Ok(peer.who.clone()),
+            Some(peer) => peer.revocation.check().map(|()| peer.who.clone()),
             None => self.identity.identify(token, self.clock.now_ms()),
         }
     }

@@ -2,7 +2,36 @@
 
 use kgents_types::Operation;
 
+/// The action types of calls, except those of admin operations.
+const KINDS: [&str; 18] = [
+    "INVOKE",
+    "GET_TASK",
+    "CANCEL_TASK",
+    "SUBSCRIBE",
+    "LIST_TASKS",
+    "PUSH_CONFIG",
+    "NOTIFY",
+    "CARD",
+    "ROUTE",
+    "DESCRIBE",
+    "LIST",
+    "REGISTER",
+    "REMOVE",
+    "EMIT",
+    "SENSE",
+    "TEACH",
+    "OBSERVE",
+    "INFER",
+];
+
+/// Whether a call can have this action type, as opposed to a notice such as `GAP`.
+pub fn is_call_kind(kind: &str) -> bool {
+    let mut admin = kgents_types::AdminOperation::ALL.iter();
+    KINDS.contains(&kind) || admin.any(|operation| operation.route().kind == kind)
+}
+
 /// The closed list of what audit events are about.
+// INVARIANT: `is_call_kind` accepts each of them.
 pub(super) fn kind(operation: &Operation) -> &'static str {
     match operation {
         Operation::SendMessage(_) | Operation::StreamMessage(_) => "INVOKE",

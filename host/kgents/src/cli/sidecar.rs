@@ -59,12 +59,21 @@ pub enum IdentityCommand {
         #[arg(long)]
         reusable: bool,
     },
-    /// Void an agent's join tokens; its sidecars stop working when their SVIDs expire
-    #[command(after_help = "Examples:\n  kgents identity revoke planner")]
+    /// Void an agent's join tokens and SVIDs; its sidecars stop within seconds
+    #[command(
+        after_help = "Examples:\n  kgents identity revoke planner\n  kgents identity revoke planner.team"
+    )]
     Revoke {
-        /// The agent
-        agent: Label,
+        /// The agent, or a pod's ACCOUNT.NAMESPACE
+        #[arg(value_parser = identity_name)]
+        agent: String,
     },
+}
+
+fn identity_name(text: &str) -> Result<String, String> {
+    let mut labels = text.split('.').map(str::parse::<Label>);
+    labels.try_for_each(|label| label.map(drop))?;
+    Ok(text.to_owned())
 }
 
 /// `kgents inject`

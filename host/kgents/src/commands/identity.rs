@@ -83,12 +83,16 @@ pub fn run(command: IdentityCommand, context: &Context) -> Result<Exit, Failure>
             output.show(&shown, |_| token.clone());
         }
         IdentityCommand::Revoke { agent } => {
-            keys.revoke(agent.get(), now_ms).map_err(failed)?;
-            let within = humantime::format_duration(ttl);
-            let said = format!(
-                "revoked the join tokens of `{agent}`; its sidecars stop when their SVIDs expire: within {within}, unless `svid_ttl` was longer when they got them"
-            );
-            output.show(&json!({ "revoked": agent.get() }), |_| said);
+            keys.revoke(&agent, now_ms).map_err(failed)?;
+            let said = match agent.contains('.') {
+                true => format!(
+                    "revoked the ServiceAccount tokens and SVIDs of `{agent}`; its sidecars stop within seconds"
+                ),
+                false => format!(
+                    "revoked the join tokens and SVIDs of `{agent}`; its sidecars stop within seconds. For a pod, revoke `{agent}.NAMESPACE`"
+                ),
+            };
+            output.show(&json!({ "revoked": agent }), |_| said);
         }
     }
     Ok(Exit::Done)

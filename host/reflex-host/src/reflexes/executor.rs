@@ -189,7 +189,17 @@ impl Executor {
         let version = by.current();
         let is_request = matches!(activation.stimulus.cause, Cause::Request(_));
         let is_denial = |action: &Action| is_request && matches!(action, Action::Deny(_));
-        for action in actions {
+        // A sidecar does not know the agents that are hidden from it. Routing to one or limiting
+        // one has no effect there, and must not void the other actions.
+        let is_moot = |action: &&Action| {
+            let agent = match action {
+                Action::Route(agent) => Some(agent),
+                Action::Limit(limit) => limit.agent.as_ref(),
+                _ => None,
+            };
+            self.limits.is_leased() && agent.is_some_and(|name| directory.agent(name).is_none())
+        };
+        for action in actions.iter().filter(|action| !is_moot(action)) {
             if !(is_denial(action) && version.owner == Owner::Folder) {
                 policy_requests(action, activation, directory, &mut asks)?;
             }

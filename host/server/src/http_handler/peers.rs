@@ -1,9 +1,9 @@
 //! What a request's connection says about its caller, and the routes between sidecars.
 
-use super::{Body, HttpHandler, refused};
+use super::{Body, HttpHandler, json, refused};
 use crate::tls::Connection;
 use futures_util::future::BoxFuture;
-use http::{Extensions, HeaderValue, Request, Response, header};
+use http::{Extensions, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use kgents_a2a::ingress::{HEALTH_PATH, READY_PATH};
 use kgents_exchange::exchange::Peer;
@@ -36,13 +36,24 @@ pub fn connection(extensions: &Extensions) -> &Connection {
 pub fn peer(extensions: &Extensions) -> Option<Peer> {
     match connection(extensions) {
         Connection::Mutual {
-            agent: Some(who), ..
+            agent: Some(who),
+            revocation,
+            ..
         } => Some(Peer {
             who: who.clone(),
             event: None,
+            revocation: revocation.clone(),
         }),
         _ => None,
     }
+}
+
+/// A failure in the form that [`Routes`] answer with.
+pub fn failed(failure: &Failure) -> Response<Body> {
+    let mut response = json(&serde_json::json!(failure));
+    *response.status_mut() =
+        StatusCode::from_u16(failure.codes().status).unwrap_or(StatusCode::BAD_REQUEST);
+    response
 }
 
 /// The refusal of a request whose connection does not, or no longer, qualify.
@@ -56,23 +67,37 @@ pub(super) fn refusal(
         {
             Failure::new(FailureKind::Denied, "this mesh requires TLS").hint("use https://")
         }
-        Connection::Mutual { agent, expires_ms }
-            if handler.exchange.clock.now_ms() >= *expires_ms =>
-        {
+        Connection::Mutual {
+            agent,
+            expires_ms,
+            revocation,
+            ..
+        } => {
+            let (failure, reason) = match revocation.check() {
+                Err(failure) => (failure, "CERTIFICATE_REVOKED"),
+                Ok(()) if handler.exchange.clock.now_ms() < *expires_ms => return None,
+                Ok(()) => {
+                    let message = "the client certificate has expired";
+                    let failure = Failure::new(FailureKind::Unauthenticated, message);
+                    (
+                        failure.hint("connect again with a new one"),
+                        "CERTIFICATE_EXPIRED",
+                    )
+                }
+            };
             let svid = agent.as_ref().map_or("", |who| who.svid());
             let target = handler.agent.as_deref().unwrap_or("mesh");
             handler
                 .exchange
-                .refuse_peer(svid, target, "open connection", "CERTIFICATE_EXPIRED");
-            Failure::new(
-                FailureKind::Unauthenticated,
-                "the client certificate has expired",
-            )
-            .hint("connect again with a new one")
+                .refuse_peer(svid, target, "open connection", reason);
+            failure
         }
         _ => return None,
     };
-    let mut response = refused(&failure);
+    let mut response = match request.uri().path().starts_with(SIDECAR_PREFIX) {
+        true => failed(&failure),
+        false => refused(&failure),
+    };
     response
         .headers_mut()
         .insert(header::CONNECTION, HeaderValue::from_static("close"));

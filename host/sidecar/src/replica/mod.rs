@@ -14,6 +14,7 @@ use kgents_authorization::{PolicySources, PolicyStore, Scope};
 use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest};
 use kgents_exchange::principal::Principal;
 use kgents_peer::items::{self, Settings};
+use kgents_peer::receipt::ReceiptKey;
 use kgents_reflex_host::metrics::ReflexMetrics;
 use kgents_sync::Update;
 use kgents_types::{Failure, FailureKind};
@@ -103,6 +104,7 @@ impl Policy for Policies {
 
 pub struct Replica {
     pub settings: ArcSwapOption<Settings>,
+    pub receipt_key: ArcSwapOption<ReceiptKey>,
     pub policies: Arc<Policies>,
     pub agents: Arc<Agents>,
     pub model: Arc<Model>,
@@ -147,6 +149,7 @@ impl Replica {
         let agents = Arc::new(Agents::new(&cluster, who, upstream));
         Ok(Self {
             settings: ArcSwapOption::empty(),
+            receipt_key: ArcSwapOption::empty(),
             model: Arc::new(Model::new(deciders.router.clone())),
             rules: Arc::new(Rules::new(who, &policies, &agents, &metrics)?),
             policies,
@@ -206,10 +209,18 @@ impl Replica {
         if let Some(processes) = changes.json(items::PROCESSES)? {
             self.processes.store(processes, Ordering::Relaxed);
         }
+        if let Some(key) = changes.bytes(items::RECEIPT_KEY) {
+            self.receipt_key
+                .store(key.map(|key| Arc::new(ReceiptKey::new(key))));
+        }
         // What restricts an agent comes before the agent, and goes after it.
+        let is_removal =
+            |(key, value): &(String, Option<_>)| value.is_none() && key.starts_with(items::AGENT);
+        let (removals, others) = changes.0.clone().into_iter().partition(is_removal);
+        self.agents.apply(&Changes(removals))?;
         self.apply_policies(&changes, scopes)?;
         self.rules.apply(&changes)?;
-        self.agents.apply(&changes)?;
+        self.agents.apply(&Changes(others))?;
         for (name, _) in changes
             .below(items::POLICIES)
             .filter(|(_, value)| value.is_none())

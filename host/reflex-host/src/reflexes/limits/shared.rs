@@ -45,6 +45,20 @@ impl LimitSpec {
         }
     }
 
+    /// How long its bucket is kept after a loan: until it is full again, and so like a new one.
+    pub fn refill(&self) -> Duration {
+        match self.allowance {
+            Allowance::Rate {
+                requests,
+                per,
+                burst,
+            } => per
+                .min(DAY)
+                .saturating_mul(burst.div_ceil(requests.max(1)).clamp(1, 7)),
+            Allowance::Factor(_) => Duration::ZERO,
+        }
+    }
+
     fn key(&self) -> String {
         key(self.agent.as_deref(), self.caller.as_deref())
     }
@@ -65,6 +79,11 @@ impl Limits {
             is_counting: true.into(),
             ..Self::default()
         }
+    }
+
+    /// Whether these are a sidecar's.
+    pub const fn is_leased(&self) -> bool {
+        self.is_leased
     }
 
     /// The limits in force, in a stable order.
@@ -115,14 +134,9 @@ impl Limits {
     /// Takes permits for a sidecar. `None` for a limit without a fixed rate, or without room.
     pub fn lend(&self, request: &PermitRequest, now: Duration) -> Option<Lent> {
         let (origin, allowance) = (request.limit.origin(), request.limit.allowance);
-        let Allowance::Rate {
-            requests,
-            per,
-            burst,
-        } = allowance
-        else {
+        if !matches!(allowance, Allowance::Rate { .. }) {
             return None;
-        };
+        }
         let mut in_force = self.in_force.write();
         let limits = in_force.entry(request.limit.key()).or_default();
         if !limits.iter().any(|limit| limit.origin == origin) {
@@ -142,11 +156,7 @@ impl Limits {
         if limit.until <= now {
             limit.renew(allowance, limit.until, now);
         }
-        // Until the bucket is full again; after that a new one is the same.
-        let refill = per
-            .min(DAY)
-            .saturating_mul(burst.div_ceil(requests.max(1)).clamp(1, 7));
-        limit.lent_until = now.saturating_add(refill);
+        limit.lent_until = now.saturating_add(request.limit.refill());
         let mut lent = Lent {
             permits: 0,
             wait: Duration::ZERO,

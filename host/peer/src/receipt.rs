@@ -1,0 +1,64 @@
+//! Receipts, which prove to the nucleus who made a call that the callee's sidecar reports.
+//!
+//! The nucleus gives each identity a key. The caller's sidecar appends an HMAC of the callee's
+//! name and its own event's name to the latter. The callee records that as `callerEvent`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::hmac;
+
+/// 144 bits, so that an event's name with its receipt stays within 64 characters.
+const TAG_BYTES: usize = 18;
+
+/// The key of one identity.
+pub struct ReceiptKey(hmac::Key);
+
+impl ReceiptKey {
+    /// The key with these bytes.
+    pub fn new(bytes: &[u8]) -> Self {
+        Self(hmac::Key::new(hmac::HMAC_SHA256, bytes))
+    }
+
+    /// The bytes of the key of `svid`, if this is the nucleus's key.
+    pub fn derive(&self, svid: &str) -> Vec<u8> {
+        hmac::sign(&self.0, svid.as_bytes()).as_ref().to_vec()
+    }
+
+    /// The event's name with its receipt.
+    pub fn attach(&self, event: &str, callee: &str) -> String {
+        let tag = hmac::sign(&self.0, format!("{callee}/{event}").as_bytes());
+        let tag = tag.as_ref().get(..TAG_BYTES).unwrap_or_default();
+        format!("{event}.{}", URL_SAFE_NO_PAD.encode(tag))
+    }
+
+    /// Whether [`Self::attach`] made this text, with this key and for this callee.
+    pub fn verifies(&self, text: &str, callee: &str) -> bool {
+        // Comparing MACs of both keeps the time independent of the expected text.
+        let expected = hmac::sign(&self.0, self.attach(event(text), callee).as_bytes());
+        hmac::verify(&self.0, text.as_bytes(), expected.as_ref()).is_ok()
+    }
+}
+
+/// An event's name without its receipt.
+pub fn event(text: &str) -> &str {
+    text.split_once('.').map_or(text, |(event, _)| event)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receipt_holds_for_one_caller_callee_and_event() {
+        let key = |svid| ReceiptKey::new(&ReceiptKey::new(b"mesh").derive(svid));
+        let name = kgents_audit::event_name(0, [0; 5]);
+        let text = key("a").attach(&name, "callee");
+        assert!(text.len() <= 64 && kgents_exchange::principal::is_segment(&text));
+        assert_eq!(event(&text), name);
+        assert!(key("a").verifies(&text, "callee"));
+        assert!(!key("b").verifies(&text, "callee"));
+        assert!(!key("a").verifies(&text, "other"));
+        assert!(!key("a").verifies(&text.replacen("1970", "1971", 1), "callee"));
+        assert!(!key("a").verifies(&name, "callee"));
+    }
+}

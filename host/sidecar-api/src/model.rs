@@ -1,0 +1,192 @@
+//! The part of the routing model and of the feedback that is about some agents.
+
+use bytes::Bytes;
+use kgents_classifier::tables::{Examples, Head, Sentences};
+use kgents_classifier::{Report, Tables};
+use kgents_peer::items::ModelItem;
+use kgents_routing::model::{LeftOut, Overrides, TrainedModel};
+use std::sync::{Arc, OnceLock};
+
+/// One trained model.
+pub(crate) struct Model {
+    pub trained: Arc<TrainedModel>,
+    /// The item of its fine-tuned embeddings.
+    pub embeddings: Option<Bytes>,
+    whole: OnceLock<Option<Bytes>>,
+}
+
+impl Model {
+    pub fn new(trained: Arc<TrainedModel>) -> Self {
+        Self {
+            embeddings: crate::publish::binary(&trained.model.tuned),
+            trained,
+            whole: OnceLock::new(),
+        }
+    }
+
+    /// For each route, whether its agent is accepted.
+    pub fn routes_of(&self, has_agent: impl Fn(&str) -> bool) -> Vec<bool> {
+        let routes = self.trained.model.tables.routes.iter();
+        routes.map(|route| has_agent(&route.agent)).collect()
+    }
+
+    /// The item with these routes. Only the whole one is kept, since each may have megabytes.
+    pub fn item(&self, routes: &[bool]) -> Option<Bytes> {
+        let encode = || {
+            let report = Report {
+                by_route: Vec::new(),
+                ..self.trained.model.report.clone()
+            };
+            crate::publish::binary(&ModelItem {
+                tables: tables(&self.trained.model.tables, routes),
+                report: serde_json::to_string(&report).unwrap_or_default(),
+                number: self.trained.number,
+                base: self.trained.base.to_string(),
+            })
+        };
+        match routes.contains(&false) {
+            true => encode(),
+            false => self.whole.get_or_init(encode).clone(),
+        }
+    }
+}
+
+fn tables(all: &Tables, routes: &[bool]) -> Tables {
+    let of_routes = all.routes.iter().zip(routes);
+    let examples: Vec<bool> = of_routes
+        .flat_map(|(route, keep)| std::iter::repeat_n(*keep, route.examples as usize))
+        .collect();
+    let head = |head: &Head| Head {
+        dimensions: head.dimensions,
+        weights: rows(&head.weights, routes),
+        biases: rows(&head.biases, routes),
+    };
+    let vectors = |all: &Examples| Examples {
+        steps: rows(&all.steps, &examples),
+        scales: rows(&all.scales, &examples),
+    };
+    Tables {
+        routes: rows(&all.routes, routes),
+        words: head(&all.words),
+        words_examples: vectors(&all.words_examples),
+        plain_examples: vectors(&all.plain_examples),
+        words_calibration: all.words_calibration.clone(),
+        sentences: all.sentences.as_ref().map(|all| Sentences {
+            head: head(&all.head),
+            examples: vectors(&all.examples),
+            calibration: all.calibration.clone(),
+            mix: all.mix,
+        }),
+    }
+}
+
+/// Some rows of a matrix that has one row for each of `keep`.
+fn rows<T: Clone>(matrix: &[T], keep: &[bool]) -> Vec<T> {
+    let width = matrix.len().checked_div(keep.len()).unwrap_or(0).max(1);
+    let kept = matrix.chunks(width).zip(keep).filter(|(_, keep)| **keep);
+    kept.flat_map(|(row, _)| row).cloned().collect()
+}
+
+/// The overrides about the accepted agents, and the feedback of the caller `svid` alone.
+pub(crate) fn overrides(
+    all: &Overrides,
+    svid: &str,
+    has_agent: impl Fn(&str) -> bool,
+) -> Overrides {
+    let mut some = all.clone();
+    let narrow = |by_text: &mut LeftOut| {
+        by_text.retain(|_, agents| {
+            agents.retain(|agent| has_agent(agent));
+            !agents.is_empty()
+        });
+    };
+    narrow(&mut some.refuted);
+    narrow(&mut some.by_files);
+    some.settled.retain(|_, agent| has_agent(agent));
+    some.own.retain(|_, said| {
+        said.retain(|own| *own.who == *svid);
+        !said.is_empty()
+    });
+    some
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kgents_classifier::tables::{Calibration, Logistic, Route};
+    use kgents_routing::model::Own;
+
+    /// Every number of a route is its agent's name, which is also the count of its examples.
+    fn model(agents: &[i8]) -> Tables {
+        let each = |times: fn(i8) -> i8| -> Vec<i8> {
+            let repeated = |n: &i8| vec![*n; times(*n) as usize];
+            agents.iter().flat_map(repeated).collect()
+        };
+        let floats = |numbers: Vec<i8>| numbers.into_iter().map(f32::from).collect();
+        let route = |n: &i8| Route {
+            agent: n.to_string(),
+            cluster: String::new(),
+            skill: String::new(),
+            examples: *n as u32,
+            is_taught: true,
+        };
+        let head = Head {
+            dimensions: 2,
+            weights: floats(each(|_| 2)),
+            biases: floats(each(|_| 1)),
+        };
+        let examples = Examples {
+            steps: each(|n| 2 * n),
+            scales: floats(each(|n| n)),
+        };
+        let logistic = Logistic {
+            intercept: 0.0,
+            weights: Vec::new(),
+        };
+        let calibration = Calibration {
+            in_scope: logistic.clone(),
+            right: logistic,
+        };
+        Tables {
+            routes: agents.iter().map(route).collect(),
+            words: head.clone(),
+            words_examples: examples.clone(),
+            plain_examples: examples.clone(),
+            words_calibration: calibration.clone(),
+            sentences: Some(Sentences {
+                head,
+                examples,
+                calibration,
+                mix: 1.0,
+            }),
+        }
+    }
+
+    #[test]
+    fn a_route_that_is_left_out_takes_its_weights_and_examples_along() {
+        let some = tables(&model(&[1, 0, 2, 3]), &[true, true, false, true]);
+        assert_eq!(some, model(&[1, 0, 3]));
+    }
+
+    #[test]
+    fn overrides_name_only_known_agents_and_the_callers_own_feedback() {
+        let of = |names: &[&str]| {
+            let agents: Vec<Box<str>> = names.iter().map(|name| (*name).into()).collect();
+            let by_name = || agents.iter().map(|name| (name.clone(), name.clone()));
+            let own = |who: Box<str>| Own {
+                who,
+                agent: None,
+                instead_of: None,
+            };
+            Overrides {
+                refuted: [("text".into(), agents.clone())].into(),
+                by_files: by_name().map(|(text, it)| (text, vec![it])).collect(),
+                settled: by_name().collect(),
+                own: by_name().map(|(text, it)| (text, vec![own(it)])).collect(),
+                is_hashed: true,
+            }
+        };
+        let some = overrides(&of(&["a", "b"]), "a", |name| name == "a");
+        assert_eq!(some, of(&["a"]));
+    }
+}

@@ -1,0 +1,259 @@
+//! Decides how the records of a sidecar enter the trail.
+//!
+//! - A record is accepted only about a call that the sidecar's agent made or served.
+//! - A caller other than that agent counts as unverified, unless it gave a receipt.
+//! - Rejected records are replaced by an event that says so, and the sidecar's queue moves on.
+
+use kgents_audit::event::read_timestamp;
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, Outcome, Record};
+use kgents_exchange::exchange::is_call_kind;
+use kgents_exchange::ownership::{TaskOwner, caller, conversations_with};
+use kgents_exchange::principal::{Principal, is_segment};
+use kgents_peer::messages::Carried;
+use kgents_peer::{identity, receipt};
+use kgents_store::journal::Shipped;
+use kgents_types::FailureKind;
+use kgents_types::validate::ID_BYTES_MAX;
+
+/// A clock that is further ahead could not use its SVID.
+const AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+/// A SPIFFE ID; other names are shorter. Source: SPIFFE-ID, section 2.3.
+const NAME_BYTES_MAX: usize = 2048;
+/// A call begins a task, the conversation that it names, and the one that the agent names.
+const OWNERS_MAX: usize = 8;
+/// Leaves room for what the journal adds.
+const RECORD_BYTES_MAX: usize = kgents_audit::record::RECORD_BYTES_MAX - 64 * 1024;
+/// The name of a caller without a SPIFFE ID.
+const UNKNOWN: &str = "unknown";
+
+const INVALID: &str = "is invalid";
+const OF_OTHERS: &str = "is about a call between others";
+const FORBIDDEN: &str = "reports a call that policies do not allow";
+const CLAIMS: &str = "claims a task or conversation of another call";
+const TOO_MANY: &str = "exceeds the limit of intents without an outcome";
+
+/// A sidecar that ships records.
+pub(crate) struct Sender<'a> {
+    pub id: &'a str,
+    pub who: &'a Principal,
+    pub cluster: &'a str,
+    pub agent: Served,
+    pub now_ms: u64,
+    pub claim_tokens_max: u64,
+}
+
+/// Whose the agent is that has the name of a sidecar's identity.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Served {
+    Own,
+    /// It may have been removed since its last calls.
+    Unregistered,
+    Foreign,
+}
+
+/// What the nucleus knows about the calls in the records.
+pub(crate) trait Evidence {
+    /// The policy that keeps the sidecar's agent from this registered agent, if one does.
+    fn denial(&mut self, target: &str, is_invoke: bool, data_class: Option<&str>)
+    -> Option<String>;
+
+    /// Whether the caller of the record at `index` is proved, given its event with any receipt.
+    fn proves_caller(&mut self, svid: &str, caller_event: Option<&str>, index: u64) -> bool;
+
+    fn has_room(&mut self, record: &Record) -> bool;
+
+    /// The event of a rejection.
+    fn rejection(&mut self, what: &str) -> AgentAuditEvent;
+}
+
+impl Sender<'_> {
+    /// The records as they enter the trail. Neighbours that are rejected share one event.
+    pub fn admit(&self, records: Vec<(u64, Record)>, evidence: &mut impl Evidence) -> Vec<Shipped> {
+        let (mut admitted, mut run) = (Vec::<Shipped>::new(), None);
+        for (index, mut record) in records {
+            let mut owners = Vec::new();
+            match self.check(&mut record, index, evidence) {
+                Ok(carried) => (owners, run) = (carried, None),
+                Err(why) => {
+                    if run.is_some() {
+                        admitted.pop();
+                    }
+                    let (first, count, why) = run.get_or_insert((index, 0_u64, why));
+                    *count += 1;
+                    let what = format!("rejected {count} of its records; record {first} {why}");
+                    let (event, carried) = (evidence.rejection(&what), None);
+                    record = Record::Outcome(Outcome { event, carried });
+                }
+            }
+            admitted.push(Shipped {
+                next: index.saturating_add(1),
+                record,
+                owners,
+            });
+        }
+        admitted
+    }
+
+    fn check(
+        &self,
+        record: &mut Record,
+        index: u64,
+        evidence: &mut impl Evidence,
+    ) -> Result<Carried, &'static str> {
+        let (svid, kind, target, at_ms) = match &*record {
+            Record::Intent(it) => (&it.svid, &it.action, &it.target, Some(it.timestamp_ms)),
+            Record::Outcome(Outcome { event, .. }) => {
+                let (spec, action) = (&event.spec, &event.spec.action);
+                let at_ms = read_timestamp(&spec.timestamp);
+                (&spec.agent.svid, &action.kind, &action.target, at_ms)
+            }
+        };
+        if !is_segment(record.event())
+            || !(is_call_kind(kind) || kind == "CONNECT")
+            || svid.len().max(target.len()) > NAME_BYTES_MAX
+            || at_ms.is_none_or(|at_ms| at_ms > self.now_ms.saturating_add(AHEAD_MS_MAX))
+        {
+            return Err(INVALID);
+        }
+        let is_inbound = self.agent != Served::Foreign && target == identity::agent_name(self.who);
+        let is_outbound = svid == self.who.svid();
+        let owners = match record {
+            Record::Intent(_) if !is_inbound && !is_outbound => return Err(OF_OTHERS),
+            Record::Intent(intent) => {
+                // Asked now, since the policies may change before a stream ends.
+                evidence.denial(&intent.target, intent.action == "INVOKE", None);
+                Carried::new()
+            }
+            Record::Outcome(Outcome { event, carried }) => {
+                self.stamp(event)?;
+                match is_inbound {
+                    true => self.check_inbound(event, index, evidence),
+                    false => self.check_outbound(event, evidence)?,
+                }
+                let carried = carried.take().filter(|_| self.agent == Served::Own);
+                let carried = carried.map(|raw| serde_json::from_str(raw.get()));
+                let owners = carried.transpose().map_err(|_| INVALID)?;
+                self.owners(event, owners.unwrap_or_default())?
+            }
+        };
+        // A record that the log rejects would count as a failure of the disk.
+        let mut bytes = Vec::new();
+        let is_encoded = record.encode(&mut bytes).is_ok();
+        if !is_encoded || bytes.len() > RECORD_BYTES_MAX {
+            return Err(INVALID);
+        }
+        evidence.has_room(record).then_some(owners).ok_or(TOO_MANY)
+    }
+
+    /// Sets what the nucleus knows better, and refuses what only it can record.
+    fn stamp(&self, event: &mut AgentAuditEvent) -> Result<(), &'static str> {
+        let (metadata, spec) = (&mut event.metadata, &mut event.spec);
+        let name = spec.agent.svid.rsplit_once('/');
+        if spec.agent.name != name.map_or(UNKNOWN, |(_, name)| name)
+            || !metadata.caller_event.as_deref().is_none_or(is_segment)
+            || spec.processing.subject.is_some()
+            || spec.processing.inference.is_some()
+        {
+            return Err(INVALID);
+        }
+        (metadata.recorded_by, metadata.caller_unverified) = (Some(self.id.to_owned()), false);
+        self.cluster.clone_into(&mut spec.agent.cluster);
+        let usage = &mut spec.processing;
+        if usage.tokens > Some(self.claim_tokens_max) {
+            usage.claimed_tokens = usage.tokens.replace(self.claim_tokens_max);
+        }
+        Ok(())
+    }
+
+    fn check_inbound(&self, event: &mut AgentAuditEvent, index: u64, evidence: &mut impl Evidence) {
+        let (metadata, svid) = (&mut event.metadata, &event.spec.agent.svid);
+        metadata.caller_unverified = !svid.is_empty()
+            && svid != self.who.svid()
+            && !evidence.proves_caller(svid, metadata.caller_event.as_deref(), index);
+        if let Some(text) = &mut metadata.caller_event {
+            text.truncate(receipt::event(text).len());
+        }
+    }
+
+    fn check_outbound(
+        &self,
+        event: &mut AgentAuditEvent,
+        evidence: &mut impl Evidence,
+    ) -> Result<(), &'static str> {
+        let (spec, who) = (&mut event.spec, self.who);
+        let is_refusal = spec.decision.outcome != DecisionOutcome::Allowed
+            && spec.decision.reason.is_some()
+            && !spec.processing.sent;
+        // A request with an invalid header is refused before it has a caller.
+        if is_refusal && spec.agent.svid.is_empty() {
+            (spec.agent.name, spec.agent.svid) = (who.name().to_owned(), who.svid().to_owned());
+        }
+        if spec.agent.svid != who.svid() {
+            return Err(OF_OTHERS);
+        }
+        let is_invoke = spec.action.kind == "INVOKE" && !is_refusal;
+        let class = spec.processing.data_class.as_deref();
+        match evidence.denial(&spec.action.target, is_invoke, class) {
+            Some(_) if !is_refusal => return Err(FORBIDDEN),
+            // The sidecar cannot tell a hidden agent from a missing one.
+            Some(policy) if spec.decision.reason.as_deref() == Some(unknown_agent()) => {
+                (spec.decision.outcome, spec.decision.policy) = (DecisionOutcome::Denied, policy);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The owners that an event carries, if they are its caller's at the sidecar's agent.
+    fn owners(
+        &self,
+        event: &AgentAuditEvent,
+        mut owners: Carried,
+    ) -> Result<Carried, &'static str> {
+        if owners.is_empty() {
+            return Ok(owners);
+        }
+        let (spec, agent) = (&event.spec, identity::agent_name(self.who));
+        let by = identity::principal(&spec.agent.svid, self.who.trust_domain());
+        let by = by.as_ref().map(caller).ok_or(CLAIMS)?;
+        let is_callers = |owner: &TaskOwner| {
+            let holder = if owner.is_task() {
+                &owner.caller
+            } else {
+                &owner.agent
+            };
+            is_at(owner, agent) && *holder == by && owner.task.len() <= ID_BYTES_MAX
+        };
+        if spec.action.target != agent
+            || owners.len() > OWNERS_MAX
+            || !owners.iter().all(is_callers)
+        {
+            return Err(CLAIMS);
+        }
+        if event.metadata.caller_unverified {
+            let tasks = owners.iter_mut().filter(|owner| owner.is_task());
+            tasks.for_each(|owner| owner.caller = unverified(&by));
+        }
+        Ok(owners)
+    }
+}
+
+/// The name under which the tasks of an unverified caller are kept. Only the sidecars of their
+/// agent look there, so that a false claim does not change the caller's own tasks.
+pub(crate) fn unverified(caller: &str) -> String {
+    format!("unverified/{caller}")
+}
+
+/// Whether a task or conversation is at this agent.
+pub(crate) fn is_at(owner: &TaskOwner, agent: &str) -> bool {
+    match owner.is_task() {
+        true => owner.agent == agent,
+        false => owner.caller == conversations_with(agent),
+    }
+}
+
+fn unknown_agent() -> &'static str {
+    kgents_types::Failure::new(FailureKind::UnknownAgent, "")
+        .codes()
+        .reason
+}
