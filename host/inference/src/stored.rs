@@ -28,10 +28,11 @@ const LOCAL_IDS: [&str; 6] =
     ["call_id", "caller_id", "connector_id", "stop_token_ids", "tool_call_id", "tool_use_id"];
 /// Fields whose members the caller names, and results that the provider does not resolve.
 #[rustfmt::skip]
-const OPAQUE: [&str; 17] = [
+const OPAQUE: [&str; 20] = [
     "annotations", "arguments", "chat_template_kwargs", "client_metadata", "env", "guided_json",
     "headers", "input_schema", "json_schema", "logit_bias", "metadata", "output_schema",
-    "parameters", "provider_specific_fields", "results", "schema", "structured_outputs",
+    "parameters", "parsed", "parsed_arguments", "provider_data", "provider_specific_fields",
+    "results", "schema", "structured_outputs",
 ];
 
 /// A request's mention of stored state.
@@ -88,6 +89,8 @@ fn visit(path: &str, key: &str, value: &Value, found: &mut BTreeSet<Reference>) 
             match name.as_str() {
                 // The names of a prompt's variables are the caller's.
                 _ if path == "prompt.variables" => visit(&below, "", member, found),
+                // The arguments of a tool call.
+                "input" if path == "messages.content" => {}
                 "id" if is_holder || is_reference => note(below, member, false, found),
                 "id" if path == "input" => note(below, member, is_complete(value), found),
                 _ => visit(&below, &name, member, found),
@@ -213,7 +216,11 @@ mod tests {
             "audio": {"voice": "ash"},
             "text": {"format": {"schema": schema}},
             "tools": [{"function": {"parameters": schema}}, {"container": {"type": "auto"}}],
-            "messages": [{"id": "m", "tool_calls": [{"id": "c"}]}, {"tool_call_id": "c"}],
+            "messages": [
+                {"id": "m", "parsed": {"order_id": 1}, "content": [{"input": {"order_id": 1}}]},
+                {"tool_calls": [{"id": "c", "function": {"parsed_arguments": {"order_id": 1}}}]},
+                {"tool_call_id": "c"},
+            ],
             "input": [{"type": "function_call_output", "call_id": "c", "output": "4"}],
         });
         assert_eq!(found(&body), []);
