@@ -5,7 +5,7 @@ use std::fs;
 use kgents_tests::{Agent, Mesh, until};
 use serde_json::{Value, json};
 
-use super::proposals::{POLICY, approve, propose};
+use super::proposals::{POLICY, approve, propose, settled};
 use super::{assert_has, budget, setup};
 
 fn start(yaml: &str, files: &[(&str, &str)]) -> Mesh {
@@ -118,7 +118,7 @@ fn examples_merge_unreviewed_only_if_no_other_agents_questions_move() {
     let deletion =
         json!({ "target": "RoutingExamples/weather", "delete": true, "reason": "a test" });
     assert_eq!(
-        ada.post("/v1/proposals", &deletion).json()["risk"]["widens_rights"],
+        settled(&ada, "/v1/proposals", &deletion)["risk"]["widens_rights"],
         true
     );
     let two = format!(
@@ -141,7 +141,7 @@ fn only_tests_that_exercise_a_change_lower_its_risk() {
         let tests = json!({ "tests": cases.iter().map(case).collect::<Vec<_>>() }).to_string();
         let content = r#"permit (principal is User, action == Action::"observe", resource);"#;
         let draft = json!({ "target": "Policy/watch", "content": content, "tests": tests, "reason": "a test" });
-        term(&ada.post("/v1/proposals", &draft).json(), "tests")
+        term(&settled(&ada, "/v1/proposals", &draft), "tests")
     };
     assert_eq!(
         counted(&[("bob", "erase", "deny"), ("agent:a", "observe", "deny")]),

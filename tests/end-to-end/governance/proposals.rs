@@ -23,17 +23,27 @@ fn draft(target: &str, content: &str) -> Value {
     json!({ "target": target, "content": content, "reason": "a test" })
 }
 
+/// Posts a request about a proposal, and waits until that has ended or needs an approval.
+pub(super) fn settled(client: &Client, path: &str, body: &Value) -> Value {
+    let answer = client.post(path, body).json();
+    let Some(id) = answer["id"].as_str() else {
+        return answer;
+    };
+    until("the proposal to settle", || {
+        let now = client.get(&format!("/v1/proposals/{id}")).json();
+        let is_busy =
+            ["Pending", "Approved", "Merging", "RollingBack"].contains(&now["phase"].as_str()?);
+        (!is_busy).then_some(now)
+    })
+}
+
 pub(super) fn propose(client: &Client, target: &str, content: &str) -> Value {
-    client.post("/v1/proposals", &draft(target, content)).json()
+    settled(client, "/v1/proposals", &draft(target, content))
 }
 
 pub(super) fn approve(client: &Client, proposal: &Value) -> Value {
-    client
-        .post(
-            &format!("/v1/proposals/{}/approve", proposal["id"].as_str().unwrap()),
-            &json!({}),
-        )
-        .json()
+    let path = format!("/v1/proposals/{}/approve", proposal["id"].as_str().unwrap());
+    settled(client, &path, &json!({}))
 }
 
 fn examples(text: &str) -> String {
