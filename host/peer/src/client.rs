@@ -102,7 +102,7 @@ impl Peers {
     /// The check for a client that presented this certificate.
     pub(crate) fn revocation_check(&self, certificate: Certificate) -> RevocationCheck {
         let revoked = Arc::clone(&self.revoked);
-        RevocationCheck::new(move || match revoked.load().covers(&certificate) {
+        RevocationCheck::new(move || match certificate.is_revoked(&revoked.load()) {
             true => Err(crate::identity::revoked(&certificate.id)),
             false => Ok(()),
         })

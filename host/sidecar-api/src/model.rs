@@ -5,6 +5,7 @@ use kgents_classifier::tables::{Examples, Head, Sentences};
 use kgents_classifier::{Report, Tables};
 use kgents_peer::items::ModelItem;
 use kgents_routing::model::{LeftOut, Overrides, TrainedModel};
+use serde::Serialize;
 use std::sync::{Arc, OnceLock};
 
 /// One trained model.
@@ -18,7 +19,7 @@ pub(crate) struct Model {
 impl Model {
     pub fn new(trained: Arc<TrainedModel>) -> Self {
         Self {
-            embeddings: crate::publish::binary(&trained.model.tuned),
+            embeddings: binary(&trained.model.tuned),
             trained,
             whole: OnceLock::new(),
         }
@@ -37,7 +38,7 @@ impl Model {
                 by_route: Vec::new(),
                 ..self.trained.model.report.clone()
             };
-            crate::publish::binary(&ModelItem {
+            binary(&ModelItem {
                 tables: tables(&self.trained.model.tables, routes),
                 report: serde_json::to_string(&report).unwrap_or_default(),
                 number: self.trained.number,
@@ -108,6 +109,11 @@ pub(crate) fn overrides(
         !said.is_empty()
     });
     some
+}
+
+/// A large item, in postcard.
+pub(crate) fn binary(value: &impl Serialize) -> Option<Bytes> {
+    postcard::to_allocvec(value).ok().map(Bytes::from)
 }
 
 #[cfg(test)]

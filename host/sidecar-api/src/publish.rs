@@ -1,7 +1,7 @@
 //! Takes immutable snapshots of everything that sidecars replicate, for the views to select from.
 //! A part that has not changed is the same `Arc` as before.
 
-use crate::model::Model;
+use crate::model::{Model, binary};
 use crate::statements::Statement;
 use bytes::Bytes;
 use kgents_authorization::{PolicySources, PolicyStore};
@@ -15,7 +15,6 @@ use kgents_peer::server::json;
 use kgents_reflex_host::reflexes::{LimitSpec, Owner, Reflexes, Rule};
 use kgents_routing::model::{ModelSource as _, Overrides};
 use kgents_svid::Revocations;
-use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -265,8 +264,4 @@ fn reflex_entry(rule: &Arc<dyn Rule>, owner: &Owner) -> Option<Arc<ReflexEntry>>
         to: item.to,
         from: item.from,
     }))
-}
-
-pub(crate) fn binary(value: &impl Serialize) -> Option<Bytes> {
-    postcard::to_allocvec(value).ok().map(Bytes::from)
 }

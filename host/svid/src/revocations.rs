@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::verify::Certificate;
-
 /// For each revoked SPIFFE ID, the time up to which its credentials are void, in milliseconds
 /// since the epoch. Every sidecar gets this list, so it has digests in place of the IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,12 +17,6 @@ impl Revocations {
             return None;
         }
         self.0.get(&digest(id)).copied()
-    }
-
-    /// Whether a certificate is void.
-    pub fn covers(&self, certificate: &Certificate) -> bool {
-        self.revoked_ms(&certificate.id)
-            .is_some_and(|revoked_ms| certificate.granted_ms <= revoked_ms)
     }
 }
 
@@ -42,7 +34,7 @@ fn digest(id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Authorities, KeyRequest, Subject};
+    use crate::{Authorities, Certificate, KeyRequest, Subject};
     use std::time::Duration;
 
     const NOW_MS: u64 = 1_800_000_000_500;
@@ -67,7 +59,7 @@ mod tests {
             let request = KeyRequest::generate().unwrap().request;
             let der = authorities.issue_granted(&request, subject, (granted_ms, signed_ms));
             let certificate = Certificate::parse(&der.unwrap()).unwrap();
-            assert_eq!(revoked.covers(&certificate), is_void, "{certificate:?}");
+            assert_eq!(certificate.is_revoked(&revoked), is_void, "{certificate:?}");
         }
     }
 }

@@ -57,6 +57,12 @@ impl Certificate {
         })
     }
 
+    /// Whether it is void.
+    pub fn is_revoked(&self, revoked: &Revocations) -> bool {
+        let revoked_ms = revoked.revoked_ms(&self.id);
+        revoked_ms.is_some_and(|revoked_ms| self.granted_ms <= revoked_ms)
+    }
+
     /// Reads the leaf of a peer's chain, with the checks that path validation leaves out.
     pub(crate) fn of_peer(
         leaf: &[u8],
@@ -167,7 +173,7 @@ impl ServerCertVerifier for ExpectedServer {
         if certificate.id != self.id {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
-        if self.revoked.covers(&certificate) {
+        if certificate.is_revoked(&self.revoked) {
             return Err(CertificateError::Revoked.into());
         }
         Ok(ServerCertVerified::assertion())

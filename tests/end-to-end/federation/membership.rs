@@ -128,7 +128,8 @@ fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again()
     apac.cli(&["federation", "leave"]).ended(0);
     join(&apac, &eu);
     until_health(&us, "parrot--apac", "healthy");
-    assert_eq!(apac.json(&["federation", "leave"])["told"], 2);
+    // One member may hear it from the other first, and then refuses the cluster.
+    assert!(apac.json(&["federation", "leave"])["told"].as_u64() >= Some(1));
     until_gone(&us, "parrot--apac");
     eu.cli(&["federation", "leave"]).ended(0);
     until_peer(&us, "eu", "state", "left");
