@@ -39,7 +39,7 @@ fn open(
 
 #[test]
 fn a_revoked_caller_loses_its_open_calls_and_stays_refused_after_a_restart() {
-    let mut pair = Pair::start("upstreams: { timeout: 5m }");
+    let mut pair = Pair::start("");
     let thief = Pod::start(&pair.mesh, "thief.team");
     let address = pair.mesh.url()["http://".len()..].to_owned();
     let servers = [(PARROT, pair.parrot.inbound()), (NUCLEUS, &*address)];
@@ -83,7 +83,7 @@ fn a_revoked_caller_loses_its_open_calls_and_stays_refused_after_a_restart() {
 
 #[test]
 fn streams_from_a_revoked_sidecar_end_and_it_stops_until_it_joins_again() {
-    let mut pair = Pair::start("upstreams: { timeout: 5m }");
+    let mut pair = Pair::start("");
     let linger = |client: Client| {
         let request =
             client.rpc_request("/agents/parrot", "SendStreamingMessage", &message("linger"));
