@@ -1,38 +1,24 @@
 //! Copies sealed segments to S3-compatible storage: as they are, for verification, and as Parquet.
 
+mod bucket;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 use kgents_audit::segment::{Part, file_name};
 use kgents_compliance::{Trails, export};
 use kgents_exchange::exchange::blocking;
 use kgents_types::Failure;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::client::{HttpClient, HttpConnector};
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStoreExt as _, RetryConfig};
 
 use crate::mesh::{Mesh, unavailable};
-
-/// For one object, of up to a segment's size.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+use bucket::Bucket;
 
 pub(crate) struct Archive {
     mesh: Arc<Mesh>,
-    store: AmazonS3,
+    bucket: Bucket,
     url: String,
     /// The prefix, and the cluster's name.
     folder: String,
-}
-
-/// Gives `object_store` a client with the mesh's TLS provider.
-#[derive(Debug)]
-struct Connector(reqwest::Client);
-
-impl HttpConnector for Connector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
-    }
 }
 
 impl Archive {
@@ -42,44 +28,11 @@ impl Archive {
             .strip_prefix("s3://")
             .ok_or_else(|| invalid(&"write it as s3://BUCKET/PREFIX"))?;
         let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-        let is_set = |name| std::env::var_os(name).is_some();
-        // Without these, the library would ask the instance metadata service.
-        if ![
-            "AWS_ACCESS_KEY_ID",
-            "AWS_WEB_IDENTITY_TOKEN_FILE",
-            "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-            "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-            "AWS_METADATA_ENDPOINT",
-        ]
-        .into_iter()
-        .any(is_set)
-        {
-            return Err(invalid(
-                &"no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a workload identity",
-            ));
-        }
-        let tls = kgents_tls::client_config(kgents_tls::Roots::SystemOrEmpty)
-            .map_err(|error| invalid(&error))?;
-        let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .timeout(REQUEST_TIMEOUT)
-            .build()
-            .map_err(|error| invalid(&error))?;
-        let retry = RetryConfig {
-            max_retries: 2,
-            ..RetryConfig::default()
-        };
-        let store = AmazonS3Builder::from_env()
-            .with_bucket_name(bucket)
-            .with_retry(retry)
-            .with_http_connector(Connector(client))
-            .build()
-            .map_err(|error| invalid(&error))?;
         Ok(Self {
             folder: format!("{prefix}/{}", mesh.nucleus.exchange.cluster),
             url: url.to_owned(),
             mesh,
-            store,
+            bucket: Bucket::open(bucket).map_err(|why| invalid(&why))?,
         })
     }
 
@@ -130,28 +83,8 @@ impl Archive {
         Ok(archived)
     }
 
-    /// Never replaces an object: it may be another trail's.
     async fn put(&self, name: &str, bytes: Vec<u8>) -> Result<(), Failure> {
         let path = Path::from(format!("{}/{name}", self.folder));
-        match self.store.get(&path).await {
-            Err(object_store::Error::NotFound { .. }) => self
-                .store
-                .put(&path, bytes.into())
-                .await
-                .map(drop)
-                .map_err(unavailable),
-            found => match found
-                .map_err(unavailable)?
-                .bytes()
-                .await
-                .map_err(unavailable)?
-                == bytes
-            {
-                true => Ok(()),
-                false => Err(unavailable(format!(
-                    "the archive has another `{path}`; give this trail its own prefix"
-                ))),
-            },
-        }
+        self.bucket.create(&path, bytes).await
     }
 }

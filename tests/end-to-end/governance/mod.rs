@@ -1,6 +1,7 @@
 //! Inference, policy tools, proposals, live anomalies, erasure and retention.
 
 mod anomalies;
+mod archive;
 mod erasure;
 pub mod inference;
 mod ledger;

@@ -1,0 +1,92 @@
+//! The archive, against a scripted bucket. `third_party` has a real one.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+
+use kgents_tests::scripted::Scripted;
+use kgents_tests::{Mesh, Setup, until};
+
+use super::{assert_has, setup};
+
+const KEYS: [(&str, &str); 2] = [("ACCESS_KEY_ID", "test"), ("SECRET_ACCESS_KEY", "test")];
+
+/// The instance metadata service is always the scripted server, never the machine's.
+fn archiving(server: &Scripted, variables: &[(&str, &str)]) -> Setup {
+    let mut setup = setup("audit: { seal_after: 1s, archive: 's3://trails/k' }", &[]);
+    let fixed = [
+        ("ENDPOINT", &*server.url),
+        ("METADATA_ENDPOINT", &*server.url),
+        ("ALLOW_HTTP", "true"),
+    ];
+    let all = fixed.iter().chain(variables);
+    setup.env = all
+        .map(|(name, value)| (format!("AWS_{name}"), (*value).to_owned()))
+        .collect();
+    setup
+}
+
+/// A bucket with Object Lock. Between the first read of the key file and its upload, another
+/// writer stores `race`, or else the same bytes.
+fn bucket(race: Option<&'static str>) -> Scripted {
+    let objects = Mutex::new(HashMap::<String, String>::new());
+    Scripted::start(move |request, reply| {
+        let mut objects = objects.lock().unwrap();
+        let is_put = request.method == "PUT";
+        if is_put && request.path.ends_with("vkey") {
+            let body = race.map_or_else(|| request.body.clone(), str::to_owned);
+            objects.insert(request.path.clone(), body);
+        }
+        let (status, body) = match (is_put, objects.get(&request.path)) {
+            (true, _) if request.header("x-amz-checksum-sha256").is_empty() => (400, ""),
+            (true, Some(_)) if request.header("if-none-match") == "*" => (412, ""),
+            (true, _) => (200, ""),
+            (false, Some(body)) => (200, body.as_str()),
+            (false, None) => (404, ""),
+        };
+        let length = body.len().to_string();
+        reply.head(
+            status,
+            &[
+                ("etag", "\"1\""),
+                ("content-length", &length),
+                ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT"),
+            ],
+        );
+        reply.write(body);
+    })
+}
+
+#[test]
+fn the_archive_works_with_object_lock_and_never_replaces_an_object() {
+    for race in [None, Some("another trail's key")] {
+        let bucket = bucket(race);
+        let mesh = Mesh::with(archiving(&bucket, &KEYS));
+        mesh.client()
+            .say("/agents/b-gent", "how many tokens are left?");
+        let outcome = until("the first segment's upload to end", || {
+            let is_archived = mesh.data().join("archived").exists();
+            (is_archived || mesh.log().contains("cannot archive")).then_some(is_archived)
+        });
+        assert_eq!(outcome, race.is_none(), "{}", mesh.log());
+        assert_eq!(
+            mesh.log().contains("the archive has another"),
+            race.is_some()
+        );
+    }
+}
+
+#[test]
+fn the_archive_uses_neither_plaintext_nor_instance_metadata_unasked() {
+    let server = Scripted::start(|_, reply| reply.head(404, &[]));
+    for (variables, expected) in [
+        (
+            &[KEYS[0], KEYS[1], ("ALLOW_HTTP", "false")][..],
+            "AWS_ALLOW_HTTP=true",
+        ),
+        (&[("WEB_IDENTITY_TOKEN_FILE", "token")], "AWS_ROLE_ARN"),
+    ] {
+        let ran = Mesh::folders(archiving(&server, variables)).refuses_to_start();
+        assert_has(ran.stdout + &ran.stderr, expected);
+    }
+    assert!(server.received().is_empty());
+}
