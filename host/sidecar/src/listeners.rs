@@ -7,7 +7,7 @@ use crate::wiring::{Handlers, Listening, MutualTls, Wiring};
 use crate::workload_api;
 use anyhow::{Context as _, ensure};
 use arc_swap::ArcSwap;
-use http::{Response, StatusCode, header};
+use http::{HeaderMap, Response, StatusCode, header};
 use kgents_server::http_handler::{Body, HttpHandler, Select, metrics, text};
 use kgents_server::serve::{FAREWELL, serve};
 use prometheus_client::metrics::gauge::Gauge;
@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, UdpSocket, UnixListener};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-type Pages = Arc<dyn Fn(&str) -> Response<Body> + Send + Sync>;
+type Pages = Arc<dyn Fn(&str, &HeaderMap) -> Response<Body> + Send + Sync>;
 
 pub struct Bound {
     outbound: (TcpListener, SocketAddr),
@@ -150,7 +150,7 @@ impl Bound {
         if let Some((listener, _)) = self.admin {
             let page = admin_pages(wiring, registry);
             tokio::spawn(serve(listener, stopping, move |request, _| {
-                std::future::ready(page(request.uri().path()))
+                std::future::ready(page(request.uri().path(), request.headers()))
             }));
         }
         if let Some(listener) = self.workload_api {
@@ -198,7 +198,7 @@ fn admin_pages(wiring: &Wiring, mut registry: Registry) -> Pages {
         Arc::clone(&wiring.inbound.replica.policies),
         wiring.journal.clone(),
     );
-    Arc::new(move |path| match path {
+    Arc::new(move |path, headers| match path {
         "/readyz" if !policies.is_fresh() => {
             text(StatusCode::SERVICE_UNAVAILABLE, "the replica is too old\n")
         }
@@ -210,7 +210,7 @@ fn admin_pages(wiring: &Wiring, mut registry: Registry) -> Pages {
         "/metrics" => {
             age.set(policies.age().as_secs_f64());
             unshipped.set(journal.shipper.unshipped());
-            metrics(&registry)
+            metrics(&registry, headers)
         }
         _ => text(
             StatusCode::NOT_FOUND,

@@ -38,13 +38,13 @@ impl Admin {
             Some(cluster) if request.uri().path().starts_with("/v1/") => {
                 cluster.answer(request).await
             }
-            _ => self.page(request.uri().path()),
+            _ => self.page(request.uri().path(), request.headers()),
         }
     }
 
-    fn page(&self, path: &str) -> Response<Body> {
+    fn page(&self, path: &str, headers: &http::HeaderMap) -> Response<Body> {
         match path {
-            "/metrics" => front::metrics(&self.metrics),
+            "/metrics" => front::metrics(&self.metrics, headers),
             "/model" => front::json(&self.model()),
             "/policies" => front::json(&self.policies()),
             "/problems" => front::json(&json!(tokio::task::block_in_place(|| self

@@ -6,9 +6,11 @@ pub mod console;
 mod gateways;
 mod grpc;
 mod mcp;
+mod metrics;
 pub mod peers;
 
 pub use gateways::{answer_lines, respond_in_lines};
+pub use metrics::metrics;
 
 use crate::heartbeat::beating;
 use crate::serve::serve_with;
@@ -332,19 +334,6 @@ pub fn json(value: &serde_json::Value) -> Response<Body> {
     response
         .headers_mut()
         .insert(header::CONTENT_TYPE, content_type);
-    response
-}
-
-/// The metrics of a registry, in OpenMetrics.
-pub fn metrics(registry: &prometheus_client::registry::Registry) -> Response<Body> {
-    let mut page = String::new();
-    if prometheus_client::encoding::text::encode(&mut page, registry).is_err() {
-        return text(StatusCode::INTERNAL_SERVER_ERROR, "metrics\n");
-    }
-    let mut response = Response::new(Either::Left(Full::new(Bytes::from(page))));
-    let kind =
-        HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
     response
 }
 
