@@ -256,7 +256,7 @@ fn what_is_the_callers_own_stays_behind_and_what_is_the_meshs_cannot_be_forged()
     assert_eq!(seen.header("a2a-extensions"), "https://ext.example/one");
     let parts: Vec<&str> = seen.header("traceparent").split('-').collect();
     assert_eq!(parts[..2], ["00", trace]);
-    assert_ne!(parts[2], "00f067aa0ba902b7", "the mesh's span is a new one");
+    assert_eq!(parts[2], "00f067aa0ba902b7", "no span is exported");
     // The agent answers forged headers of the mesh, and a cookie.
     let all = |name: &str| -> Vec<&str> {
         let headers = answer.headers.iter().filter(|(other, _)| other == name);
@@ -270,7 +270,7 @@ fn what_is_the_callers_own_stays_behind_and_what_is_the_meshs_cannot_be_forged()
     assert!(!event[0].contains("forged"));
     let event = mesh.event(event[0]);
     assert_eq!(event["spec"]["trace"]["trace_id"], trace);
-    assert_eq!(event["spec"]["trace"]["span_id"], parts[2]);
+    assert_ne!(event["spec"]["trace"]["span_id"], parts[2]);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub const PROPAGATED: [&str; 2] = ["tracestate", "baggage"];
 /// Bytes of one of them, at most; a longer one is dropped. Source: W3C Baggage §3.3.2.
 pub const PROPAGATED_BYTES_MAX: usize = 8192;
 /// Bytes of `traceparent` kept, at most; version 00 has 55.
-const TRACEPARENT_BYTES_MAX: usize = 128;
+pub const TRACEPARENT_BYTES_MAX: usize = 128;
 /// Bytes of `A2A-Extensions` kept, at most: some twenty URIs.
 const EXTENSIONS_BYTES_MAX: usize = 2048;
 
@@ -172,12 +172,15 @@ impl RequestHead<'_> {
             .hint("send the header Content-Type: application/json"))
     }
 
-    pub(crate) fn traceparent(&self) -> Option<String> {
+    /// The `traceparent` header, unverified.
+    #[must_use]
+    pub fn traceparent(&self) -> Option<String> {
         self.short_header("traceparent", TRACEPARENT_BYTES_MAX)
     }
 
     /// The [`PROPAGATED`] headers; repeated ones are joined by commas.
-    pub(crate) fn propagated(&self) -> Vec<(String, String)> {
+    #[must_use]
+    pub fn propagated(&self) -> Vec<(String, String)> {
         let header = |name: &str| {
             let values = self.headers.get_all(name).iter();
             let values: Vec<&str> = values.filter_map(|value| value.to_str().ok()).collect();

@@ -1,7 +1,41 @@
 //! W3C trace context: continues a caller's trace or starts one.
 //! Source: W3C Trace Context, Level 1, section 3.2.
 
-use kgents_a2a::head::{PROPAGATED, PROPAGATED_BYTES_MAX};
+use kgents_a2a::head::{PROPAGATED, PROPAGATED_BYTES_MAX, TRACEPARENT_BYTES_MAX};
+use std::sync::OnceLock;
+
+static PROPAGATORS: OnceLock<Propagators> = OnceLock::new();
+
+/// The kinds of context that a process takes from callers and passes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Propagators {
+    /// `traceparent` and `tracestate`.
+    pub trace_context: bool,
+    /// `baggage`.
+    pub baggage: bool,
+}
+
+impl Propagators {
+    /// The default.
+    pub const ALL: Self = Self {
+        trace_context: true,
+        baggage: true,
+    };
+
+    /// Sets those of the process, once.
+    pub fn install(self) {
+        let _ = PROPAGATORS.set(self);
+    }
+
+    /// Whether the process propagates this header.
+    pub(crate) fn carry(name: &str) -> bool {
+        let installed = PROPAGATORS.get().unwrap_or(&Self::ALL);
+        match name {
+            "baggage" => installed.baggage,
+            _ => installed.trace_context,
+        }
+    }
+}
 
 /// Where one interaction stands in its trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,12 +50,15 @@ pub struct TraceContext {
     pub sampled: bool,
     /// The caller's `tracestate` and `baggage`, which the agent gets unchanged.
     pub propagated: Vec<(String, String)>,
+    /// The caller's header, if it is passed on in place of our span.
+    forwarded: Option<String>,
 }
 
 impl TraceContext {
     /// The context that [`Self::traceparent`] came from, in a process that only hands a call on.
     pub fn resume(traceparent: &str, propagated: &[(String, String)]) -> Self {
         let mut trace = Self::new(Some(traceparent), [1; 24]).propagating(propagated);
+        trace.forward(traceparent);
         trace.span_id = trace.parent_id.take().unwrap_or(trace.span_id);
         trace
     }
@@ -38,6 +75,7 @@ impl TraceContext {
                 parent_id: Some(parent.to_owned()),
                 sampled,
                 propagated: Vec::new(),
+                forwarded: None,
             },
             None => Self {
                 trace_id: hex_nonzero(trace_random),
@@ -45,6 +83,7 @@ impl TraceContext {
                 parent_id: None,
                 sampled: true,
                 propagated: Vec::new(),
+                forwarded: None,
             },
         }
     }
@@ -62,15 +101,36 @@ impl TraceContext {
         self
     }
 
-    /// The header for whom we call.
-    pub fn traceparent(&self) -> String {
-        format!(
-            "00-{}-{}-{:02x}",
-            self.trace_id,
-            self.span_id,
-            u8::from(self.sampled)
-        )
+    /// Passes on the header that this context continues, unchanged. A process without an exporter
+    /// must do so: the children of a span that is never exported are orphans.
+    pub(crate) fn forward(&mut self, traceparent: &str) {
+        self.forwarded = self
+            .parent_id
+            .as_ref()
+            .map(|_| traceparent.trim().to_owned());
     }
+
+    /// The `traceparent` of an outgoing request.
+    pub fn traceparent(&self) -> String {
+        self.forwarded.clone().unwrap_or_else(|| {
+            let flags = u8::from(self.sampled);
+            format!("00-{}-{}-{flags:02x}", self.trace_id, self.span_id)
+        })
+    }
+
+    /// The headers of a request that leaves the mesh.
+    pub fn headers(&self) -> impl Iterator<Item = (&str, String)> {
+        let propagated = self.propagated.iter();
+        [("traceparent", self.traceparent())]
+            .into_iter()
+            .chain(propagated.map(|(name, value)| (name.as_str(), value.clone())))
+            .filter(|(name, _)| Propagators::carry(name))
+    }
+}
+
+/// Whether a trace can continue from this `traceparent`.
+pub fn is_traceparent(header: &str) -> bool {
+    parse(header).is_some()
 }
 
 fn hex_nonzero(bytes: &[u8]) -> String {
@@ -85,7 +145,11 @@ fn hex_nonzero(bytes: &[u8]) -> String {
 /// Trace id, parent id, sampled. Higher versions are read like version 00, as
 /// the specification asks; `ff` is not a version.
 fn parse(header: &str) -> Option<(&str, &str, bool)> {
-    let mut parts = header.trim().split('-');
+    let header = header.trim();
+    if header.len() > TRACEPARENT_BYTES_MAX || !header.bytes().all(|b| b.is_ascii_graphic()) {
+        return None;
+    }
+    let mut parts = header.split('-');
     let version = parts.next().filter(|v| is_hex(v, 2) && *v != "ff")?;
     let trace_id = parts
         .next()

@@ -171,9 +171,15 @@ impl Call {
             Ok(built) => built,
             Err(failure) => return Ok(Err((failure, Some(REST)))),
         };
-        let request = request
-            .header("content-type", "application/json")
-            .header("traceparent", it.trace.traceparent());
+        // Baggage may identify the caller, whom a provider does not see.
+        let request = it
+            .trace
+            .headers()
+            .filter(|(name, _)| *name != "baggage")
+            .fold(request, |request, (name, value)| {
+                request.header(name, value)
+            })
+            .header("content-type", "application/json");
         let response = match request
             .body(self.request.body(candidate, self.bound))
             .send()

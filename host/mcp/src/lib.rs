@@ -40,6 +40,7 @@ mod parameter;
 pub mod remote;
 pub mod reply;
 mod schema;
+pub mod trace;
 pub mod version;
 
 pub use ask::{Ask, Client, Event, Events, Service};

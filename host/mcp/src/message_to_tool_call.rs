@@ -26,6 +26,8 @@ pub struct Context<'a> {
     pub session: String,
     /// Whether the router chose the server, not the caller.
     pub is_routed: bool,
+    /// The `_meta` of the tool call.
+    pub meta: Object,
 }
 
 /// Answers a message as A2A wants it.
@@ -55,6 +57,9 @@ pub async fn answer(
     };
     let arguments = arguments.map_err(|why| not_run(tool, context.server, &why))?;
     params.set("arguments", &arguments);
+    if !context.meta.is_empty() {
+        params.set(crate::ask::META, &context.meta);
+    }
     let mut events = service.answer(Ask {
         method: "tools/call".to_owned(),
         params,
@@ -275,6 +280,7 @@ mod tests {
             server: "mirror",
             session: String::new(),
             is_routed: false,
+            meta: Object::default(),
         };
         let answered = answer(&Mirror, &offer, &message, context).await;
         match (answered, expected) {

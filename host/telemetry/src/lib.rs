@@ -8,22 +8,28 @@
 //! The queue is ours because the SDK's batch processor does not expose what it drops, and its
 //! tracer cannot use the span id that the audit event already has.
 
+mod settings;
 mod spans;
 
-use std::str::FromStr;
 use std::time::Duration;
 
 use kgents_exchange::spans::{Finished, SpanSink};
 use kgents_exchange::trace::TraceContext;
 use opentelemetry::trace::{SpanKind, TraceContextExt as _};
-use opentelemetry::{Context, Key, KeyValue};
-use opentelemetry_otlp::tonic_types::transport::ClientTlsConfig;
-use opentelemetry_otlp::{SpanExporter, WithHttpConfig as _, WithTonicConfig as _};
+use opentelemetry::{Context, KeyValue};
+use opentelemetry_otlp::tonic_types::metadata::MetadataMap;
+use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig};
+use opentelemetry_otlp::{
+    Protocol, SpanExporter, WithExportConfig as _, WithHttpConfig as _, WithTonicConfig as _,
+};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::{Config, SamplingDecision, ShouldSample, SpanExporter as _};
+use opentelemetry_sdk::resource::TelemetryResourceDetector;
+use opentelemetry_sdk::trace::{Sampler, SamplingDecision, ShouldSample as _, SpanExporter as _};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, oneshot};
+
+use settings::{Export, Variables};
 
 /// How long a stopping process waits for the collector.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +41,7 @@ enum Item {
 
 struct Sink {
     queue: mpsc::Sender<Item>,
-    sampler: Box<dyn ShouldSample>,
+    sampler: Sampler,
     dropped: Counter,
 }
 
@@ -46,7 +52,7 @@ impl Telemetry {
     /// Starts exporting, if the environment names an endpoint. Needs a Tokio runtime.
     ///
     /// # Errors
-    /// For an invalid variable.
+    /// When the collector's root certificate cannot be used.
     pub fn start(service: &str, cluster: &str, metrics: &mut Registry) -> Result<Self, String> {
         let (exported, dropped) = (Counter::default(), Counter::default());
         metrics.register(
@@ -59,40 +65,33 @@ impl Telemetry {
             "Spans lost to a full queue or a failed export",
             dropped.clone(),
         );
-        let is = |name: &str, value: &str| {
-            variable(name).is_some_and(|set| set.eq_ignore_ascii_case(value))
-        };
-        let Some(endpoint) = otlp("ENDPOINT")
-            .filter(|_| !is("OTEL_SDK_DISABLED", "true") && !is("OTEL_TRACES_EXPORTER", "none"))
-        else {
+        let mut variables = Variables::new(|name: &str| std::env::var(name).ok());
+        variables.propagators().install();
+        let settings = variables.export();
+        for warning in &variables.warnings {
+            tracing::warn!("{warning}");
+        }
+        let Some(settings) = settings else {
             return Ok(Self(None));
         };
-        check_variables()?;
-        let mut exporter = exporter(&endpoint).map_err(|error| {
+        let mut exporter = exporter(&settings).map_err(|error| {
             format!("cannot export traces: {error}; check the OTEL_* variables")
         })?;
-        let is_named = Resource::builder()
-            .build()
-            .get(&Key::new("service.name"))
-            .is_some_and(|name| !name.as_str().starts_with("unknown_service"));
         let own = [
             KeyValue::new("kgents.cluster", cluster.to_owned()),
+            KeyValue::new("service.name", service.to_owned()),
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
         ];
+        let given = settings.resource.into_iter();
         exporter.set_resource(
-            &Resource::builder()
+            &Resource::builder_empty()
+                .with_detector(Box::new(TelemetryResourceDetector))
                 .with_attributes(own)
-                .with_attributes(
-                    (!is_named).then(|| KeyValue::new("service.name", service.to_owned())),
-                )
+                .with_attributes(given.map(|(name, value)| KeyValue::new(name, value)))
                 .build(),
         );
-        let (queue, waiting) =
-            mpsc::channel(number::<usize>("OTEL_BSP_MAX_QUEUE_SIZE", 4096)?.clamp(1, 1 << 20));
-        let batches = (
-            number("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?,
-            Duration::from_millis(number("OTEL_BSP_SCHEDULE_DELAY", 1000)?),
-        );
+        let (queue, waiting) = mpsc::channel(settings.queue_size);
+        let batches = (settings.batch_size, settings.delay);
         tokio::spawn(export(
             exporter,
             waiting,
@@ -101,7 +100,7 @@ impl Telemetry {
         ));
         kgents_exchange::spans::install(Box::new(Sink {
             queue: queue.clone(),
-            sampler: Config::default().sampler,
+            sampler: settings.sampler,
             dropped,
         }));
         Ok(Self(Some(queue)))
@@ -188,91 +187,45 @@ async fn export(
     }
 }
 
-/// Refuses values that the SDK would silently ignore.
-fn check_variables() -> Result<(), String> {
-    let sampler = variable("OTEL_TRACES_SAMPLER").unwrap_or_else(|| "always_on".to_owned());
-    if !["always_on", "always_off", "traceidratio"]
-        .contains(&sampler.strip_prefix("parentbased_").unwrap_or(&sampler))
-    {
-        return Err("`OTEL_TRACES_SAMPLER` must be always_on, always_off or traceidratio, optionally after `parentbased_`".to_owned());
-    }
-    if sampler.ends_with("ratio")
-        && !number("OTEL_TRACES_SAMPLER_ARG", -1.0).is_ok_and(|ratio| (0.0..=1.0).contains(&ratio))
-    {
-        return Err("`OTEL_TRACES_SAMPLER_ARG` must be a ratio such as 0.1".to_owned());
-    }
-    if otlp("HEADERS").is_some_and(|all| {
-        all.split_terminator(',').any(|one| {
-            one.split_once('=')
-                .is_none_or(|(name, _)| name.contains(':'))
-        })
-    }) {
-        return Err(
-            "`OTEL_EXPORTER_OTLP_HEADERS` must have the form NAME=VALUE,NAME=VALUE".to_owned(),
-        );
-    }
-    if otlp("TIMEOUT").is_some_and(|text| text.parse::<std::num::NonZeroU64>().is_err()) {
-        return Err(
-            "`OTEL_EXPORTER_OTLP_TIMEOUT` must be a positive number of milliseconds".to_owned(),
-        );
-    }
-    Ok(())
-}
-
-fn exporter(endpoint: &str) -> Result<SpanExporter, Box<dyn std::error::Error>> {
-    let authority = otlp("CERTIFICATE")
+/// Every setting is passed explicitly, since the library's own reading of the variables departs
+/// from the specification.
+fn exporter(settings: &Export) -> Result<SpanExporter, Box<dyn std::error::Error>> {
+    let authority = settings
+        .certificate
+        .as_ref()
         .map(std::fs::read)
         .transpose()
         .map_err(|error| format!("cannot read `OTEL_EXPORTER_OTLP_CERTIFICATE`: {error}"))?;
-    match otlp("PROTOCOL").as_deref() {
-        Some("grpc") if endpoint.starts_with("https:") => {
-            let tls = match authority {
-                Some(pem) => ClientTlsConfig::new().ca_certificate(
-                    opentelemetry_otlp::tonic_types::transport::Certificate::from_pem(pem),
-                ),
+    if settings.is_grpc {
+        let mut builder = SpanExporter::builder()
+            .with_tonic()
+            .with_protocol(Protocol::Grpc)
+            .with_endpoint(&settings.endpoint)
+            .with_timeout(settings.timeout)
+            .with_metadata(MetadataMap::from_headers(settings.headers.clone()));
+        if settings.endpoint.starts_with("https:") {
+            builder = builder.with_tls_config(match authority {
+                Some(pem) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)),
                 None => ClientTlsConfig::new().with_enabled_roots(),
-            };
-            Ok(SpanExporter::builder()
-                .with_tonic()
-                .with_tls_config(tls)
-                .build()?)
+            });
         }
-        Some("grpc") => Ok(SpanExporter::builder().with_tonic().build()?),
-        None | Some("http/protobuf") => {
-            let tls = kgents_tls::client_config(
-                authority
-                    .as_deref()
-                    .map_or(kgents_tls::Roots::SystemOrEmpty, kgents_tls::Roots::Pem),
-            )?;
-            let timeout =
-                Duration::from_millis(otlp("TIMEOUT").map_or(Ok(10_000), |text| text.parse())?);
-            let client = reqwest::Client::builder()
-                .tls_backend_preconfigured(tls)
-                .timeout(timeout)
-                .build()?;
-            Ok(SpanExporter::builder()
-                .with_http()
-                .with_http_client(client)
-                .build()?)
-        }
-        Some(other) => {
-            Err(format!("the protocol `{other}` is neither `http/protobuf` nor `grpc`").into())
-        }
+        return Ok(builder.build()?);
     }
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-fn otlp(name: &str) -> Option<String> {
-    variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
-        .or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{name}")))
-}
-
-fn number<T: FromStr>(name: &str, default: T) -> Result<T, String> {
-    variable(name).map_or(Ok(default), |text| {
-        text.parse()
-            .map_err(|_| format!("`{name}` must be a whole number"))
-    })
+    let tls = kgents_tls::client_config(
+        authority
+            .as_deref()
+            .map_or(kgents_tls::Roots::SystemOrEmpty, kgents_tls::Roots::Pem),
+    )?;
+    let client = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .default_headers(settings.headers.clone())
+        .timeout(settings.timeout)
+        .build()?;
+    Ok(SpanExporter::builder()
+        .with_http()
+        .with_protocol(Protocol::HttpBinary)
+        .with_endpoint(&settings.endpoint)
+        .with_timeout(settings.timeout)
+        .with_http_client(client)
+        .build()?)
 }

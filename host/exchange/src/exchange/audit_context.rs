@@ -6,7 +6,7 @@ use crate::lineage::Lineage;
 use crate::ports::{PolicyDecision, Random};
 use crate::principal::Principal;
 use crate::spans::{Step, Timings, sink};
-use crate::trace::TraceContext;
+use crate::trace::{Propagators, TraceContext};
 use kgents_audit::{
     Action, Agent, AgentAuditEvent, Decision, DecisionOutcome, Intent, Processing, Routing, Trace,
     event_name, timestamp,
@@ -110,8 +110,12 @@ impl AuditContext {
             Target::Agent(name) if !kgents_types::is_label(name) => NO_NAME,
             Target::Agent(name) => name,
         };
-        let mut trace = TraceContext::new(call.traceparent.as_deref(), trace_random)
-            .propagating(&call.propagated);
+        let parent = call.traceparent.as_deref();
+        let parent = parent.filter(|_| Propagators::carry("traceparent"));
+        let mut trace = TraceContext::new(parent, trace_random).propagating(&call.propagated);
+        if let Some(parent) = parent.filter(|_| sink().is_none()) {
+            trace.forward(parent);
+        }
         let is_traced = sink().is_some_and(|sink| {
             trace.sampled = sink.samples(&trace);
             trace.sampled

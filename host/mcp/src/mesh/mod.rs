@@ -142,7 +142,11 @@ impl Mesh {
             .map_err(|_| Fault::new(fault::INTERNAL, "cannot determine the caller's permissions"))
     }
 
-    async fn once(self, ask: Ask) -> Result<Object, Fault> {
+    async fn once(mut self, ask: Ask) -> Result<Object, Fault> {
+        self.exchange = Arc::new(Traced {
+            exchange: self.exchange,
+            meta: ask.meta(),
+        });
         match ask.method.as_str() {
             "tools/list" => {
                 let rights = self.rights().await?;
@@ -167,6 +171,31 @@ impl Mesh {
             "tasks/get" | "tasks/update" | "tasks/cancel" => self.task(&ask).await,
             other => Err(Fault::method(other)),
         }
+    }
+}
+
+/// The exchange for the calls of one request, which continue the trace in its `_meta`.
+struct Traced {
+    exchange: Arc<dyn Exchange>,
+    meta: Object,
+}
+
+impl Exchange for Traced {
+    fn run(&self, mut call: Call) -> BoxFuture<'static, Replied> {
+        crate::trace::extract(&self.meta, &mut call);
+        self.exchange.run(call)
+    }
+
+    fn revision(&self) -> Revision {
+        self.exchange.revision()
+    }
+
+    fn agents(&self, part: &str) -> Vec<Known> {
+        self.exchange.agents(part)
+    }
+
+    fn release(&self, session: &str) {
+        self.exchange.release(session);
     }
 }
 

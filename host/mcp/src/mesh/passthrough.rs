@@ -42,10 +42,10 @@ impl Passthrough {
 
     /// Takes a request through the exchange.
     pub(super) fn run(&self, ask: Ask) -> BoxFuture<'static, Replied> {
-        let traceparent = ask.meta().text("traceparent");
+        let meta = ask.meta();
         let operation = Operation::Mcp(exchange_adapter::call(ask));
         let mut call = call(Target::Agent(self.agent.clone()), operation);
-        call.traceparent = traceparent;
+        crate::trace::extract(&meta, &mut call);
         self.exchange.run(call)
     }
 

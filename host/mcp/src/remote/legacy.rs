@@ -168,10 +168,12 @@ async fn request(
         id: Some(id.clone()),
         token,
     };
+    let mut headers = session.headers();
+    headers.extend(crate::trace::headers(&params));
     let out = Outgoing {
         body: Some(message::request(Some(&id), method, &params)),
         id: Some(id),
-        headers: session.headers(),
+        headers,
         // Only what has a name is work that a server may ask about.
         caller: client
             .filter(|_| name_member(method).is_some())

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
-use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
@@ -16,6 +15,7 @@ use kgents_a2a::ingress::bearer;
 use kgents_a2a::{Address, RequestHead, passthrough};
 use kgents_directory::Agent;
 use kgents_exchange::exchange::{Exchange, InboundCall, Peer, ReplyBody};
+use kgents_exchange::trace::is_traceparent;
 use kgents_mcp::legacy::Serving;
 use kgents_mcp::mesh::{
     Answered, Exchange as _, Known, Mesh, Passthrough, Replied, Revision, agent_part,
@@ -33,6 +33,9 @@ struct Caller {
     base_url: Address,
     /// What rules may go by of the request's headers.
     headers: Vec<(String, String)>,
+    /// The trace context in the request's headers.
+    traceparent: Option<String>,
+    propagated: Vec<(String, String)>,
 }
 
 /// Answers a request to a server, or about who gives tokens for it.
@@ -72,12 +75,20 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
         return refuse(handler, body, *reply).await;
     }
     let token = bearer(&parts.headers);
+    let http_head = RequestHead {
+        method: &parts.method,
+        path,
+        query: parts.uri.query(),
+        headers: &parts.headers,
+    };
     let mut caller = Caller {
         exchange: handler.exchange.clone(),
         token: token.clone(),
         peer: super::peers::peer(&parts.extensions),
         base_url: base_url.clone(),
         headers: Vec::new(),
+        traceparent: http_head.traceparent(),
+        propagated: http_head.propagated(),
     };
     let who = match handler
         .exchange
@@ -100,7 +111,7 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
             return refuse(handler, body, reply).await;
         }
     };
-    caller.headers = match kept(&parts) {
+    caller.headers = match http_head.kept() {
         Ok(headers) => headers,
         Err(failure) => return refuse(handler, body, unreadable(&failure)).await,
     };
@@ -124,17 +135,6 @@ async fn serve(handler: &HttpHandler, request: Request<Incoming>) -> Response<Bo
         },
     };
     respond(handler.mcp.answer(head, &body, to).await)
-}
-
-/// The headers that rules may go by, as at the other doors.
-fn kept(parts: &Parts) -> Result<Vec<(String, String)>, Failure> {
-    let head = RequestHead {
-        method: &parts.method,
-        path: parts.uri.path(),
-        query: parts.uri.query(),
-        headers: &parts.headers,
-    };
-    head.kept()
 }
 
 /// Who gives tokens for a server; public, since whoever reads it has none yet.
@@ -210,12 +210,23 @@ fn respond(reply: Reply) -> Response<Body> {
 }
 
 impl kgents_mcp::mesh::Exchange for Caller {
-    fn run(&self, call: Call) -> BoxFuture<'static, Replied> {
+    fn run(&self, mut call: Call) -> BoxFuture<'static, Replied> {
         let exchange = self.exchange.clone();
-        let call = Call {
-            headers: self.headers.clone(),
-            ..call
-        };
+        call.headers.clone_from(&self.headers);
+        // `_meta` takes precedence, since one HTTP request may carry several messages. A
+        // `tracestate` belongs to the `traceparent` beside it.
+        let has_parent = call.traceparent.as_deref().is_some_and(is_traceparent);
+        if !has_parent {
+            call.traceparent.clone_from(&self.traceparent);
+            call.propagated.retain(|(name, _)| name != "tracestate");
+        }
+        let is_same_parent = call.traceparent == self.traceparent;
+        for (name, value) in &self.propagated {
+            let is_set = call.propagated.iter().any(|(known, _)| known == name);
+            if !is_set && (is_same_parent || name != "tracestate") {
+                call.propagated.push((name.clone(), value.clone()));
+            }
+        }
         let arrival = InboundCall {
             call: Ok(call),
             token: self.token.clone(),

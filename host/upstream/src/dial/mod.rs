@@ -64,7 +64,6 @@ const HEADERS_ROOM: usize = 8;
 const OFFER_POLL: Duration = Duration::from_secs(10);
 
 static CALLER: HeaderName = HeaderName::from_static("kgents-caller");
-static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 static EXTENSIONS: HeaderName = HeaderName::from_static(head::EXTENSIONS_HEADER);
 
 /// Timeouts of upstream calls.
@@ -175,9 +174,7 @@ impl UpstreamClient {
         };
         let mut headers = HeaderMap::with_capacity(HEADERS_ROOM);
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
-        let trace = HeaderValue::try_from(about.trace.traceparent()).map_err(odd)?;
-        headers.insert(&TRACEPARENT, trace);
-        for (name, value) in &about.trace.propagated {
+        for (name, value) in about.trace.headers() {
             if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), value.try_into()) {
                 headers.insert(name, value);
             }

@@ -18,6 +18,7 @@ use kgents_exchange::ports::{Answer, CallContext, ServerStatus};
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::modern::LISTEN;
 use kgents_mcp::remote::Remote;
+use kgents_mcp::trace;
 use kgents_mcp::{Ask, Event, Fault, Object, Service as _, exchange_adapter, message_to_tool_call};
 use kgents_resources::{Credentials, Program};
 use kgents_types::{Failure, FailureKind, Operation, Payload};
@@ -330,6 +331,7 @@ impl UpstreamClient {
                         server: &agent.name,
                         session,
                         is_routed: about.is_routed,
+                        meta: trace::inject(Object::default(), about.trace.headers()),
                     };
                     message_to_tool_call::answer(&remote, &offer, message, context).await
                 };
@@ -356,16 +358,7 @@ impl UpstreamClient {
                 Offer::check(&offer, &ask).map_err(exchange_adapter::failure)?;
             }
         }
-        let mut meta = ask.meta();
-        meta.set("traceparent", &about.trace.traceparent());
-        for (name, value) in about
-            .trace
-            .propagated
-            .iter()
-            .filter(|(name, _)| !ask.meta().has(name))
-        {
-            meta.set(name, value);
-        }
+        let mut meta = trace::inject(ask.meta(), about.trace.headers());
         if self.names_caller {
             // Always, so that a caller cannot supply its own.
             meta.set("kgents.io/caller", &self.caller(about));

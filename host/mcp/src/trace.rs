@@ -1,0 +1,45 @@
+//! W3C trace context in `_meta`, and in the HTTP headers beside it. Source: MCP SEP-414.
+
+use http::{HeaderName, HeaderValue};
+use kgents_types::Call;
+
+use crate::ask::META;
+use crate::object::Object;
+
+const NAMES: [&str; 3] = ["traceparent", "tracestate", "baggage"];
+
+/// Gives a call the trace context in `meta`.
+pub(crate) fn extract(meta: &Object, call: &mut Call) {
+    let [parent, propagated @ ..] = NAMES;
+    let member = |name: &str| {
+        Some((
+            name.to_owned(),
+            header(meta, name)?.to_str().ok()?.to_owned(),
+        ))
+    };
+    call.traceparent = meta.text(parent);
+    call.propagated = propagated.into_iter().filter_map(member).collect();
+}
+
+/// `meta` with this trace context in place of its own.
+pub fn inject<'a>(mut meta: Object, context: impl Iterator<Item = (&'a str, String)>) -> Object {
+    for name in NAMES {
+        meta.remove(name);
+    }
+    for (name, value) in context {
+        meta.set(name, &value);
+    }
+    meta
+}
+
+/// The trace context of a request as headers, for servers that only trace HTTP.
+pub(crate) fn headers(params: &Object) -> impl Iterator<Item = (HeaderName, HeaderValue)> + use<> {
+    let meta = params.object(META);
+    NAMES
+        .into_iter()
+        .filter_map(move |name| Some((HeaderName::from_static(name), header(&meta, name)?)))
+}
+
+fn header(meta: &Object, name: &str) -> Option<HeaderValue> {
+    HeaderValue::try_from(meta.text(name)?).ok()
+}
