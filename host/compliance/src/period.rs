@@ -20,21 +20,37 @@ impl Period {
     /// # Errors
     /// For an invalid date or zone, and reversed dates.
     pub fn parse(start: Option<&str>, end: Option<&str>, zone: &str) -> Result<Self, Error> {
+        Self::read((start, end), zone, true)
+    }
+
+    /// Unless `is_strict`, it reads dates as reports before version 3 did: `25-12-01` is in the year 25.
+    pub(crate) fn read(
+        (start, end): (Option<&str>, Option<&str>),
+        zone: &str,
+        is_strict: bool,
+    ) -> Result<Self, Error> {
         let date = |flag: &str, text: &str| {
-            Date::strptime("%Y-%m-%d", text).map_err(|_| {
-                Error::Usage(format!(
-                    "`--{flag}`: `{text}` is not a date; write it like 2025-12-01"
-                ))
-            })
+            let is_exact = |date: &Date| text.len() == 10 && date.to_string() == text;
+            Date::strptime("%Y-%m-%d", text)
+                .ok()
+                .filter(|date| !is_strict || is_exact(date))
+                .ok_or_else(|| {
+                    Error::Usage(format!(
+                        "`--{flag}`: `{text}` is not a date; write it like 2025-12-01"
+                    ))
+                })
         };
         let period = Self {
             start: start.map_or(Ok(Date::MIN), |text| date("start", text))?,
             end: end.map_or(Ok(Date::MAX), |text| date("end", text))?,
-            zone: TimeZone::get(zone).map_err(|_| {
-                Error::Usage(format!(
-                    "`--tz`: `{zone}` is not a time zone; write it like Europe/Berlin"
-                ))
-            })?,
+            zone: TimeZone::get(zone)
+                .ok()
+                .filter(|zone| !is_strict || !zone.is_unknown())
+                .ok_or_else(|| {
+                    Error::Usage(format!(
+                        "`--tz`: `{zone}` is not a time zone; write it like Europe/Berlin"
+                    ))
+                })?,
         };
         if period.start > period.end {
             return Err(Error::Usage(format!(
@@ -65,5 +81,40 @@ impl Period {
 
     pub(crate) fn has(&self, day: Date) -> bool {
         (self.start..=self.end).contains(&day)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_date_or_zone_that_could_be_misread_is_refused() {
+        for date in [
+            "25-12-01",
+            "01-12-25",
+            "2025-12-1",
+            " 2025-12-01",
+            "-025-12-01",
+            "2025-02-29",
+            "",
+        ] {
+            assert!(Period::parse(Some(date), None, "UTC").is_err(), "{date}");
+        }
+        assert!(Period::parse(None, None, "Etc/Unknown").is_err());
+        assert!(Period::read((Some("2025-12-1"), None), "UTC", false).is_ok());
+    }
+
+    #[test]
+    fn a_day_runs_from_midnight_to_midnight_also_when_the_clocks_change() {
+        let day = Period::parse(Some("2025-10-26"), Some("2025-10-26"), "Europe/Berlin").unwrap();
+        let times = [
+            "25T21:59:59.999",
+            "25T22:00:00",
+            "26T22:59:59.999",
+            "26T23:00:00",
+        ];
+        let has = |time| day.has(day.day_of(format!("2025-10-{time}Z").parse().unwrap()));
+        assert_eq!(times.map(has), [false, true, true, false]);
     }
 }

@@ -4,16 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use jiff::civil::Date;
+use kgents_types::{is_label, slug};
 use serde::{Deserialize, Serialize};
 
 use crate::anomalies::{Anomaly, Detector, has_baseline};
 use crate::erasures::{Erasures, Tracker};
 use crate::error::Error;
+use crate::gaps::Missing;
 use crate::period::Period;
-use crate::trails::{Checkpoint, Row, Trails};
+use crate::trails::{Checkpoint, Row, Trails, is_zero};
 
 /// The form of a report, with its wording. Earlier ones must still be recomputed: 1 has no erasures.
-pub(crate) const VERSION: u32 = 2;
+/// 2 counts running calls and returned sidecars as gaps, and leaves model calls and classes that are
+/// not labels out of residency.
+pub(crate) const VERSION: u32 = 3;
 /// Violations that are listed. All are counted.
 const VIOLATIONS_MAX: usize = 1000;
 
@@ -54,7 +58,7 @@ pub(crate) struct Interactions {
     pub by_day: BTreeMap<String, u64>,
 }
 
-/// Of the interactions that were sent to an agent.
+/// Of the interactions that were sent to an agent or a model provider.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Residency {
     /// With data of the class. The next three add up to it.
@@ -64,6 +68,9 @@ pub(crate) struct Residency {
     pub unknown_region: u64,
     /// Without any class.
     pub undeclared: u64,
+    /// With a class of another area.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub other_class: u64,
     pub violations: Vec<Violation>,
 }
 
@@ -79,8 +86,11 @@ pub(crate) struct Violation {
 pub(crate) struct Audit {
     pub events: u64,
     pub with_trace: u64,
-    /// Lost sidecars, and calls without an outcome.
+    /// Lost sidecars, and calls that a crash cut off.
     pub gaps: u64,
+    /// Calls that had not ended at the checkpoint.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub running: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -92,6 +102,7 @@ pub(crate) struct Proof {
 
 #[derive(Default)]
 struct Counts {
+    version: u32,
     interactions: Interactions,
     days: BTreeMap<Date, u64>,
     residency: Residency,
@@ -113,10 +124,21 @@ impl Report {
         trails: &Trails,
         settings: Settings,
     ) -> Result<Self, Error> {
-        let (period, mut erasures) = (settings.period()?, Tracker::default());
-        let (mut counts, mut detector, mut first_day) =
-            (Counts::default(), Detector::default(), Date::MAX);
-        let unfinished = trails.scan(|row| {
+        let period = match version {
+            ..3 => Period::read(
+                (Some(&settings.start), Some(&settings.end)),
+                &settings.time_zone,
+                false,
+            ),
+            _ => settings.period(),
+        }?;
+        let mut counts = Counts {
+            version,
+            ..Counts::default()
+        };
+        let (mut erasures, mut detector, mut first_day) =
+            (Tracker::default(), Detector::default(), Date::MAX);
+        let missing = trails.scan(|row| {
             let day = period.day_of(row.time);
             // A sidecar dates its own events.
             if row.event.metadata.recorded_by.is_none() {
@@ -131,10 +153,8 @@ impl Report {
             }
             Ok(())
         })?;
-        let unfinished = unfinished
-            .into_iter()
-            .filter(|time| period.has(period.day_of(*time)))
-            .count() as u64;
+        let unfinished = counts.add_missing(&missing, &period);
+        let has_events = counts.has_events(unfinished);
         let checkpoints = trails.checkpoints();
         let warnings = counts.warnings(&period, &checkpoints, (first_day, unfinished));
         let Counts {
@@ -149,7 +169,6 @@ impl Report {
             .map(|(day, count)| (day.to_string(), count))
             .collect();
         audit.gaps += unfinished;
-        let has_events = audit.events > 0;
         Ok(Self {
             version,
             warnings,
@@ -171,8 +190,12 @@ impl Settings {
     /// Their period.
     ///
     /// # Errors
-    /// As [`Period::parse`].
+    /// As [`Period::parse`], and when `residency` is not a label.
     pub fn period(&self) -> Result<Period, Error> {
+        if !is_label(&self.residency) {
+            let message = "`residency` must be an RFC 1123 label, such as `eu`";
+            return Err(Error::Usage(message.to_owned()));
+        }
         Period::parse(Some(&self.start), Some(&self.end), &self.time_zone)
     }
 }
@@ -200,18 +223,53 @@ impl Counts {
                     .cloned(),
             );
         }
+        self.add_residency(row, area);
+    }
+
+    /// Returns the number of calls that count as gaps.
+    fn add_missing(&mut self, missing: &Missing, period: &Period) -> u64 {
+        let count = |times: &[Timestamp]| {
+            let is_in_period = |time: &&Timestamp| period.has(period.day_of(**time));
+            times.iter().filter(is_in_period).count() as u64
+        };
+        if self.version < 3 {
+            return count(&missing.interrupted) + count(&missing.running);
+        }
+        self.audit.gaps = count(&missing.lost_sidecars);
+        self.audit.running = count(&missing.running);
+        count(&missing.interrupted)
+    }
+
+    const fn has_events(&self, unfinished: u64) -> bool {
+        self.audit.events > 0 || (self.version >= 3 && unfinished + self.audit.running > 0)
+    }
+
+    fn add_residency(&mut self, row: &Row<'_>, area: &str) {
+        let (spec, is_current) = (&row.event.spec, self.version >= 3);
         let is_in_area = |name: &str| {
+            // Cards of earlier releases could have any text as a class, such as `EU_Personal`.
+            let label = (is_current && !is_label(name))
+                .then(|| slug(name))
+                .flatten();
+            let name = label.as_deref().unwrap_or(name);
             name.strip_prefix(area)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
         };
         let (processing, residency) = (&spec.processing, &mut self.residency);
         // Events of earlier versions do not say that they were sent.
-        let was_sent =
-            processing.sent || (spec.action.kind == "INVOKE" && spec.decision.reason.is_none());
+        let has_provider = processing
+            .inference
+            .as_ref()
+            .is_some_and(|call| call.provider.is_some());
+        let was_sent = processing.sent
+            || (spec.action.kind == "INVOKE" && spec.decision.reason.is_none())
+            || (is_current && has_provider);
         match (&processing.data_class, &processing.to_region) {
             _ if !was_sent => return,
             (None, _) => return residency.undeclared += 1,
-            (Some(class), _) if !is_in_area(class) => return,
+            (Some(class), _) if !is_in_area(class) => {
+                return residency.other_class += u64::from(is_current);
+            }
             (Some(_), None) => residency.unknown_region += 1,
             (Some(_), Some(region)) if is_in_area(region) => residency.in_region += 1,
             (Some(class), Some(region)) => {
@@ -239,7 +297,7 @@ impl Counts {
     ) -> Vec<String> {
         let mut warnings = Vec::new();
         let mut warn = |is_due: bool, text: String| warnings.extend(is_due.then_some(text));
-        let has_events = self.audit.events > 0;
+        let has_events = self.has_events(unfinished);
         warn(!has_events, "The period has no events.".to_owned());
         warn(
             self.audit.gaps > 0,
@@ -250,12 +308,24 @@ impl Counts {
         );
         warn(
             unfinished > 0,
+            match self.version {
+                ..3 => format!(
+                    "Gap: {unfinished} calls have no outcome. They were cut off by a crash, or were still running."
+                ),
+                _ => format!(
+                    "Gap: {unfinished} calls have no outcome. They were cut off by a crash."
+                ),
+            },
+        );
+        warn(
+            self.audit.running > 0,
             format!(
-                "Gap: {unfinished} calls have no outcome. They were cut off by a crash, or were still running."
+                "{} calls had not ended at the last checkpoint, and are not counted yet. If the mesh has crashed, its next start records them as gaps.",
+                self.audit.running
             ),
         );
         warn(
-            has_events && first_day > period.start,
+            self.audit.events > 0 && first_day > period.start,
             format!("The trail begins on {first_day}."),
         );
         for Checkpoint {
@@ -302,7 +372,7 @@ impl Counts {
             ),
         );
         warn(
-            has_events && !has_baseline(period.start.max(first_day), first_day),
+            self.audit.events > 0 && !has_baseline(period.start.max(first_day), first_day),
             "Rates and new pairs are not checked in the trail's first 7 days.".to_owned(),
         );
         warnings

@@ -1,6 +1,5 @@
 //! Verifies trails, and reads their signed records.
 
-use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,14 +9,15 @@ use jiff::Timestamp;
 use kgents_audit::calls::{Calls, Pairing};
 use kgents_audit::{
     AgentAuditEvent, DecisionOutcome, FsDisk, Head, Position, Record, VerifierKey, consistency,
-    last_head, replay, verify_disk,
+    last_head, note_at, replay, verify_disk,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::gaps::{Missing, Tracker};
 
 /// The methods of events that the mesh records about itself.
-const NOTICES: [&str; 4] = ["Sidecar", "Federation", "Retention", "Proposal"];
+const NOTICES: [&str; 5] = ["Sidecar", "Federation", "Retention", "Proposal", "Recovery"];
 /// Reasons for a refusal that are no matter of permission.
 const THROTTLED: [&str; 2] = ["BUDGET_EXHAUSTED", "RATE_LIMITED"];
 
@@ -41,7 +41,7 @@ pub struct Checkpoint {
     pub expired: u64,
 }
 
-fn is_zero(value: &u64) -> bool {
+pub(crate) fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
@@ -217,7 +217,8 @@ impl Trails {
             let tree =
                 consistency::tree_at(&FsDisk::read_only(dir), *size)?.filter(|_| *size <= now.size);
             match tree.is_some_and(|tree| BASE64.encode(tree.root()) == checkpoint.root) {
-                true => Ok((dir.clone(), checkpoint.clone())),
+                true => check_signed_at(dir, checkpoint, is_signed)
+                    .map(|()| (dir.clone(), checkpoint.clone())),
                 false => Err(Error::Unproven(format!(
                     "the first {size} records of `{origin}` are not those that the report covers"
                 ))),
@@ -230,14 +231,11 @@ impl Trails {
             .map(Self)
     }
 
-    /// Passes each event on, trail by trail. Returns when the calls without an outcome began.
+    /// Passes each event on, trail by trail. Returns what the trails lack.
     ///
     /// # Errors
     /// When a trail cannot be read, or what `visit` returns.
-    pub fn scan(
-        &self,
-        visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
-    ) -> Result<Vec<Timestamp>, Error> {
+    pub fn scan(&self, visit: impl FnMut(&Row<'_>) -> Result<(), Error>) -> Result<Missing, Error> {
         self.scan_records(0..u64::MAX, visit)
     }
 
@@ -246,41 +244,62 @@ impl Trails {
         &self,
         records: std::ops::Range<u64>,
         mut visit: impl FnMut(&Row<'_>) -> Result<(), Error>,
-    ) -> Result<Vec<Timestamp>, Error> {
-        let mut unfinished = Vec::new();
+    ) -> Result<Missing, Error> {
+        let mut missing = Missing::default();
         for (dir, checkpoint) in &self.0 {
-            let (trail, mut calls, mut open) =
-                (checkpoint.cluster(), Calls::default(), HashMap::new());
+            let (trail, mut calls, mut gaps) =
+                (checkpoint.cluster(), Calls::default(), Tracker::default());
             let first = records.start.max(checkpoint.expired);
             let count = usize::try_from(checkpoint.size.min(records.end).saturating_sub(first))
                 .unwrap_or(usize::MAX);
             for item in replay(Arc::new(FsDisk::read_only(dir)), Position::at(first))?.take(count) {
                 let (index, event) = match item? {
                     (_, Record::Intent(intent)) => {
-                        open.insert(intent.event, intent.timestamp_ms);
+                        gaps.intent(intent);
                         continue;
                     }
                     (position, Record::Outcome(outcome)) => (position.index(), outcome.event),
                 };
-                open.remove(&event.metadata.name);
                 let has_trail =
                     |cluster: &str| self.0.iter().any(|(_, other)| other.cluster() == cluster);
-                visit(
-                    &Row::new(&event, (trail, index), &mut calls, has_trail).ok_or_else(|| {
+                let row =
+                    Row::new(&event, (trail, index), &mut calls, has_trail).ok_or_else(|| {
                         Error::Damaged {
                             dir: dir.display().to_string(),
                             index,
                             why: "its timestamp is invalid".to_owned(),
                         }
-                    })?,
-                )?;
+                    })?;
+                gaps.outcome(&event, row.time);
+                visit(&row)?;
             }
-            unfinished.extend(
-                open.into_values()
-                    .filter_map(|ms| Timestamp::from_millisecond(ms.cast_signed()).ok()),
-            );
+            gaps.finish(&mut missing);
         }
-        Ok(unfinished)
+        Ok(missing)
+    }
+}
+
+/// Checks that the trail has a checkpoint of this size and time. A report's signature vouches for
+/// one that a crash took from the trail.
+fn check_signed_at(dir: &Path, claimed: &Checkpoint, is_signed: bool) -> Result<(), Error> {
+    let Checkpoint {
+        origin,
+        size,
+        signed_at,
+        ..
+    } = claimed;
+    let head = note_at(&FsDisk::read_only(dir), *size)?.and_then(|note| {
+        stored_key(dir)?
+            .open(note.as_bytes())
+            .and_then(Head::parse)
+            .ok()
+    });
+    let was_never_signed = *size == 0 && signed_at.is_none();
+    match was_never_signed || head.map_or(is_signed, |head| head.signed_at == *signed_at) {
+        true => Ok(()),
+        false => Err(Error::Unproven(format!(
+            "`signed_at` differs: `{origin}` has no checkpoint of {size} records from that time"
+        ))),
     }
 }
 

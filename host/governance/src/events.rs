@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
+use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_audit::calls::Calls;
 use kgents_audit::segment::{Part, parse_name};
 use kgents_audit::{AgentAuditEvent, Position, Record};
@@ -16,7 +17,7 @@ use kgents_types::{AdminCall, Failure, FailureKind, Payload};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::follower::Follower;
+use crate::follower::{Follower, time};
 use crate::mesh::{Mesh, unavailable};
 
 const LIMIT_MAX: u64 = 1000;
@@ -50,6 +51,9 @@ pub(crate) async fn search(
         serde_json::from_value(name.to_uppercase().into())
             .map_err(|_| invalid("`outcome` must be allowed, denied or failed"))
     });
+    if get("subject").is_some_and(|subject| !is_subject(subject.trim())) {
+        return Err(invalid(format!("`subject` {SUBJECT_RULE}")));
+    }
     let key = get("subject")
         .map(|subject| mesh.nucleus.admin.services.subjects.get(subject.trim()))
         .transpose()
@@ -154,7 +158,12 @@ pub(crate) async fn find(
                 }
             }
             found.events.extend(latest.into_iter().rev());
-            if is_before == Some(true) {
+            // A segment may hold nothing but old events that a sidecar shipped late.
+            let is_signed_before = || {
+                let signed = log.signed_ms(segment.number).ok().flatten();
+                signed.is_some_and(|at| filter.period.starts_after(time(at)))
+            };
+            if is_before == Some(true) && is_signed_before() {
                 break;
             }
         }

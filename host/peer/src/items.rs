@@ -155,7 +155,7 @@ impl AgentItem {
     /// # Errors
     /// When this version cannot read its card.
     pub fn agent(&self, name: &str, revision: u64, cluster: &Arc<str>) -> Result<Agent, Failure> {
-        let mut card = Card::parse(self.card.clone())?;
+        let mut card = Card::parse_stored(self.card.clone())?;
         card.interfaces.clone_from(&self.interfaces);
         card.labels.clone_from(&self.labels);
         let standing = match self.signature.clone() {

@@ -32,6 +32,8 @@ pub struct Folder {
     path: PathBuf,
     state: State,
     pub mesh_key: PublicKey,
+    /// The number of intents without an outcome that its log had when it was opened.
+    pub interrupted: usize,
     _lock: File,
 }
 
@@ -110,6 +112,7 @@ impl Folder {
             path: path.to_owned(),
             mesh_key: state.mesh_key.parse()?,
             state,
+            interrupted: 0,
             _lock: lock,
         })
     }
@@ -155,7 +158,9 @@ impl Folder {
                 keys,
             )
         };
-        let (log, _) = open().with_context(|| format!("cannot open the audit log in `{shown}`"))?;
+        let (log, recovery) =
+            open().with_context(|| format!("cannot open the audit log in `{shown}`"))?;
+        self.interrupted = recovery.open_intents.len();
         Ok((id, log))
     }
 

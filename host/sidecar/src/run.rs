@@ -163,6 +163,8 @@ impl Sidecar {
             memories: Default::default(),
         };
         let handlers = Arc::new(ArcSwap::from_pointee(wiring.handlers(settings)?));
+        let exchange = handlers.load().outbound.exchange.clone();
+        exchange.note_interrupted(wiring.outbound.link.who.svid(), folder.interrupted);
         Ok(Self {
             telemetry,
             serving: bound.serve(&wiring, &handlers, (registry, &follower.identity)),

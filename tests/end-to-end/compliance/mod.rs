@@ -1,5 +1,7 @@
 //! Reports, proofs, search and export, on generated trails and on that of a mesh.
 
+mod completeness;
+
 use std::fs;
 use std::process::Command;
 

@@ -100,7 +100,13 @@ fn a_lost_sidecar_shows_as_a_gap_and_fills_it_if_it_returns() {
     );
     pair.event_with("/metadata/callerEvent", &events[0]);
 
+    let gaps = |pair: &Pair| crate::governance::report(&pair.mesh, &[])["audit"]["gaps"].clone();
+    until("the gap in a report", || {
+        (gaps(&pair).as_u64() > Some(0)).then_some(())
+    });
+
     pair.planner.up();
     until_in_trail(&pair, &events);
     pair.until_answered();
+    until("the gap to close", || (gaps(&pair) == 0).then_some(()));
 }

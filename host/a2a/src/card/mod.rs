@@ -4,6 +4,7 @@
 pub(crate) mod address;
 pub mod builtin;
 mod credentials;
+pub mod declarations;
 pub mod deprecation;
 mod fields;
 pub mod interface;
@@ -146,6 +147,17 @@ impl Card {
     /// `Refused`, naming the field: not an object, ambiguous, over a limit, or
     /// without an interface that the mesh speaks.
     pub fn parse(raw: Payload) -> Result<Self, Failure> {
+        let card = Self::parse_stored(raw)?;
+        declarations::check(&card.labels)?;
+        Ok(card)
+    }
+
+    /// Reads a card that a mesh has accepted before, perhaps without checking its
+    /// [`declarations`].
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn parse_stored(raw: Payload) -> Result<Self, Failure> {
         let bytes = raw.as_bytes().clone();
         if bytes.len() > CARD_BYTES_MAX {
             return Err(refused(

@@ -4,18 +4,12 @@ use super::Exchange;
 use super::audit_context::AuditContext;
 use super::operation_facts::input;
 use crate::principal::Principal;
+use kgents_a2a::card::declarations::{DATA_CLASS_LABEL, PURPOSE_LABEL, SUBJECT_RULE, is_subject};
 use kgents_audit::Processing;
 use kgents_directory::Agent;
 use kgents_types::{Call, DATA_CLASS_HEADER, Failure, FailureKind, SUBJECT_HEADER, is_label};
 
 const PURPOSE_HEADER: &str = "x-kgents-purpose";
-/// The labels of a card that stand in for the headers in audit events.
-const DATA_CLASS_LABEL: &str = "kgents.io/data-class";
-const PURPOSE_LABEL: &str = "kgents.io/purpose";
-/// The label of a card whose agent serves one person.
-pub const SUBJECT_LABEL: &str = "kgents.io/subject";
-/// Long enough for an e-mail address or a SPIFFE ID.
-pub const SUBJECT_BYTES_MAX: usize = 320;
 
 fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
     call.headers
@@ -38,16 +32,9 @@ pub(super) fn with_data_class(who: Principal, call: &Call) -> Result<Principal, 
         .hint("use lower-case letters, digits and `-`, for example `eu-personal`"));
     }
     let who = match header(call, SUBJECT_HEADER) {
-        // Repeated headers arrive joined by commas.
-        Some(subject)
-            if (1..=SUBJECT_BYTES_MAX).contains(&subject.len()) && !subject.contains(',') =>
-        {
-            who.about(subject)
-        }
+        Some(subject) if is_subject(subject) => who.about(subject),
         Some(_) => {
-            let message = format!(
-                "`{SUBJECT_HEADER}` must be one ID of 1 to {SUBJECT_BYTES_MAX} bytes, without commas"
-            );
+            let message = format!("`{SUBJECT_HEADER}` {SUBJECT_RULE}");
             return Err(Failure::new(FailureKind::InvalidParams, message));
         }
         None => who,
@@ -99,7 +86,7 @@ impl Exchange {
     ) -> Result<(), Failure> {
         case.input_hash = self.audit.input_hash(&[]);
         if let Some(subjects) = self.control.subjects().cloned() {
-            let subject = subject.to_owned();
+            let subject = subject.trim().to_owned();
             let key = super::blocking(move || {
                 subjects.get_or_create(&subject).map_err(|error| {
                     tracing::error!(%error, "cannot open the key of a data subject");

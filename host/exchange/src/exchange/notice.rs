@@ -71,6 +71,25 @@ impl Exchange {
         AgentAuditEvent::new(event_name(now_ms, name_random), spec)
     }
 
+    /// Audits that the process `svid` has started with `count` intents without an outcome in its
+    /// log. Reports then know that those calls no longer run. Call it before the first request.
+    pub fn note_interrupted(&self, svid: &str, count: usize) {
+        if count == 0 {
+            return;
+        }
+        let mut event = self.event(Notice {
+            kind: "RECOVER",
+            svid,
+            target: "audit",
+            operation: &format!("{count} earlier calls have no outcome"),
+            outcome: DecisionOutcome::Allowed,
+            reason: None,
+        });
+        "Recovery".clone_into(&mut event.spec.action.method);
+        // The adapter logs a failure, and the next start tries again.
+        let _ = self.audit.conclude(event, Effects::default());
+    }
+
     /// Audits that a peer was refused before it made a call, up to the rate for unauthenticated
     /// callers. `svid` is empty unless it is verified.
     pub fn refuse_peer(&self, svid: &str, target: &str, operation: &str, reason: &str) {

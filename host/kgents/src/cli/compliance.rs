@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
 
 use crate::config::values::Label;
 
@@ -125,11 +126,16 @@ pub struct FilterArgs {
     #[arg(long, value_name = "ID")]
     pub trace: Option<String>,
     /// The data subject, unless it was erased
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = subject)]
     pub subject: Option<String>,
     /// Further trails.
     #[command(flatten)]
     pub trails: TrailArgs,
+}
+
+fn subject(text: &str) -> Result<String, &'static str> {
+    let id = text.trim();
+    is_subject(id).then(|| id.to_owned()).ok_or(SUBJECT_RULE)
 }
 
 /// `kgents audit search`

@@ -281,6 +281,8 @@ impl Nucleus {
             region: settings.locality.region,
             strict: settings.strict,
         });
+        let svid = format!("spiffe://{}/nucleus", settings.trust_domain);
+        exchange.note_interrupted(&svid, state.interrupted);
         Ok(Self {
             admin: services.with(&exchange),
             exchange,

@@ -171,7 +171,7 @@ fn is_same(one: &Agent, other: &Agent) -> bool {
 
 fn completed(card: &Card, offer: &Payload) -> Result<Card, Failure> {
     let offer: Offer = serde_json::from_slice(offer.as_bytes()).unwrap_or_default();
-    Card::parse(with_skills(card.raw(), &offer.skills()))
+    Card::parse_stored(with_skills(card.raw(), &offer.skills()))
 }
 
 #[cfg(test)]

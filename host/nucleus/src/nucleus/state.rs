@@ -33,6 +33,8 @@ pub(super) struct State {
     pub(super) journal: Arc<Journal>,
     pub(super) evidence: Arc<LocalCatalog>,
     pub(super) log: Log,
+    /// The number of intents in the log that have no outcome.
+    pub(super) interrupted: usize,
 }
 
 impl State {
@@ -62,7 +64,7 @@ impl State {
             builtin_agents::cards()?,
         )?);
         let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
-        let log = open_log(data, &settings.cluster, clock)?;
+        let (log, interrupted) = open_log(data, &settings.cluster, clock)?;
         let journal = Arc::new(Journal::open(
             log.clone(),
             Arc::clone(&store),
@@ -89,6 +91,7 @@ impl State {
             journal,
             evidence,
             log,
+            interrupted,
         };
         Ok((settings, state))
     }
@@ -161,7 +164,7 @@ fn open_log(
     data: &std::path::Path,
     cluster: &str,
     clock: &Arc<dyn Clock>,
-) -> Result<Log, kgents_audit::Error> {
+) -> Result<(Log, usize), kgents_audit::Error> {
     let dir = data.join("audit");
     let keys = Keys::load_or_create(&data.join("identity"))?;
     let now = Arc::clone(clock);
@@ -181,5 +184,5 @@ fn open_log(
             "found interrupted interactions; the audit trail shows their outcome as unknown"
         );
     }
-    Ok(log)
+    Ok((log, recovery.open_intents.len()))
 }

@@ -394,7 +394,7 @@ fn unreadable(error: kgents_search::Error) -> store::Error {
 
 fn read(bytes: &[u8]) -> Result<(Card, String, u64), String> {
     let stored: StoredCard = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
-    let mut card = Card::parse(stored.card).map_err(|failure| failure.message)?;
+    let mut card = Card::parse_stored(stored.card).map_err(|failure| failure.message)?;
     card.endpoint = stored.endpoint;
     Ok((card, stored.source, stored.revision))
 }

@@ -111,7 +111,7 @@ fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
     let key = args
         .subject
         .as_ref()
-        .map(|subject| kgents_audit::subjects::Subjects::of(&context.data_dir).get(subject.trim()))
+        .map(|subject| kgents_audit::subjects::Subjects::of(&context.data_dir).get(subject))
         .transpose()
         .map_err(super::failure)?;
     if matches!(key, Some(None)) {
