@@ -1,16 +1,17 @@
-//! Erases a data subject here and on the other clusters. Sidecars hold nothing of a subject.
+//! Erases a data subject here and on the other clusters. Sidecars store nothing of a subject.
 //!
 //! A request stays open until every cluster is done. Repeating it continues the same request.
 
-use std::collections::HashSet;
+mod destroy;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
 use kgents_audit::subjects::Subjects;
-use kgents_audit::{Position, Record};
 use kgents_compliance::erasures::{DONE, RECEIPT, REQUEST};
-use kgents_exchange::exchange::{Interaction, SUBJECT_BYTES_MAX, SUBJECT_LABEL, blocking};
+use kgents_exchange::exchange::{Interaction, blocking};
 use kgents_exchange::principal::{Principal, is_segment};
 use kgents_types::validate::invalid;
 use kgents_types::{AdminCall, AdminOperation, Failure, FailureKind, Payload};
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::mesh::{Mesh, sentence, unavailable};
+use destroy::destroy;
 
 const METHOD: &str = "Compliance";
 const PEER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,10 +40,11 @@ pub(crate) async fn erase(
     asked: Request,
 ) -> Result<Payload, Failure> {
     let subject = asked.subject.trim().to_owned();
-    if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) {
-        return Err(invalid(format!(
-            "`subject` must have 1 to {SUBJECT_BYTES_MAX} bytes"
-        )));
+    // Cards of earlier releases could name a subject that no header can.
+    let subjects = &mesh.nucleus.admin.services.subjects;
+    let is_checked = who.home_cluster().is_some() || is_subject(&subject);
+    if !is_checked && subjects.get(&subject).map_err(unavailable)?.is_none() {
+        return Err(invalid(format!("`subject` {SUBJECT_RULE}")));
     }
     if who.home_cluster().is_some() {
         let request = asked
@@ -103,8 +106,12 @@ pub(crate) async fn erase(
         );
         std::fs::remove_file(open).map_err(unavailable)?;
     }
+    let matched = clusters.iter().any(|cluster| {
+        let is_counted = |name| cluster.get(name).and_then(Value::as_u64) > Some(0);
+        destroy::COUNTS.into_iter().any(is_counted)
+    });
     Ok(Payload::of(
-        &json!({ "request": request, "receipt": receipt, "clusters": clusters }),
+        &json!({ "request": request, "receipt": receipt, "matched": matched, "clusters": clusters }),
     ))
 }
 
@@ -122,59 +129,14 @@ async fn erase_here(
         .hint("repeat it after `kgents compliance hold NAME --release`"));
     }
     let (shared, subject) = (Arc::clone(mesh), subject.to_owned());
-    let (events, feedback, keys) = blocking(move || destroy(&shared, &subject)).await?;
+    let counts = blocking(move || destroy(&shared, &subject)).await?;
     let done = mesh
         .record((METHOD, DONE), Some(who.svid()), ("subject", request))
         .await?;
-    Ok(
-        json!({ "cluster": mesh.nucleus.exchange.cluster, "done": done, "events": events, "feedback": feedback, "keys": keys }),
-    )
-}
-
-/// Returns the numbers of unlinked events, deleted feedback and destroyed keys. The subject's key
-/// goes last, since a second attempt needs it to find the rest.
-fn destroy(mesh: &Mesh, subject: &str) -> Result<(usize, usize, usize), Failure> {
-    let (nucleus, mut events) = (&mesh.nucleus, HashSet::new());
-    let (directory, mut callers) = (
-        nucleus.registry.directory(),
-        HashSet::from([subject.to_owned()]),
-    );
-    let subjects = &nucleus.admin.services.subjects;
-    if let Some(pseudonym) = subjects
-        .get(subject)
-        .map_err(unavailable)?
-        .map(|key| key.pseudonym())
-    {
-        for item in nucleus.log.replay(Position::START) {
-            if let (_, Record::Outcome(outcome)) = item.map_err(unavailable)?
-                && outcome.event.spec.processing.subject.as_ref() == Some(&pseudonym)
-            {
-                // A card's label applies after routing, when history has the text under the caller's key.
-                let spec = outcome.event.spec;
-                let may_be_labelled = directory
-                    .agent(&spec.action.target)
-                    .is_none_or(|agent| agent.card.labels.contains_key(SUBJECT_LABEL));
-                if may_be_labelled && spec.action.kind == "INVOKE" && spec.action.target != "mesh" {
-                    callers.insert(spec.agent.svid);
-                }
-                events.insert(outcome.event.metadata.name);
-            }
-        }
-    }
-    let feedback = nucleus.trainer.erase(subject, &events)?;
-    nucleus.trainer.scrub()?;
-    let history = mesh
-        .settings
-        .data_dir
-        .join(kgents_nucleus::nucleus::HISTORY);
-    let mut keys = 0;
-    for caller in callers {
-        keys += usize::from(
-            kgents_history::Secrets::of(&history)
-                .destroy(&caller)
-                .map_err(unavailable)?,
-        );
-    }
-    keys += usize::from(subjects.destroy(subject).map_err(unavailable)?);
-    Ok((events.len(), feedback, keys))
+    let names = [
+        ("cluster", json!(mesh.nucleus.exchange.cluster)),
+        ("done", json!(done)),
+    ];
+    let counts = destroy::COUNTS.into_iter().zip(counts.map(Value::from));
+    Ok(names.into_iter().chain(counts).collect())
 }

@@ -161,7 +161,7 @@ impl Follower {
             if let Err(failure) = self.mesh.nucleus.admin.services.pheromones.emit(
                 "n-gent",
                 &draft,
-                Lineage::default(),
+                (Lineage::default(), None),
                 self.mesh.now_ms(),
             ) {
                 tracing::warn!(failure.message, "cannot emit the warning of an anomaly");

@@ -19,6 +19,7 @@ use kgents_store::store::Store;
 use kgents_types::{Failure, FailureKind, Payload, PheromoneDraft, SenseFilter};
 use parking_lot::{Mutex, RwLock};
 pub use record::PheromoneRecord;
+pub use rows::Origin;
 use rows::{Kind, Row, Rows};
 use std::sync::Arc;
 
@@ -104,11 +105,14 @@ impl Pheromones {
         &self,
         source: &str,
         draft: &PheromoneDraft,
-        reflexes: Lineage,
+        (reflexes, origin): (Lineage, Option<Origin>),
         now_ms: u64,
     ) -> Result<Payload, Failure> {
         let signal = self.accept(source, draft, now_ms)?;
-        let row = Row::new(&signal, draft.payload.clone(), reflexes);
+        let row = Row {
+            origin,
+            ..Row::new(&signal, draft.payload.clone(), reflexes)
+        };
         let _one_at_a_time = self.emitting.lock();
         let (gone, count, number) = {
             let rows = self.rows.read();
@@ -136,6 +140,27 @@ impl Pheromones {
         rows.remove(&gone);
         rows.push(number, row);
         Ok(payload)
+    }
+
+    /// Deletes those that `is_meant` selects by origin, source and time of emission. Returns their
+    /// number. Blocks.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn erase(
+        &self,
+        is_meant: impl Fn(Option<&Origin>, &str, u64) -> bool,
+    ) -> Result<usize, store::Error> {
+        let _one_at_a_time = self.emitting.lock();
+        let mut gone: Vec<u64> = (self.rows.read().kinds.values())
+            .flat_map(|kind| &kind.rows)
+            .filter(|(_, row)| is_meant(row.origin.as_ref(), &row.source, row.emitted_at_ms))
+            .map(|(number, _)| *number)
+            .collect();
+        gone.sort_unstable();
+        self.store.remove_pheromones(&gone)?;
+        self.rows.write().remove(&gone);
+        Ok(gone.len())
     }
 
     /// The pheromone that a draft becomes.

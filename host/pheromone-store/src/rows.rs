@@ -25,6 +25,18 @@ pub(super) struct Row {
     pub payload: Option<Payload>,
     #[serde(default, skip_serializing_if = "Lineage::is_empty")]
     pub reflexes: Lineage,
+    /// `None` if the mesh emitted it, or an earlier release stored it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+}
+
+/// The request that emitted a pheromone, by which an erasure finds it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The caller's SPIFFE ID.
+    pub caller: String,
+    /// The pseudonym of the request's data subject.
+    pub subject: Option<String>,
 }
 
 #[derive(Default)]
@@ -81,6 +93,7 @@ impl Row {
             ttl_ms: signal.ttl_ms,
             payload,
             reflexes,
+            origin: None,
         }
     }
 

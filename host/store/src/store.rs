@@ -39,8 +39,8 @@ const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta/1");
 /// All tables but `CALLERS` and `PHEROMONES`, which have other types.
 const BY_NAME: [TableDefinition<&str, &[u8]>; 6] = [CARDS, TASKS, PUSH, FEEDBACK, REFLEXES, META];
 
-/// Present while no feedback was deleted since the last scrub.
-const SCRUBBED: &str = "scrubbed";
+/// Present while no feedback was deleted since the embeddings were last cleared.
+const VECTORS_CLEAN: &str = "vectors-clean";
 const LEDGER: &str = "ledger";
 const REVISION: &str = "revision";
 
@@ -84,6 +84,7 @@ impl Store {
     /// # Errors
     /// When it cannot be opened, is damaged, or another process has it.
     pub fn open(path: &Path) -> Result<Self, Error> {
+        let is_new = !path.try_exists()?;
         let db = file::open(path, |db| {
             let write = db.begin_write()?;
             for table in BY_NAME {
@@ -96,6 +97,9 @@ impl Store {
         })?;
         let vectors = Vectors::beside(path);
         vectors.take_over(&db)?;
+        if is_new && !vectors.has_file() {
+            scrub::mark_vectors_clean(&db)?;
+        }
         Ok(Self {
             db: RwLock::new(db),
             path: path.canonicalize()?,
@@ -178,7 +182,7 @@ impl Store {
                     Some(given) => drop(table.insert(id, given)?),
                     None => {
                         table.remove(id)?;
-                        write.open_table(META)?.remove(SCRUBBED)?;
+                        write.open_table(META)?.remove(VECTORS_CLEAN)?;
                     }
                 }
             }

@@ -3,7 +3,7 @@
 use kgents_tests::{Agent, Mesh, Sidecar, until};
 use serde_json::json;
 
-use super::{is_stored, report, setup};
+use super::{assert_has, is_stored, report, setup};
 
 #[test]
 fn an_erased_subject_is_unlinked_everywhere_and_proofs_still_verify() {
@@ -77,4 +77,130 @@ fn an_erased_subject_is_unlinked_everywhere_and_proofs_still_verify() {
         (report(&mesh, &[])["erasures"] == json!({ "requests": 1, "completed": 1, "pending": [] }))
             .then_some(())
     });
+}
+
+/// Copies each request to the agent into its memory and into a pheromone.
+const COPIER: &str = r#"
+apiVersion: reflex.kgents.io/v1
+kind: Reflex
+metadata: { name: copier }
+spec:
+  description: Copies requests.
+  io_pattern: mesh-only
+  trigger: { request: { to: parrot } }
+  memory: { last: { type: string } }
+  then:
+    - emit: { type: STATE, payload: { copy: "${request.text}" } }
+    - remember: { last: "${request.text}" }
+  examples:
+    - name: a request
+      given: { request: { text: hi } }
+      expect: [ { emit: { type: STATE } }, { remember: { last: hi } } ]
+"#;
+
+#[test]
+fn an_erasure_reaches_pheromones_reflexes_webhooks_and_caches() {
+    let policy = r#"permit (principal == Reflex::"copier", action, resource);"#;
+    let files = [
+        ("reflexes/copier.yaml", COPIER),
+        ("policies/copier.cedar", policy),
+    ];
+    let (mut mesh, agent) = (
+        Mesh::with(setup("notifications: { allow: [loopback] }", &files)),
+        Agent::start(),
+    );
+    mesh.add(&agent);
+    let about = |mesh: &Mesh, subject: &str| mesh.client().with("x-kgents-subject", subject);
+    let air = |mesh: &Mesh| mesh.client().get("/v1/pheromones").text();
+    for (subject, name) in [("c-1", "Mallory"), ("c-2", "Trent")] {
+        let warning = json!({ "type": "WARNING", "payload": { "who": name } });
+        assert_eq!(
+            about(&mesh, subject)
+                .post("/v1/pheromones", &warning)
+                .status,
+            200
+        );
+    }
+    let task = until("the reflex to copy a request", || {
+        let answer = about(&mesh, "c-1").say("/agents/parrot", "begin for Mallory");
+        air(&mesh)
+            .contains("begin for Mallory")
+            .then(|| answer.json()["result"]["task"]["id"].clone())
+    });
+    let webhook =
+        json!({ "taskId": task, "url": format!("http://{}/hook?Mallory", agent.address()) });
+    let added = mesh.client().rpc(
+        "/agents/parrot",
+        "CreateTaskPushNotificationConfig",
+        &webhook,
+    );
+    assert!(added.json()["result"].is_object(), "{}", added.text());
+    // The subject's rows must be found without anything that the process had in memory.
+    mesh.restart();
+
+    let route = |mesh: &Mesh| {
+        let question = json!({ "text": "how many tokens are left in the budget of Mallory?" });
+        about(mesh, "c-1").post("/v1/route", &question).text()
+    };
+    until("a cached route", || {
+        route(&mesh).contains("cache").then_some(())
+    });
+    let erased = mesh.json(&["compliance", "erase", "--subject", "c-1"]);
+    assert_eq!(
+        [&erased["matched"], &erased["clusters"][0]["push_configs"]],
+        [&json!(true), &json!(1)]
+    );
+    assert!(!air(&mesh).contains("Mallory") && air(&mesh).contains("Trent"));
+    assert!(!is_stored(&mesh.data(), "Mallory"));
+    let again = mesh.cli(&["compliance", "erase", "--subject", "c-1"]);
+    assert_has(again.ended(0).stdout, "nothing matched");
+    assert!(!route(&mesh).contains("cache"));
+}
+
+#[test]
+fn an_erasure_that_is_cut_off_is_finished_by_the_next_and_the_model_forgets() {
+    let mut mesh = Mesh::with(setup("", &[]));
+    let (text, subject) = (
+        "Mallory wants a quokka",
+        mesh.client().with("x-kgents-subject", "c-1"),
+    );
+    subject.post(
+        "/v1/pheromones",
+        &json!({ "type": "WARNING", "payload": { "who": "Mallory" } }),
+    );
+    let routed = subject.post("/v1/route", &json!({ "text": text })).json();
+    let feedback = json!({ "decision": routed["id"], "verdict": "wrong", "shouldBe": "b-gent" });
+    let model = |mesh: &Mesh| {
+        let model = mesh.json(&["router", "model"]);
+        (model["state"] == "learnt").then(|| model["model"]["version"].as_str().unwrap().to_owned())
+    };
+    let untaught = until("a model", || model(&mesh));
+    assert_eq!(
+        mesh.client().post("/v1/router/feedback", &feedback).status,
+        200
+    );
+    until("a model with the feedback", || {
+        model(&mesh).filter(|it| *it != untaught)
+    });
+
+    // The rewrite of the store fails, after the rows are deleted.
+    let (erase, obstacle) = (
+        ["compliance", "erase", "--subject", "c-1"],
+        mesh.data().join("state.new"),
+    );
+    std::fs::create_dir(&obstacle).unwrap();
+    mesh.cli(&erase).ended(5);
+    mesh.kill();
+    std::fs::remove_dir(obstacle).unwrap();
+    mesh.up();
+    assert_eq!(mesh.json(&erase)["matched"], true);
+    assert!(!is_stored(&mesh.data(), "Mallory"));
+
+    assert_eq!(mesh.client().with("x-kgents-subject", "c-1").post("/v1/router/feedback",
+        &json!({ "decision": routed["id"], "verdict": "right", "agent": "b-gent", "text": text })).status, 200);
+    until("a model with the feedback", || {
+        model(&mesh).filter(|it| *it != untaught)
+    });
+    mesh.json(&erase);
+    assert_eq!(model(&mesh), Some(untaught));
 }

@@ -49,7 +49,7 @@ fn old_segments_go_unless_held_and_the_rest_verifies() {
     .ended(0);
     assert_has(
         mesh.cli(&["compliance", "erase", "--subject", "customer-7"])
-            .ended(1)
+            .ended(5)
             .stderr,
         "legal hold",
     );

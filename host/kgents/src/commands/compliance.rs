@@ -154,17 +154,28 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
             "/v1/compliance/erasures",
             json!({ "subject": subject }).to_string().into(),
         )
-        .await?;
+        .await
+        .map_err(Failure::from)
+        // A legal hold refuses it, and the request stays open.
+        .map_err(|failure| match failure.code.as_str() {
+            "REFUSED" => Failure {
+                exit: Exit::Unavailable,
+                ..failure
+            },
+            _ => failure,
+        })?;
     let is_complete = result.get("receipt").is_some_and(Value::is_string);
+    let is_unmatched = is_complete && result.get("matched") == Some(&Value::Bool(false));
     context.output.show(&result, |style| {
         let line = |one: &Value| match one.get("done") {
             Some(_) => format!(
-                "{}     {}: keys destroyed: {}, events unlinked: {}, feedback deleted: {}",
+                "{}     {}: keys destroyed: {}, events unlinked: {}, feedback deleted: {}, pheromones deleted: {}",
                 style.green("ok"),
                 field(one, "cluster"),
                 field(one, "keys"),
                 field(one, "events"),
-                field(one, "feedback")
+                field(one, "feedback"),
+                field(one, "pheromones")
             ),
             None => format!(
                 "{} {}: {}",
@@ -186,6 +197,7 @@ async fn erase(subject: &str, context: &Context) -> Result<Exit, Failure> {
         };
         items(&result, "clusters")
             .map(line)
+            .chain(is_unmatched.then(|| "nothing matched: the subject is unknown or already erased; IDs are case-sensitive".to_owned()))
             .chain([end])
             .collect::<Vec<_>>()
             .join("\n")

@@ -213,19 +213,22 @@ impl Feedback {
         Ok(gone)
     }
 
-    /// Deletes the feedback and recent questions of `author`, and those of these audit events.
+    /// Deletes the feedback and recent questions of `author`, unless that is empty, and those of these audit events.
     /// Returns how much feedback that was. Blocks.
     ///
     /// # Errors
     /// `Unavailable` when the store fails.
     pub fn erase(&self, author: &str, events: &HashSet<String>) -> Result<usize, Failure> {
+        // The anonymous caller's name is empty too.
+        let is_author = |who: &str| !author.is_empty() && who == author;
         {
             let RecentDecisions { decisions, order } = &mut *self.decisions.lock();
-            decisions.retain(|event, decided| decided.caller != author && !events.contains(event));
+            decisions
+                .retain(|event, decided| !is_author(&decided.caller) && !events.contains(event));
             order.retain(|event| decisions.contains_key(event));
         }
         let is_meant = |one: &Given| {
-            one.who == author || events.contains(&one.id) || events.contains(&one.decision)
+            is_author(&one.who) || events.contains(&one.id) || events.contains(&one.decision)
         };
         let mut given = self.given.lock();
         let changes: Vec<_> = given
@@ -237,14 +240,6 @@ impl Feedback {
         let count = changes.len();
         given.retain(|_, one| !is_meant(one));
         Ok(count)
-    }
-
-    /// Removes deleted feedback from the store's file; see [`Store::scrub`].
-    ///
-    /// # Errors
-    /// `Unavailable` when the store fails.
-    pub fn scrub(&self) -> Result<(), Failure> {
-        self.store.scrub().map_err(unavailable)
     }
 
     /// All that holds, oldest first.

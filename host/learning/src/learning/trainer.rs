@@ -22,6 +22,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 /// How much the thread stands back behind others: half way to the most.
 #[cfg(target_os = "linux")]
@@ -107,6 +108,12 @@ pub(super) struct Shared {
     says: ArcSwap<[u8; 32]>,
     /// Changes that are taken up.
     changes_seen: AtomicU64,
+    /// How often the feedback or the operators' files have changed.
+    given_changes: AtomicU64,
+    /// One more than that number at the last [`Trainer::retrain`], and at the last that is done. So
+    /// a repeated call waits for the same training.
+    retrain_asked: AtomicU64,
+    retrain_done: AtomicU64,
 }
 
 impl Trainer {
@@ -152,6 +159,9 @@ impl Trainer {
             status: Mutex::default(),
             says: ArcSwap::default(),
             changes_seen: AtomicU64::new(0),
+            given_changes: AtomicU64::new(0),
+            retrain_asked: AtomicU64::new(0),
+            retrain_done: AtomicU64::new(0),
         });
         Self {
             shared,
@@ -248,18 +258,31 @@ impl Trainer {
         events: &std::collections::HashSet<String>,
     ) -> Result<usize, Failure> {
         let taught = self.shared.taught.lock();
-        self.shared
-            .feedback
-            .erase(author, events)
-            .inspect(|_| self.shared.changed(&taught))
+        let count = self.shared.feedback.erase(author, events)?;
+        if count > 0 {
+            self.shared.changed(&taught);
+        }
+        Ok(count)
     }
 
-    /// As [`Feedback::scrub`].
-    ///
-    /// # Errors
-    /// `Unavailable` when the store fails.
-    pub fn scrub(&self) -> Result<(), Failure> {
-        self.shared.feedback.scrub()
+    /// Replaces the model with one that is trained from nothing, even if that is worse: an
+    /// incremental update keeps traces of deleted examples. Blocks until that is done, and returns
+    /// false if it takes longer than `limit`. The training then goes on.
+    pub fn retrain(&self, limit: Duration) -> bool {
+        let (shared, began) = (&self.shared, Instant::now());
+        let wanted = shared.given_changes.load(Ordering::Acquire) + 1;
+        if shared.retrain_asked.fetch_max(wanted, Ordering::AcqRel) < wanted {
+            shared.debouncer.notify();
+        }
+        while self.thread.as_ref().is_some_and(|it| !it.is_finished())
+            && shared.retrain_done.load(Ordering::Acquire) < wanted
+        {
+            if began.elapsed() > limit {
+                return false;
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        true
     }
 
     /// All feedback, oldest first.
@@ -295,10 +318,19 @@ fn run(shared: &Shared) {
     let mut changes_seen = 0;
     while let Some(changes) = shared.debouncer.wait(changes_seen) {
         changes_seen = changes;
+        let asked = shared.retrain_asked.load(Ordering::Acquire);
+        let is_anew = asked > shared.retrain_done.load(Ordering::Acquire);
+        if is_anew {
+            training.forget();
+        }
         let learning = std::panic::catch_unwind(AssertUnwindSafe(|| training.learn()));
         if learning.is_err() {
             training.fail("training panicked", "learn-panicked");
         }
+        if is_anew && shared.status.lock().state != State::Learnt {
+            shared.learnt.store(None);
+        }
+        shared.retrain_done.store(asked, Ordering::Release);
         shared.changes_seen.store(changes_seen, Ordering::Release);
     }
 }
@@ -316,6 +348,7 @@ impl Shared {
 
     /// People said something else: it is in force now, and learnt when the thread is free.
     fn changed(&self, taught: &[ExampleFile]) {
+        self.given_changes.fetch_add(1, Ordering::AcqRel);
         // First, so that nobody who sees the new digest takes the old model for settled.
         self.debouncer.notify();
         self.refresh_overrides(&self.registry.directory(), taught);

@@ -142,6 +142,12 @@ impl<'a> Training<'a> {
         }
     }
 
+    /// Drops the training state, so that the next round trains in full and replaces the model.
+    pub(super) fn forget(&mut self) {
+        self.policy.forgotten();
+        self.current = None;
+    }
+
     /// There is nobody to lead anybody to.
     fn nothing(&mut self) {
         self.policy.forgotten();

@@ -130,8 +130,12 @@ impl Admin {
         self.intend(it).await?;
         let (signals, draft) = (Arc::clone(&self.services.pheromones), draft.clone());
         let (source, now) = (who.name().to_owned(), self.clock.now_ms());
-        let lineage = it.lineage.clone();
-        blocking(move || signals.emit(&source, &draft, lineage, now)).await
+        let origin = kgents_pheromone_store::Origin {
+            caller: who.svid().to_owned(),
+            subject: it.processing.subject.clone(),
+        };
+        let cause = (it.lineage.clone(), Some(origin));
+        blocking(move || signals.emit(&source, &draft, cause, now)).await
     }
 
     /// Of one type, if the caller may sense it; else of all types, those that

@@ -140,6 +140,8 @@ pub struct Nucleus {
     issuer: Option<Arc<Issuer>>,
     /// The audit log, for its checkpoints.
     pub log: Log,
+    /// The state on disk, for erasure.
+    pub store: Arc<kgents_store::store::Store>,
 }
 
 impl Nucleus {
@@ -286,6 +288,7 @@ impl Nucleus {
         Ok(Self {
             admin: services.with(&exchange),
             exchange,
+            store: state.store(),
             authority: state.authority,
             service_accounts,
             policies: state.policies,

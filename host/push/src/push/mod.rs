@@ -6,6 +6,7 @@
 //! under the `changing` lock.
 
 mod deliver;
+mod erasure;
 mod share;
 mod signer;
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! One deployed reflex: its active version, memory and run state. A new version takes over
 //! between two runs, and is rolled back if it fails.
 
+mod erasure;
 mod faults;
 
 use super::inbox::Inbox;
@@ -41,6 +42,8 @@ pub(super) struct Activation<'a> {
     /// Under what it remembers; empty where it runs for no group.
     pub remembered: &'a str,
     pub now: Now,
+    /// The data subject of the request, which the reflex's own calls are then about.
+    pub subject: Option<&'a str>,
     /// How many pheromones are in it.
     pub seen: usize,
     /// The reflexes that led to it, as far as they matter to the one of this name.

@@ -263,7 +263,12 @@ impl Executor {
                 Action::Call(message) => self.outbox.call(&by.name, message, activation.now),
                 _ => continue,
             };
-            calls.push(ReflexCall::new(by, call, lineage.clone()));
+            calls.push(ReflexCall::new(
+                by,
+                call,
+                lineage.clone(),
+                activation.subject,
+            ));
         }
         Ok(calls)
     }

@@ -13,6 +13,7 @@ use super::deployed::{Activation, Deployed};
 use super::history_record::{self, Words};
 use super::rule::moment;
 use kgents_engine::reflexes::{Cause, Deed, Request, Stimulus, Trigger};
+use kgents_exchange::exchange::SUBJECT_LABEL;
 use kgents_exchange::ports::{
     InterceptedCall, Interceptor, RouteOverride, RuleDenial, Throttled, Verdict,
 };
@@ -171,6 +172,15 @@ impl Reflexes {
             (request.text, request.headers) = (words.text, words.headers);
         }
         let target = request.target.clone();
+        let labelled = request.target.as_deref().and_then(|name| {
+            let directory = (self.executor.directory)();
+            directory
+                .agent(name)?
+                .card
+                .labels
+                .get(SUBJECT_LABEL)
+                .cloned()
+        });
         let stimulus = Stimulus {
             now: moment(now.wall_ms),
             group: None,
@@ -180,6 +190,7 @@ impl Reflexes {
             stimulus: &stimulus,
             remembered: "",
             now,
+            subject: seen.who.subject().or(labelled.as_deref()),
             seen: 0,
             lineage: &|_| seen.lineage.clone(),
         };

@@ -21,18 +21,30 @@ pub struct ReflexCall {
     /// The reflexes that led to it, its own included.
     pub lineage: Lineage,
     by: Arc<Deployed>,
+    who: Principal,
 }
 
 impl ReflexCall {
-    pub(super) fn new(by: &Arc<Deployed>, call: Call, lineage: Lineage) -> Self {
+    pub(super) fn new(
+        by: &Arc<Deployed>,
+        call: Call,
+        lineage: Lineage,
+        subject: Option<&str>,
+    ) -> Self {
+        let who = subject.into_iter().fold(by.who.clone(), Principal::about);
         let by = Arc::clone(by);
         by.in_flight.fetch_add(1, Ordering::Relaxed);
-        Self { call, lineage, by }
+        Self {
+            call,
+            lineage,
+            by,
+            who,
+        }
     }
 
     /// The reflex, as a caller.
     pub fn who(&self) -> &Principal {
-        &self.by.who
+        &self.who
     }
 
     /// It failed.

@@ -106,6 +106,11 @@ impl RunLog {
         lately.push_back(Entry { at_ms, group, came });
     }
 
+    /// Forgets the recent outcomes, whose reasons can quote a request.
+    pub fn clear(&self) {
+        self.lately.lock().clear();
+    }
+
     /// How often it ran.
     pub fn runs(&self) -> u64 {
         self.runs.load(Ordering::Relaxed)

@@ -118,6 +118,7 @@ impl Reflexes {
                 stimulus: &group.stimulus,
                 remembered: &group.remembered,
                 now,
+                subject: None,
                 seen: group.seen,
                 lineage: &|name| group.lineage(name),
             };
@@ -183,6 +184,7 @@ impl Reflexes {
             stimulus: &stimulus,
             remembered: "",
             now,
+            subject: None,
             seen: 0,
             lineage: &|_| lineage.clone(),
         };

@@ -96,6 +96,24 @@ impl StateFlusher {
         Ok(groups)
     }
 
+    /// The reflexes that have stored a memory without a group, as all request rules do. Blocks.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn ungrouped(&self) -> Result<Vec<(String, Vec<Entry>)>, store::Error> {
+        self.save()?;
+        let rows = self.store.as_ref().map(|store| store.reflex_memory(""));
+        let memory = |(key, bytes): (String, Vec<u8>)| {
+            Some((key.strip_suffix('\0')?.to_owned(), decode(&bytes)?))
+        };
+        Ok(rows
+            .transpose()?
+            .into_iter()
+            .flatten()
+            .filter_map(memory)
+            .collect())
+    }
+
     fn rows(&self, reflex: &str) -> Result<Vec<(String, Vec<u8>)>, store::Error> {
         let store = self.store.as_ref();
         store.map_or_else(

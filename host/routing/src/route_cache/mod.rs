@@ -199,6 +199,16 @@ impl RouteCache {
         }
     }
 
+    /// Forgets all decisions, also in the shared store. Blocks.
+    ///
+    /// # Errors
+    /// As [`Shared::clear`].
+    pub fn clear(&self) -> Result<(), &'static str> {
+        self.slots.clear();
+        self.similar.clear();
+        self.shared.as_ref().map_or(Ok(()), |shared| shared.clear())
+    }
+
     /// How it does.
     pub fn counts(&self) -> Counts {
         let shared = self.shared.as_ref();

@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
 /// How long an answer may take; deciding anew takes a few milliseconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
+/// For each step of clearing the cache, which no request waits for.
+const CLEAR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server is left alone that did not answer.
 const COOLDOWN: Duration = Duration::from_secs(5);
 /// How long a decision is kept by the server.
@@ -103,6 +105,8 @@ enum Job {
     Connect,
     /// Keep a value under a name.
     Write(String, Vec<u8>),
+    /// Delete all decisions, and report the result.
+    Clear(SyncSender<Result<(), &'static str>>),
 }
 
 struct Server {
@@ -197,6 +201,13 @@ impl Shared for Redis {
         }
     }
 
+    fn clear(&self) -> Result<(), &'static str> {
+        let (done, result) = sync_channel(1);
+        // A job that is not taken drops its sender.
+        let _ = self.jobs.send(Job::Clear(done));
+        result.recv().unwrap_or(Err("the writer thread has ended"))
+    }
+
     fn counts(&self) -> SharedCounts {
         SharedCounts {
             failures: self.server.failures.load(Ordering::Relaxed),
@@ -216,6 +227,9 @@ impl Server {
                     }
                     self.is_connecting.store(false, Ordering::Release);
                 }
+                Job::Clear(done) => {
+                    let _ = done.send(self.clear().map_err(|error| kind(&error)));
+                }
                 Job::Write(name, value) => {
                     let mut set = cmd("SET");
                     set.arg(name).arg(value).arg("EX").arg(TTL.as_secs());
@@ -228,6 +242,26 @@ impl Server {
                     }
                 }
             }
+        }
+    }
+
+    fn clear(&self) -> Result<(), RedisError> {
+        let mut connection = self.client.get_connection_with_timeout(CLEAR_TIMEOUT)?;
+        connection.set_read_timeout(Some(CLEAR_TIMEOUT))?;
+        connection.set_write_timeout(Some(CLEAR_TIMEOUT))?;
+        let mut cursor = 0;
+        loop {
+            let mut scan = cmd("SCAN");
+            scan.arg(cursor).arg("MATCH").arg(format!("{PREFIX}*"));
+            let (next, names): (u64, Vec<Vec<u8>>) =
+                scan.arg("COUNT").arg(1000).query(&mut connection)?;
+            if !names.is_empty() {
+                cmd("DEL").arg(names).query::<()>(&mut connection)?;
+            }
+            if next == 0 {
+                return Ok(());
+            }
+            cursor = next;
         }
     }
 

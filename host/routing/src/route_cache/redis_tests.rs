@@ -95,6 +95,42 @@ fn ask(decisions: &RouteCache, world: &World, question: &str) -> String {
 }
 
 #[test]
+fn clearing_removes_every_decision_and_no_other_key_or_fails() {
+    let Some(server) = Process::start(free_port()) else {
+        return;
+    };
+    let (world, redis) = (World::with(&FLEET), client(&server.url()));
+    let mut connection = Client::open(server.url().secret())
+        .unwrap()
+        .get_connection()
+        .unwrap();
+    cmd("SET")
+        .arg("other")
+        .arg(1)
+        .query::<()>(&mut connection)
+        .unwrap();
+    let mut keys = || {
+        cmd("KEYS")
+            .arg("*")
+            .query::<Vec<String>>(&mut connection)
+            .unwrap()
+    };
+    let cache = decisions(&world, &redis);
+    ask(&cache, &world, QUESTION);
+    until(|| {
+        redis.put(format!("{PREFIX}0"), vec![1]);
+        keys().len() > 1
+    });
+    cache.clear().unwrap();
+    assert_eq!(
+        (keys(), cache.counts().entries),
+        (vec!["other".to_owned()], 0)
+    );
+    drop(server);
+    assert!(cache.clear().is_err());
+}
+
+#[test]
 fn decisions_outlive_a_process_and_a_server_that_goes_away_costs_no_answer() {
     let Some(server) = Process::start(free_port()) else {
         return;

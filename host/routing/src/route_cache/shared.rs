@@ -20,6 +20,12 @@ pub trait Shared: Send + Sync {
     /// Keeps a value for a while, some time later or never. Does not block.
     fn put(&self, name: String, value: Vec<u8>);
 
+    /// Deletes all decisions, including those that wait to be written. Blocks.
+    ///
+    /// # Errors
+    /// The cause, without anything that may be secret.
+    fn clear(&self) -> Result<(), &'static str>;
+
     /// What it was asked, and how it went.
     fn counts(&self) -> SharedCounts;
 }

@@ -92,6 +92,10 @@ impl Similar {
         found
     }
 
+    pub(super) fn clear(&self) {
+        *self.inner.lock() = Inner::default();
+    }
+
     /// Number of texts.
     pub(super) fn len(&self) -> usize {
         self.inner.lock().count

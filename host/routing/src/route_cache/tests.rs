@@ -584,6 +584,11 @@ impl Shared for Fake {
         self.0.lock().insert(name, value);
     }
 
+    fn clear(&self) -> Result<(), &'static str> {
+        self.0.lock().clear();
+        Ok(())
+    }
+
     fn counts(&self) -> SharedCounts {
         SharedCounts::default()
     }

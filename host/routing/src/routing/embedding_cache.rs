@@ -22,6 +22,10 @@ impl Default for EmbeddingCache {
 }
 
 impl EmbeddingCache {
+    pub(super) fn clear(&self) {
+        self.0.clear();
+    }
+
     /// What the encoder makes of a question. Waits for who is asking it the same.
     pub(super) fn of(
         &self,

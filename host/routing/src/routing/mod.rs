@@ -123,6 +123,19 @@ impl Routing {
         }
     }
 
+    /// Forgets all cached questions, with their embeddings and decisions. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` when the shared cache cannot be cleared.
+    pub fn clear_caches(&self) -> Result<(), Failure> {
+        self.embeddings.clear();
+        self.parts.decisions.clear().map_err(|why| {
+            let message = format!("cannot clear the shared route cache: {why}");
+            Failure::new(FailureKind::Unavailable, message)
+                .hint("check that Redis is up, and permits SCAN and DEL")
+        })
+    }
+
     /// Takes a question up.
     pub fn ask(&self, who: &Principal, asking: &RouteRequest<'_>) -> RoutingState {
         let parts = &self.parts;

@@ -1,4 +1,4 @@
-//! Removes deleted feedback from the file. redb neither clears free pages nor drops all of them
+//! Removes deleted rows from the files. redb neither clears free pages nor drops all of them
 //! when it compacts, so the live rows are copied to a new file, which replaces the old one.
 
 use std::fs::{self, File};
@@ -8,19 +8,48 @@ use redb::{
     Value, WriteTransaction,
 };
 
-use super::{BY_NAME, CALLERS, Error, META, PHEROMONES, SCRUBBED, Store, file};
+use super::{BY_NAME, CALLERS, Error, META, PHEROMONES, Store, VECTORS_CLEAN, file};
 
 impl Store {
-    /// Rewrites the file, unless no feedback was deleted since the last time. Blocks, and so does
-    /// every other use of the store meanwhile.
+    /// Removes pheromones, in one commit.
+    ///
+    /// # Errors
+    /// When the store fails; nothing is changed then.
+    pub fn remove_pheromones(&self, numbers: &[u64]) -> Result<(), Error> {
+        let db = self.db.read();
+        let write = db.begin_write()?;
+        for number in numbers {
+            write.open_table(PHEROMONES)?.remove(number)?;
+        }
+        Ok(write.commit()?)
+    }
+
+    /// Whether the embeddings may include those of deleted feedback.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn has_stale_vectors(&self) -> Result<bool, Error> {
+        let db = self.db.read();
+        let meta = db.begin_read()?.open_table(META)?;
+        Ok(meta.get(VECTORS_CLEAN)?.is_none())
+    }
+
+    /// Deletes all embeddings. They are keyed by a digest, so those of deleted texts cannot be told
+    /// from the rest.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub fn clear_vectors(&self) -> Result<(), Error> {
+        self.vectors.clear()?;
+        mark_vectors_clean(&self.db.read())
+    }
+
+    /// Rewrites the file. Blocks, and so does every other use of the store meanwhile.
     ///
     /// # Errors
     /// When the store fails, or the disk has no room for a copy. No row is lost then.
     pub fn scrub(&self) -> Result<(), Error> {
         let mut db = self.db.write();
-        if db.begin_read()?.open_table(META)?.get(SCRUBBED)?.is_some() {
-            return Ok(());
-        }
         let path = self.path.with_extension("copy");
         let replace = || -> Result<Database, Error> {
             file::make(&path)?;
@@ -37,6 +66,14 @@ impl Store {
     }
 }
 
+pub(super) fn mark_vectors_clean(db: &Database) -> Result<(), Error> {
+    let write = db.begin_write()?;
+    write
+        .open_table(META)?
+        .insert(VECTORS_CLEAN, b"true".as_slice())?;
+    Ok(write.commit()?)
+}
+
 fn copy_all(from: &Database, to: &Database) -> Result<(), Error> {
     let (read, write) = (from.begin_read()?, to.begin_write()?);
     for table in BY_NAME {
@@ -44,9 +81,6 @@ fn copy_all(from: &Database, to: &Database) -> Result<(), Error> {
     }
     copy_table(&read, &write, CALLERS)?;
     copy_table(&read, &write, PHEROMONES)?;
-    write
-        .open_table(META)?
-        .insert(SCRUBBED, b"true".as_slice())?;
     Ok(write.commit()?)
 }
 
@@ -91,6 +125,29 @@ mod tests {
     }
 
     #[test]
+    fn embeddings_are_stale_from_a_deletion_until_they_are_cleared_also_across_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Store::open(&dir.path().join("state.redb")).unwrap();
+        let has_text = || {
+            let bytes = fs::read(dir.path().join("vectors.redb")).unwrap();
+            bytes.windows(7).any(|it| it == b"Mallory")
+        };
+        let store = open();
+        assert!(!store.has_stale_vectors().unwrap());
+        store.put_vectors(&[([1; 32], b"Mallory".to_vec())]);
+        store.change_feedback(&[("f", None)]).unwrap();
+        drop(store);
+
+        let store = open();
+        store.put_vectors(&[([2; 32], b"Mallory".to_vec())]);
+        assert!(store.has_stale_vectors().unwrap() && has_text());
+        store.clear_vectors().unwrap();
+        assert_eq!(store.vector(&[1; 32]).unwrap(), None);
+        drop(store);
+        assert!(!open().has_stale_vectors().unwrap() && !has_text());
+    }
+
+    #[test]
     fn a_scrub_leaves_no_deleted_feedback_and_every_other_row() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.redb");
@@ -129,12 +186,7 @@ mod tests {
             store.scrub().unwrap();
             assert!(!has_text());
         }
-        let file = path.metadata().unwrap();
-        store.scrub().unwrap();
-        assert_eq!(
-            (file.ino(), file.mode() & 0o777),
-            (path.metadata().unwrap().ino(), 0o600)
-        );
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
         assert!(Store::open(&path).err().unwrap().is_in_use());
 
         store.change_cards(4, &[]).unwrap();

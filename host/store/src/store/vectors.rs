@@ -37,6 +37,20 @@ impl Vectors {
         }
     }
 
+    pub fn has_file(&self) -> bool {
+        self.path.exists()
+    }
+
+    /// Replaces the file with an empty one, which also drops its unused pages.
+    pub fn clear(&self) -> Result<(), Error> {
+        let mut kept = self.kept.lock();
+        *kept = CacheState::default();
+        match self.has_file() {
+            true => file::make(&self.path),
+            false => Ok(()),
+        }
+    }
+
     /// Takes over those that the state itself held before they had a file of their own.
     /// They stay there, too, until they are written here.
     pub fn take_over(&self, state: &Database) -> Result<(), Error> {
