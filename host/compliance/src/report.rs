@@ -141,7 +141,7 @@ impl Report {
         let missing = trails.scan(|row| {
             let day = period.day_of(row.time);
             // A sidecar dates its own events.
-            if row.event.metadata.recorded_by.is_none() {
+            if version < 3 || row.event.metadata.recorded_by.is_none() {
                 first_day = first_day.min(day);
             }
             erasures.add(row, period.has(day));

@@ -109,7 +109,7 @@ impl Sender<'_> {
             }
         };
         if !is_segment(record.event())
-            || !(is_call_kind(kind) || kind == "CONNECT")
+            || !(is_call_kind(kind) || matches!(kind.as_str(), "CONNECT" | "RECOVER"))
             || svid.len().max(target.len()) > NAME_BYTES_MAX
             || at_ms.is_none_or(|at_ms| at_ms > self.now_ms.saturating_add(AHEAD_MS_MAX))
         {

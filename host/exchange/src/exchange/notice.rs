@@ -80,7 +80,7 @@ impl Exchange {
         let mut event = self.event(Notice {
             kind: "RECOVER",
             svid,
-            target: "audit",
+            target: "audit:log",
             operation: &format!("{count} earlier calls have no outcome"),
             outcome: DecisionOutcome::Allowed,
             reason: None,
