@@ -40,6 +40,7 @@ mod servers;
 mod sidecars;
 mod streams;
 mod tasks;
+mod tenants;
 mod third_party;
 mod tracing;
 mod tutorial;

@@ -238,8 +238,15 @@ impl Mesh {
     /// # Panics
     /// When nothing is.
     pub fn metrics(&self) -> String {
-        let admin = Client::new(self.run["admin"].as_str().unwrap(), None);
-        admin.get("/metrics").text()
+        Client::new(self.admin_url(), None).get("/metrics").text()
+    }
+
+    /// The URL of the admin listener.
+    ///
+    /// # Panics
+    /// When it never ran.
+    pub fn admin_url(&self) -> &str {
+        self.run["admin"].as_str().unwrap()
     }
 
     /// A page of the public listener, without identity.

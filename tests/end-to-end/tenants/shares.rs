@@ -1,0 +1,57 @@
+//! Each namespace pays from its own share.
+
+use kgents_tests::{Agent, Client, until};
+use serde_json::{Value, json};
+
+use super::cluster::{Cluster, Key};
+
+fn apply(cluster: &Cluster, (kind, namespace, name): (&'static str, &str, &str), spec: &Value) {
+    let key = Key::new(kind, namespace, name);
+    cluster.apply(&key, &cluster.prepare(&key, spec), 1);
+}
+
+fn is_answered(client: &Client, text: &str) -> bool {
+    let answer = client.say("/agents/greedy", text);
+    answer.json().get("result").is_some()
+}
+
+#[test]
+fn a_tenants_pods_budgets_and_reflexes_spend_only_its_share() {
+    let mut cluster = Cluster::start("shares: { spender: { tokens: 5000 } }", "");
+    let agent = Agent::start();
+    let address = agent.address();
+    let (_, port) = address.rsplit_once(':').unwrap();
+    let url = format!("http://greedy.spender.svc.localhost:{port}/rpc");
+    let card = json!({ "description": "Spends", "interfaces": [{ "url": url }], "skills": [{ "id": "spend" }] });
+    apply(&cluster, ("AgentCard", "spender", "greedy"), &card);
+    let policy = json!({ "cedar": "permit (principal, action, resource);" });
+    apply(&cluster, ("Policy", "spender", "all"), &policy);
+    let budget = json!({ "account": "rich", "tokens": 1_000_000_000 });
+    apply(&cluster, ("Budget", "spender", "rich"), &budget);
+    let reflex = json!({
+        "io_pattern": "mesh-only", "trigger": { "request": { "to": "greedy" } }, "when": "request.text == \"again\"",
+        "then": [{ "call": { "agent": "greedy", "text": "use 700" } }],
+    });
+    apply(&cluster, ("Reflex", "spender", "repeat"), &reflex);
+    let used = |cluster: &Cluster, account: &str| {
+        cluster.mesh.json(&["budget", "show", account])["used"].clone()
+    };
+
+    assert!(is_answered(&cluster.pod("spender", "default"), "again"));
+    until("the reflex's call", || {
+        (used(&cluster, "namespace.spender") == 700).then_some(())
+    });
+    assert!(is_answered(&cluster.pod("spender", "rich"), "use 2000000"));
+    cluster.mesh.kill();
+    cluster.mesh.up();
+    for account in ["default", "rich"] {
+        let refused = cluster
+            .pod("spender", account)
+            .say("/agents/greedy", "hello");
+        assert_eq!(refused.refusal().reason, "BUDGET_EXHAUSTED", "{account}");
+    }
+    assert!(is_answered(&cluster.pod("bystander", "default"), "use 5"));
+    assert!(is_answered(&cluster.operator, "use 9"));
+    let accounts = ["namespace.spender", "namespace.bystander", "mesh"];
+    assert_eq!(accounts.map(|name| used(&cluster, name)), [100_700, 5, 9]);
+}
