@@ -29,6 +29,7 @@ use std::process::{Command, ExitCode};
 use std::time::Instant;
 
 use cluster::Cluster;
+use kgents_tests::process::is_installed;
 use kgents_tests::root;
 
 type Scenario = (&'static str, fn(&Cluster));
@@ -74,18 +75,29 @@ fn main() -> ExitCode {
         .filter(|(name, _)| is_chosen(*name))
         .collect();
     let is_inside = std::env::var_os("NODE_DIR").is_some();
+    let mut skipped = Vec::new();
+    let spinkube_lacks = match is_existing {
+        true => Some("spinkube: it needs the registry and operator of our own cluster"),
+        false if !is_installed("go") => Some("spinkube: go is not installed"),
+        false if !is_installed("docker-registry") => {
+            Some("spinkube: docker-registry is not installed")
+        }
+        false => None,
+    };
+    if let Some(why) = spinkube_lacks.filter(|_| is_chosen("spinkube")) {
+        chosen.retain(|(name, _)| *name != "spinkube");
+        skipped.push(why);
+    }
     if !is_inside && !is_existing {
-        if is_chosen("spinkube") {
+        if let Some(why) = why_unsupported() {
+            return summary(0, 0, &[&format!("cluster: {why}")]);
+        }
+        if is_chosen("spinkube") && spinkube_lacks.is_none() {
             process::succeed(
                 Command::new(root().join("tests/cluster/spin-operator.sh")).arg("build"),
             );
         }
         return start_node(image, &arguments);
-    }
-    let mut skipped = Vec::new();
-    if is_existing && is_chosen("spinkube") {
-        chosen.retain(|(name, _)| *name != "spinkube");
-        skipped.push("spinkube: it needs the registry and operator of our own cluster");
     }
     let cluster = Cluster::new(kgents.into());
     if is_existing {
@@ -112,17 +124,24 @@ fn main() -> ExitCode {
     summary(passed, failed, &skipped)
 }
 
+fn node_script() -> Command {
+    Command::new(root().join("tests/cluster/node.sh"))
+}
+
+/// The reason why this machine cannot run a cluster, if there is one.
+fn why_unsupported() -> Option<String> {
+    let checked = node_script().arg("check").output().unwrap();
+    let why = String::from_utf8_lossy(&checked.stderr).trim().to_owned();
+    (checked.status.code() == Some(UNSUPPORTED)).then_some(why)
+}
+
 /// Runs this program again, inside a new cluster.
 fn start_node(image: &str, arguments: &[String]) -> ExitCode {
-    let mut node = Command::new(root().join("tests/cluster/node.sh"));
+    let mut node = node_script();
     node.arg(image)
         .arg(std::env::current_exe().unwrap())
         .args(arguments);
-    match node.status().unwrap().code() {
-        Some(0) => ExitCode::SUCCESS,
-        Some(UNSUPPORTED) => summary(0, 0, &["cluster: this machine cannot run one"]),
-        _ => ExitCode::FAILURE,
-    }
+    ExitCode::from(u8::from(!node.status().unwrap().success()))
 }
 
 fn summary(passed: usize, failed: usize, skipped: &[&str]) -> ExitCode {

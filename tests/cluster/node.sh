@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Runs a command on a one-node Kubernetes cluster with real pods, without Docker:
+#   node.sh install                   installs its tools with apt-get and micromamba; nothing else does
+#   node.sh check                     only checks that this machine can run it
 #   node.sh IMAGE_ARCHIVE COMMAND...
 # The cluster lives in network, mount and PID namespaces of its own and ends with the command.
 # It writes to no cgroup, so resource limits are not enforced; nor are NetworkPolicies.
-# Needs root on Debian, and micromamba. Exits with 77 where it cannot run.
+# Needs root on Debian. Where it cannot run, it prints why and exits with 77.
 set -euo pipefail
 
 KUBERNETES=1.34.3
@@ -28,8 +30,16 @@ await() {
 # daemon NAME ARGUMENTS...
 daemon() { "$@" &>"$1.log" & }
 
+has_system_packages() {
+  for program in ip iptables openssl; do command -v $program >/dev/null || return; done
+  for library in libseccomp.so.2 libyajl.so.2; do ldconfig -p | grep $library >/dev/null || return; done
+}
+
 install_tools() {
-  if ! command -v ip >/dev/null || ! command -v iptables >/dev/null || ! ldconfig -p | grep libyajl.so.2 >/dev/null; then
+  for program in apt-get micromamba; do
+    command -v $program >/dev/null || unsupported "installing its tools needs $program"
+  done
+  if ! has_system_packages; then
     apt-get update -q >/dev/null
     DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends \
       iproute2 iptables libseccomp2 libyajl2 openssl >/dev/null 2>&1
@@ -179,14 +189,20 @@ EOF
 
 if [ -z "${NODE_DIR:-}" ]; then
   [ "$(id -u)" = 0 ] || unsupported "it needs root"
-  for program in apt-get micromamba unshare; do
+  for program in setpriv unshare; do
     command -v $program >/dev/null || unsupported "it needs $program"
   done
   isolated=(unshare --net --mount --pid --uts --ipc --fork --kill-child --mount-proc)
   "${isolated[@]}" true 2>/dev/null || unsupported "this machine allows no namespaces"
-  install_tools
+  if [ "$1" = install ]; then
+    install_tools
+    exit
+  fi
+  has_system_packages && [ -e "$TOOLS/installed" ] ||
+    unsupported "its tools are not installed; run tests/cluster/node.sh install, which uses apt-get"
   "${isolated[@]}" sh -c 'ip link add probe type bridge && iptables -t nat -L' &>/dev/null ||
     unsupported "the kernel has no bridges or no iptables"
+  [ "$1" != check ] || exit 0
   NODE_DIR=$(mktemp -d)
   export NODE_DIR KUBECONFIG=$NODE_DIR/kubeconfig
   trap 'rm -rf "$NODE_DIR"' EXIT

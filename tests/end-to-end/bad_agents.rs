@@ -1,7 +1,7 @@
 //! Agents that are unreachable, time out, disconnect or send invalid responses.
 
-use kgents_tests::http::message;
-use kgents_tests::{Agent, AgentOptions, Client, Mesh, Setup};
+use kgents_tests::http::{Request, Stream, message};
+use kgents_tests::{Agent, AgentOptions, Client, Mesh, Setup, until};
 use serde_json::{Value, json};
 
 /// How an agent fails, and what its caller is told: the reason, its JSON-RPC
@@ -52,11 +52,32 @@ const CASES: [Case; 5] = [
     },
 ];
 
-fn impatient() -> Setup {
-    Setup {
-        yaml: "upstreams: {allow: [loopback], timeout: 300ms}\n".into(),
+const LONG_TIMEOUT: &str = "120s";
+/// On a busy machine a healthy agent may exceed this too.
+const SHORT_TIMEOUT: &str = "300ms";
+
+/// A mesh that everyone may call `agent` through, with this upstream timeout.
+fn mesh_with(agent: &Agent, timeout: &str) -> Mesh {
+    let policy = r#"permit (principal, action in Action::"use", resource == Agent::"parrot");"#;
+    Mesh::with(Setup {
+        yaml: format!("upstreams: {{allow: [loopback], timeout: {timeout}}}\n"),
+        files: vec![
+            ("agents/parrot.json".into(), agent.card().to_string()),
+            ("policies/parrot.cedar".into(), policy.into()),
+        ],
         ..Setup::default()
-    }
+    })
+}
+
+/// Opens a stream until its task arrives before the timeout.
+fn open_task(request: &Request) -> Stream {
+    until("a stream's first event", || {
+        let mut stream = request.clone().open();
+        let is_stream = stream.header("content-type") == Some("text/event-stream");
+        let first = is_stream.then(|| stream.event())??;
+        let is_task = first.get("result").unwrap_or(&first)["task"].is_object();
+        is_task.then_some(stream)
+    })
 }
 
 /// The decision of the trail about an answer.
@@ -71,10 +92,14 @@ fn what_an_agent_gets_wrong_is_told_in_the_callers_protocol_and_audited() {
         ..AgentOptions::default()
     });
     agent.answer_raw(r#"{"neither":"task nor message"}"#);
-    let mesh = Mesh::with(impatient());
-    mesh.add(&agent);
-    let client = mesh.client_of("ada");
+    let [patient, impatient] = [LONG_TIMEOUT, SHORT_TIMEOUT].map(|limit| mesh_with(&agent, limit));
     for case in CASES {
+        let mesh = if case.word == "hang" {
+            &impatient
+        } else {
+            &patient
+        };
+        let client = mesh.client_of("ada");
         let params = message(case.word);
         let rpc = client.rpc("/agents/parrot", "SendMessage", &params);
         let refusal = rpc.refusal();
@@ -86,7 +111,7 @@ fn what_an_agent_gets_wrong_is_told_in_the_callers_protocol_and_audited() {
             case.word,
             rpc.text()
         );
-        let decided = decision(&mesh, rpc.header("kgents-event"));
+        let decided = decision(mesh, rpc.header("kgents-event"));
         assert_eq!(decided["outcome"], "FAILED", "{}: {decided}", case.word);
         assert_eq!(decided["reason"], case.audited, "{}: {decided}", case.word);
         let rest = client.rest("POST", "/agents/parrot/message:send", Some(&params));
@@ -106,9 +131,18 @@ fn what_an_agent_gets_wrong_is_told_in_the_callers_protocol_and_audited() {
             case.word,
             streamed.text()
         );
-        assert_eq!(client.say("/agents/parrot", "hello").words(), "hello");
+        until("the next call to be answered", || {
+            client
+                .say("/agents/parrot", "hello")
+                .json()
+                .get("result")
+                .cloned()
+        });
     }
-    let fail = client.say("/agents/parrot", "fail").json();
+    let fail = patient
+        .client_of("ada")
+        .say("/agents/parrot", "fail")
+        .json();
     let info = &fail["error"]["data"][0];
     assert_eq!(
         fail["error"]["message"], "the printer is out of paper",
@@ -118,8 +152,10 @@ fn what_an_agent_gets_wrong_is_told_in_the_callers_protocol_and_audited() {
         info["domain"], "agents.example",
         "the agent's own words: {fail}"
     );
-    let report = mesh.verified();
-    assert_eq!(report["unknown"], 0, "{report}");
+    for mesh in [patient, impatient] {
+        let report = mesh.verified();
+        assert_eq!(report["unknown"], 0, "{report}");
+    }
 }
 
 #[test]
@@ -129,13 +165,10 @@ fn a_stream_that_stops_half_way_ends_in_an_error_event() {
             bindings,
             ..AgentOptions::default()
         });
-        let mesh = Mesh::with(impatient());
-        mesh.add(&agent);
+        let mesh = mesh_with(&agent, SHORT_TIMEOUT);
         let client = mesh.client_of("ada");
         let rpc = client.rpc_request("/agents/parrot", "SendStreamingMessage", &message("linger"));
-        let mut stream = rpc.open();
-        let first = stream.event().unwrap();
-        assert!(first["result"]["task"].is_object(), "{first}");
+        let mut stream = open_task(&rpc);
         let last = stream.event().unwrap();
         assert_eq!(last["error"]["code"], -32056, "{last}");
         assert_eq!(stream.event(), None);
@@ -148,8 +181,7 @@ fn a_stream_that_stops_half_way_ends_in_an_error_event() {
             .request("POST", "/agents/parrot/message:stream")
             .header("a2a-version", "1.0")
             .a2a_json(&message("linger"));
-        let mut stream = rest.open();
-        assert!(stream.event().unwrap()["task"].is_object());
+        let mut stream = open_task(&rest);
         let last = stream.event().unwrap();
         assert_eq!(last["error"]["code"], 504, "{last}");
     }

@@ -110,7 +110,7 @@ fn the_reference_mcp_servers_are_imported_from_a_clients_settings() {
         .arg(&modules)
         .args(packages);
     if !npm.status().is_ok_and(|status| status.success()) {
-        println!("skipped: the reference MCP servers from npm");
+        println!("skipped: npm: it cannot install the reference MCP servers");
         return;
     }
     let mesh = Mesh::start();

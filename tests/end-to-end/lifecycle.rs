@@ -123,8 +123,9 @@ fn a_caller_that_hangs_up_leaves_an_outcome_and_ends_its_stream() {
         data["reserved"], 0,
         "what was set aside is free again: {data}"
     );
-    let active = metric(&mesh, "active");
-    assert_eq!(active, Some(0.0), "nothing is under way");
+    until("no call to be active", || {
+        (metric(&mesh, "active") == Some(0.0)).then_some(())
+    });
 }
 
 /// The value of the one metric whose name holds `part`.

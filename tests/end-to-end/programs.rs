@@ -1,6 +1,7 @@
 //! MCP servers that the mesh spawns: their settings, failures, and the tools a routed
 //! request may run.
 
+use kgents_tests::process::has;
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, Ran, Setup, root, until};
 use serde_json::{Value, json};
@@ -24,6 +25,9 @@ fn add_tools(mesh: &Mesh, name: &str, tools: &Value) -> Ran {
 
 #[test]
 fn a_routed_question_runs_only_a_read_only_tool_that_takes_free_text() {
+    if !has("python3") {
+        return;
+    }
     let mesh = Mesh::start();
     for (name, parameter, is_read_only, routed, by_name) in [
         ("search", "query", true, 0, 0),
@@ -46,6 +50,9 @@ fn a_routed_question_runs_only_a_read_only_tool_that_takes_free_text() {
 
 #[test]
 fn a_reflex_sees_the_tool_that_will_run_however_it_is_named() {
+    if !has("python3") {
+        return;
+    }
     let rule = "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: { name: no-post }\nspec:\n  trigger: { request: {} }\n  when: has(request.skill) && request.skill == 'post'\n  then: [deny: { reason: Not here. }]\n";
     let policy = r#"permit (principal is Reflex, action == Action::"screen", resource);"#;
     let files = vec![
@@ -103,6 +110,9 @@ fn check_and_show_name_a_configured_program_that_does_not_start_without_its_secr
 
 #[test]
 fn a_program_that_starts_slowly_and_exits_on_an_unknown_method_is_added() {
+    if !has("python3") {
+        return;
+    }
     let tools = json!([tool("search", "query", true)]).to_string();
     let mesh = Mesh::start();
     add(&mesh, "slow", &["python3", &script(), &tools, "11"]).ended(0);
@@ -111,6 +121,9 @@ fn a_program_that_starts_slowly_and_exits_on_an_unknown_method_is_added() {
 
 #[test]
 fn a_program_gets_its_folder_and_variables_from_the_mesh_and_from_files() {
+    if !has("python3") {
+        return;
+    }
     let (script, tools) = (script(), json!([tool("search", "query", true)]).to_string());
     let server = |more: Value| {
         let mut server = json!({"command": "python3", "args": [script, tools]});
@@ -173,6 +186,9 @@ fn a_remote_server_gets_every_header_and_is_not_healthy_while_it_only_redirects(
 
 #[test]
 fn a_broken_schema_costs_one_tool_and_an_apps_page_stays_readable() {
+    if !has("python3") {
+        return;
+    }
     let mut broken = tool("shape", "text", true);
     broken["outputSchema"] =
         json!({"type": "object", "properties": {"s": {"$ref": "#/$defs/Missing"}}});
@@ -207,6 +223,9 @@ fn a_broken_schema_costs_one_tool_and_an_apps_page_stays_readable() {
 
 #[test]
 fn an_import_adds_the_servers_that_start_and_names_the_others() {
+    if !has("python3") {
+        return;
+    }
     let tools = json!([tool("search", "query", true)]).to_string();
     let servers = json!({"good": {"command": "python3", "args": [script(), tools]}, "bad": {"command": "false"}});
     let mesh = Mesh::start();

@@ -53,7 +53,9 @@ fn the_reflexes_that_come_with_the_mesh_act_by_the_policies_that_come_with_it() 
     let led = client.say("/", "@echo, is anybody there?");
     assert_eq!(led.header("kgents-method"), Some("rule"), "{}", led.text());
     assert_eq!(led.header("kgents-agent"), Some("echo"));
-    let told = client.get("/v1/reflexes/sense-and-warn").json();
+    let told = until("the reaction to be counted", || {
+        Some(client.get("/v1/reflexes/sense-and-warn").json()).filter(|told| told["fired"] != 0)
+    });
     assert_eq!(
         (&told["state"], &told["fired"]),
         (&json!("running"), &json!(1)),

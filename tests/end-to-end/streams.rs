@@ -102,13 +102,12 @@ fn is_slow(number: usize) -> bool {
     number.is_multiple_of(SLOW_ONE_OF)
 }
 
-/// Lets this process open as many files as it has to.
-fn take_files() {
+/// Raises this process's limit of open files to [`FILES`]; false if the hard limit is lower.
+fn raise_file_limit() -> bool {
     let limit = getrlimit(Resource::Nofile);
-    if limit.current.is_some_and(|current| current < FILES) {
-        let current = Some(limit.maximum.map_or(FILES, |most| most.min(FILES)));
-        setrlimit(Resource::Nofile, Rlimit { current, ..limit }).unwrap();
-    }
+    let current = Some(FILES);
+    limit.current.is_none_or(|current| current >= FILES)
+        || setrlimit(Resource::Nofile, Rlimit { current, ..limit }).is_ok()
 }
 
 /// Waits until nothing more is taken from the agent.
@@ -124,7 +123,9 @@ fn held_up(agent: &Agent) {
 
 #[test]
 fn a_thousand_callers_hear_their_own_and_slow_ones_fill_no_memory() {
-    take_files();
+    if !raise_file_limit() {
+        return println!("skipped: open-files: the hard limit is below {FILES}");
+    }
     let agent = Agent::start();
     let mesh = Mesh::start();
     mesh.add(&agent);

@@ -155,10 +155,10 @@ fn whoever_a_caller_names_is_told_how_its_task_ended() {
                 .any(|seen| seen.text().contains("s3cret"))
         );
     }
-    assert!(
-        mesh.metrics()
-            .contains("kgents_notifications_total{outcome=\"delivered\"} 2")
-    );
+    until("both deliveries to be counted", || {
+        let delivered = "kgents_notifications_total{outcome=\"delivered\"} 2";
+        mesh.metrics().contains(delivered).then_some(())
+    });
     let forged = json!({"task": {"id": "herald-task-0", "status": {"state": "TASK_STATE_FAILED"}}});
     let guessed = format!("/v1/notifications/{}", "0".repeat(64));
     assert_eq!(mesh.stranger().post(&guessed, &forged).status, 401);

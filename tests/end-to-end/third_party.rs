@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use kgents_tests::process::{Killed, free_address, run};
+use kgents_tests::process::{Killed, free_address, has, run};
 use kgents_tests::scripted::Scripted;
 use kgents_tests::{Agent, Client, Mesh, Sidecar, root, target, until};
 use serde_json::{Value, json};
@@ -54,6 +54,9 @@ fn python() -> Command {
 #[test]
 #[ignore = "third-party"]
 fn the_openai_client_reaches_llama_cpp_and_is_charged_what_it_used() {
+    if !(has("micromamba") && has("python3")) {
+        return;
+    }
     let (address, mut server) = (free_address(), conda("llama-server"));
     let model = target().join("third-party/smol.gguf");
     if !model.exists() {
@@ -147,6 +150,9 @@ fn tree(file: &Path, servers: usize) -> (Vec<Value>, Value) {
 #[test]
 #[ignore = "third-party"]
 fn one_trace_runs_through_two_clusters_to_the_agent() {
+    if !has("go") {
+        return;
+    }
     let (grpc, http, dir) = (free_address(), free_address(), tempfile::tempdir().unwrap());
     let file = dir.path().join("spans");
     let _receiver = Killed::start(go("receiver").args([&grpc, &http]), &file);
@@ -178,6 +184,9 @@ fn one_trace_runs_through_two_clusters_to_the_agent() {
 #[test]
 #[ignore = "third-party"]
 fn the_collector_receives_one_trace_over_both_protocols() {
+    if !has("go") {
+        return;
+    }
     let (grpc, http, dir) = (free_address(), free_address(), tempfile::tempdir().unwrap());
     let _receiver = Killed::start(
         go("receiver").args([&grpc, &http]),
@@ -245,6 +254,9 @@ fn the_collector_receives_one_trace_over_both_protocols() {
 #[test]
 #[ignore = "third-party"]
 fn segments_reach_seaweedfs_before_they_expire_and_duckdb_reads_them() {
+    if !(has("micromamba") && has("python3")) {
+        return;
+    }
     let dir = tempfile::tempdir().unwrap();
     let (s3, mut weed) = (free_address(), conda("weed"));
     let keys = [
@@ -351,6 +363,9 @@ fn segments_reach_seaweedfs_before_they_expire_and_duckdb_reads_them() {
 #[test]
 #[ignore = "third-party"]
 fn the_foundation_sdk_accepts_the_dashboard() {
+    if !has("go") {
+        return;
+    }
     let (file, changed) = (
         root().join("spinkube/chart/files/dashboard.json"),
         tempfile::NamedTempFile::new().unwrap(),

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use kgents_tests::mesh::OPERATOR;
+use kgents_tests::process::has;
 use kgents_tests::{binary, root, until};
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -86,6 +87,9 @@ impl Drop for Shell {
 
 #[test]
 fn the_tutorial_runs_and_prints_what_it_shows() {
+    if !(has("bash") && has("python3")) {
+        return;
+    }
     let page = with_free_ports(&fs::read_to_string(root().join("docs/tutorial.md")).unwrap());
     let steps = steps(&page);
     assert!(!steps.is_empty(), "the tutorial has no `sh` block");

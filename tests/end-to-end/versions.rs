@@ -77,7 +77,7 @@ fn the_official_clients_of_both_versions_talk_to_the_agents_of_both() {
     });
     let peers = ["requirements-old.txt", "requirements.txt"].map(|file| Peer::start(file, &mesh));
     let [Ok(mut old), Ok(mut new)] = peers else {
-        println!("skipped: a2a-sdk of both versions");
+        println!("skipped: a2a-sdk: both versions cannot be installed");
         return;
     };
     // Four agents, two bindings, a message and a task, each whole and streamed.

@@ -4,19 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kgents_tests::process::{Killed, free_address, run};
+use kgents_tests::process::{Killed, free_address, has, run};
 use kgents_tests::{Agent, AgentOptions, Client, Mesh, binary, node, root, until};
 use serde_json::{Value, json};
 
 use crate::governance::{assert_has, budget, setup};
-
-fn has(program: &str) -> bool {
-    let found = run(Command::new("which").arg(program)).is_ok();
-    if !found {
-        println!("skipped: {program}: not installed");
-    }
-    found
-}
 
 /// Runs a script of tests/views beside the packages that it imports.
 fn beside_packages(script: &str) -> Option<(PathBuf, PathBuf)> {
@@ -284,7 +276,7 @@ fn console_terminal_and_prometheus_agree_and_both_views_can_be_operated() {
 
 #[test]
 fn every_query_of_the_dashboard_has_data_from_the_live_demo() {
-    if !has("prometheus") {
+    if !(has("prometheus") && has("promtool")) {
         return;
     }
     let dir = tempfile::tempdir().unwrap();

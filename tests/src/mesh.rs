@@ -277,8 +277,11 @@ impl Mesh {
 
     /// Registers an agent by the URL of its card; everyone may use it.
     pub fn add(&self, agent: &Agent) {
-        let added = self.json(&["agents", "add", &agent.card_url(), "--allow", "everyone"]);
-        assert_eq!(added["in_force"], true, "{added}");
+        // The command waits only a few seconds for its policy.
+        until("the agent's policy to be in force", || {
+            let added = self.json(&["agents", "add", &agent.card_url(), "--allow", "everyone"]);
+            (added["in_force"] == true).then_some(())
+        });
     }
 
     /// The trail, oldest first.

@@ -1,8 +1,9 @@
 //! Other programs that tests run.
 
+use std::env;
 use std::fs::File;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// A process that does not outlive this.
@@ -25,6 +26,22 @@ impl Drop for Killed {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+/// Whether a program is on the PATH, or among the administrator's, which a user's PATH omits.
+pub fn is_installed(program: &str) -> bool {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let mut folders = env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
+    folders.any(|folder| folder.join(program).is_file())
+}
+
+/// Whether a program is installed. If not, this prints the line that marks the test as skipped.
+pub fn has(program: &str) -> bool {
+    let is_installed = is_installed(program);
+    if !is_installed {
+        println!("skipped: {program}: not installed");
+    }
+    is_installed
 }
 
 /// Runs a program to its end, and returns its standard output.

@@ -16,7 +16,13 @@ use crate::workspace::{Failed, Workspace, headline, shell_line, step};
 
 /// Beginnings of skips that CI allows: what needs rights that not every machine
 /// gives, and what no package manager has.
-const MAY_SKIP: [&str; 3] = ["full-disk:", "spin:", "cluster:"];
+const MAY_SKIP: [&str; 5] = [
+    "full-disk:",
+    "network-namespaces:",
+    "open-files:",
+    "spin:",
+    "cluster:",
+];
 
 /// Packages without a library that, selected beside any other, give dependencies the features
 /// of the whole workspace; see the dev-dependencies of xtask. Cargo can select unit tests only
@@ -31,20 +37,28 @@ const SPIN: &str = "KGENTS_SPIN";
 /// # Errors
 /// When a program cannot be started or the machine lacks something.
 pub fn run(workspace: &Workspace, filter: Option<&str>, spin: Option<&Path>) -> Result<ExitCode> {
+    let mut report = TestReport::default();
     let commands = prepare(workspace).and_then(|()| {
         let mut command = test_command(workspace, filter);
         if let Some(spin) = spin {
             command.env(SPIN, std::path::absolute(spin)?);
         }
         let mut commands = vec![command];
-        if filter.is_none() && cfg!(target_os = "linux") && model::is_installed(workspace) {
+        if filter.is_some() {
+            return Ok(commands);
+        }
+        if !cfg!(target_os = "linux") {
+            report.record_skip("cluster: it needs Linux");
+        } else if !model::is_installed(workspace) {
+            report.record_skip("cluster: its image needs the model; run `kgents model install`");
+        } else {
             let mut smoke = crate::cluster::command(workspace)?;
             smoke.arg("smoke");
             commands.push(smoke);
         }
         Ok(commands)
     });
-    run_and_report(workspace, commands)
+    finish_report(workspace, commands, report)
 }
 
 /// Runs the tests that `run` ignores because they take long to install or to run.
@@ -62,7 +76,15 @@ pub fn third_party(workspace: &Workspace) -> Result<ExitCode> {
 /// # Errors
 /// When a program cannot be started or a prerequisite is missing.
 pub fn run_and_report(workspace: &Workspace, commands: Result<Vec<Command>>) -> Result<ExitCode> {
-    let mut report = TestReport::default();
+    finish_report(workspace, commands, TestReport::default())
+}
+
+/// Like [`run_and_report`], for a report that has skips already.
+fn finish_report(
+    workspace: &Workspace,
+    commands: Result<Vec<Command>>,
+    mut report: TestReport,
+) -> Result<ExitCode> {
     let mut repeat = match commands {
         Ok(commands) => {
             let mut repeat = None;

@@ -88,6 +88,12 @@ impl TestReport {
         self.failed = self.failed.max(1);
     }
 
+    /// Counts a test that is not started at all, as `NAME: reason`.
+    pub fn record_skip(&mut self, skip: &str) {
+        self.skipped.insert(skip.to_owned());
+        self.ignored += 1;
+    }
+
     /// True when anything failed.
     pub fn has_failed(&self) -> bool {
         self.failed > 0
@@ -221,6 +227,14 @@ test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; fini
         let two = ["-p b --lib".to_owned(), "-p a --lib".to_owned()];
         assert_eq!(report.first_failure(&two), Some(("-p b --lib", None)));
         assert_eq!(report.first_failure(&[]), None);
+    }
+
+    #[test]
+    fn a_test_that_is_not_started_is_a_named_skip() {
+        let mut report = TestReport::default();
+        report.record_skip("cluster: it needs Linux");
+        assert_eq!(report.to_string(), "0 passed, 0 failed, 1 skipped");
+        assert!(report.skipped().eq(["cluster: it needs Linux"]));
     }
 
     #[test]

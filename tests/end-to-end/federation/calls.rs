@@ -1,5 +1,9 @@
 //! Calls between clusters, and what a member may not do.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::Arc;
+
 use kgents_sync::gossip::Message;
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Mesh, Sidecar, until};
@@ -329,30 +333,49 @@ fn a_member_that_misbehaves_is_refused_and_named() {
     ] {
         assert_eq!(post(id, "command", b"\"leave\""), "", "{id}");
     }
-    let reasons: String = us
-        .trail()
-        .iter()
-        .map(|event| event["spec"]["decision"]["reason"].to_string())
-        .collect();
-    assert!(
-        ["WRONG_IDENTITY", "NOT_EXPORTED", "CERTIFICATE_UNTRUSTED"]
-            .iter()
-            .all(|reason| reasons.contains(reason)),
-        "{reasons}"
-    );
+    for reason in ["WRONG_IDENTITY", "NOT_EXPORTED", "CERTIFICATE_UNTRUSTED"] {
+        until(reason, || {
+            let mut events = us.trail().into_iter();
+            events.find(|event| event["spec"]["decision"]["reason"] == reason)
+        });
+    }
 
     as_eu("gossip", b"nonsense");
     until_peer(&us, "eu", "problems", "malformed");
     as_eu("gossip", &vec![0; 9 << 20]);
     until_peer(&us, "eu", "problems", "size limit");
     let from_tomorrow = Message::default().encode(now_ms() + 86_400_000);
-    until("a refusal of the flood", || {
-        (0..200)
-            .any(|_| as_eu("gossip", &from_tomorrow).starts_with("HTTP/1.1 429"))
-            .then_some(())
-    });
-    let problems =
-        until_peer(&us, "eu", "problems", "messages in a second")["problems"].to_string();
-    assert!(problems.contains("s ahead"), "{problems}");
+    as_eu("gossip", &from_tomorrow);
+    until_peer(&us, "eu", "problems", "s ahead");
     answered(us.client().say("/agents/parrot--apac", "hello"));
+}
+
+/// The whole burst is one write on one connection, so the sender's speed does not matter.
+#[test]
+fn a_burst_of_messages_from_a_member_is_refused_and_named() {
+    const BURST: usize = 300;
+    let [us, mut eu] = federation(["us", "eu"]);
+    until_peer(&us, "eu", "state", "live");
+    eu.kill();
+    let status = us.json(&["federation", "status"]);
+    let credentials = svid(
+        &us,
+        &authorities(&eu),
+        "spiffe://eu.example/nucleus",
+        now_ms(),
+    );
+    let config = Arc::new(credentials.client("spiffe://us.example/nucleus").unwrap());
+    let head = "POST /v1/federation/checkpoint HTTP/1.1\r\nhost: localhost\r\n";
+    let burst = format!("{head}\r\n").repeat(BURST) + head + "connection: close\r\n\r\n";
+
+    let session = rustls::ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
+    let socket = TcpStream::connect(status["address"].as_str().unwrap()).unwrap();
+    let mut stream = rustls::StreamOwned::new(session, socket);
+    stream.write_all(burst.as_bytes()).unwrap();
+    let mut responses = Vec::new();
+    // The server may close without a TLS alert.
+    let _ = stream.read_to_end(&mut responses);
+    let responses = String::from_utf8_lossy(&responses);
+    assert!(responses.contains("HTTP/1.1 429"), "{responses}");
+    until_peer(&us, "eu", "problems", "messages in a second");
 }

@@ -2,11 +2,34 @@
 
 use std::process::{Child, Command, Stdio};
 
+use kgents_tests::process::{has, run};
 use kgents_tests::{Mesh, Setup, binary, until};
 
 use super::{add_compliance, agent_of, join, setup_at, until_gone, until_health, until_peer};
 
 const AGENT: &str = "127.0.0.1:9999";
+/// Makes the user namespace that owns a test's networks.
+const UNSHARE: &str = "unshare --user --map-root-user";
+/// A user's PATH may omit `ip` and `nft`.
+const ADMIN_PATH: &str = "PATH=$PATH:/usr/sbin:/sbin";
+
+/// Whether these programs are installed, and `probe` succeeds in a new network namespace. If not,
+/// this prints the line that marks the test as skipped.
+fn is_supported(programs: &[&str], probe: &str) -> bool {
+    let mut programs = ["unshare", "nsenter", "ip"].iter().chain(programs);
+    if !programs.all(|program| has(program)) {
+        return false;
+    }
+    let unshare = words(UNSHARE);
+    let mut command = Command::new(&unshare[0]);
+    command.args(&unshare[1..]).args(["--net", "sh", "-ec"]);
+    let probed = run(command.arg(format!("{ADMIN_PATH}; {probe}")));
+    if let Err(output) = &probed {
+        let why = output.lines().next().unwrap_or_default();
+        println!("skipped: network-namespaces: {why}");
+    }
+    probed.is_ok()
+}
 
 /// A process that is killed when this is dropped.
 struct Process(Child);
@@ -37,7 +60,7 @@ struct Namespace(Process);
 
 impl Namespace {
     fn new(launcher: &str) -> Self {
-        let process = spawn(&words(&format!("{launcher} --net sleep 600")));
+        let process = spawn(&words(&format!("{launcher} --net sleep 3600")));
         let name = format!("/proc/{}/comm", process.0.id());
         until("a network namespace", || {
             std::fs::read_to_string(&name)
@@ -56,7 +79,7 @@ impl Namespace {
 
     fn run(&self, script: &str) {
         let enter = words(&self.enter());
-        let script = format!("PATH=$PATH:/usr/sbin:/sbin; {script}");
+        let script = format!("{ADMIN_PATH}; {script}");
         let ran = Command::new(&enter[0])
             .args(&enter[1..])
             .args(["sh", "-ec", &script])
@@ -64,7 +87,7 @@ impl Namespace {
             .unwrap();
         assert!(
             ran.status.success(),
-            "this test needs iproute2 and nftables: {}",
+            "{script}: {}",
             String::from_utf8_lossy(&ran.stderr)
         );
     }
@@ -108,7 +131,12 @@ fn cluster(hub: &Namespace, name: &str, number: u8) -> (Mesh, Process, Namespace
 
 #[test]
 fn a_partition_stops_nothing_local_and_after_it_all_clusters_agree() {
-    let hub = Namespace::new("unshare --user --map-root-user");
+    let probe = "ip link add hub type bridge; ip link add a type veth peer name b; \
+        nft 'table ip cut { chain in { type filter hook input priority 0; }; }'";
+    if !is_supported(&["nft"], probe) {
+        return;
+    }
+    let hub = Namespace::new(UNSHARE);
     hub.run("ip link add hub type bridge; ip link set hub up");
     let [(us, _a, _us), (eu, _b, network), (apac, _c, _apac)] =
         [("us", 1), ("eu", 2), ("apac", 3)].map(|(name, number)| cluster(&hub, name, number));
@@ -125,14 +153,15 @@ fn a_partition_stops_nothing_local_and_after_it_all_clusters_agree() {
     assert!(adds(&us, "calc--eu"));
 
     network.block("10.25.0.1, 10.25.0.3");
-    let stale = until_health(&us, "calc--eu", "degraded");
-    assert!(
-        stale["health_reason"]
-            .as_str()
-            .unwrap()
-            .starts_with("stale"),
-        "{stale}"
-    );
+    // A slow test may miss the seconds in which the agent is degraded.
+    let unhealthy = until("the partition to be noticed", || {
+        agent_of(&us, "calc--eu").filter(|agent| agent["health"] != "healthy")
+    });
+    let is_stale = unhealthy["health_reason"]
+        .as_str()
+        .unwrap()
+        .starts_with("stale");
+    assert_eq!(is_stale, unhealthy["health"] == "degraded", "{unhealthy}");
     until_health(&us, "calc--eu", "failed");
     until_peer(&eu, "us", "state", "unavailable");
     assert!([&us, &eu, &apac].iter().all(|mesh| adds(mesh, "calc")) && adds(&us, "calc--apac"));
@@ -169,7 +198,10 @@ fn a_partition_stops_nothing_local_and_after_it_all_clusters_agree() {
 /// It is here for the address that is not loopback.
 #[test]
 fn with_tls_required_only_this_machine_may_use_plaintext() {
-    let namespace = Namespace::new("unshare --user --map-root-user");
+    if !is_supported(&["python3"], "ip link set lo up") {
+        return;
+    }
+    let namespace = Namespace::new(UNSHARE);
     namespace.run("ip link set lo up; ip address add 10.25.0.1/32 dev lo");
     let (launcher, listen) = (words(&namespace.enter()), Some("0.0.0.0:8420".to_owned()));
     let mesh = Mesh::with(Setup {

@@ -242,6 +242,9 @@ fn parents_and_costs_limit_an_agent_behind_its_sidecar_also_after_a_kill() {
 
 #[test]
 fn a_model_fills_in_arguments_after_confirmation_and_drafts_examples() {
+    if !kgents_tests::process::has("python3") {
+        return;
+    }
     let provider = Scripted::start(generate);
     let mesh = Mesh::with(serving(&[&provider], "tokens: 100000"));
     let script = kgents_tests::root().join("tests/peers/tools.py");

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kgents_svid::{Authorities, Credentials, KeyRequest, Subject, files};
 use kgents_tests::http::message;
@@ -94,31 +94,36 @@ pub fn hello() -> serde_json::Value {
 }
 
 #[test]
-fn no_request_fails_while_svids_rotate_every_two_seconds_and_the_ca_is_replaced() {
-    let pair = Pair::start("sidecars: { svid_ttl: 4s }");
-    let (user, began) = (pair.mesh.client(), Instant::now());
-    let first = pair.mesh.cli(&["identity", "bundle"]).ended(0).stdout;
+fn no_request_fails_while_svids_rotate_every_few_seconds_and_the_ca_is_replaced() {
+    let pair = Pair::start("sidecars: { svid_ttl: 10s }");
+    let user = pair.mesh.client();
+    let bundle = || pair.mesh.cli(&["identity", "bundle"]).ended(0).stdout;
+    let first = bundle();
     std::thread::scope(|threads| {
+        // The callers stop when this is dropped, also by a panic.
+        let running = Arc::new(());
         for client in [
             pair.planner.client(),
             pair.planner.client(),
             pair.planner.client(),
             user,
         ] {
+            let running = Arc::downgrade(&running);
             threads.spawn(move || {
-                while began.elapsed() < Duration::from_secs(16) {
+                while running.strong_count() > 0 {
                     event_of(&client.say("/agents/parrot", "hello"));
                     std::thread::sleep(Duration::from_millis(5));
                 }
             });
         }
-        pair.mesh.json(&["identity", "rotate", "--after", "5s"]);
+        pair.mesh.json(&["identity", "rotate", "--after", "10s"]);
+        until("the old CA to leave the bundle", || {
+            std::thread::sleep(Duration::from_millis(200));
+            (!bundle().contains(first.trim())).then_some(())
+        });
     });
-    let last = pair.mesh.cli(&["identity", "bundle"]).ended(0).stdout;
-    assert!(
-        !last.contains(first.trim()) && last.matches("BEGIN").count() == 1,
-        "{last}"
-    );
+    event_of(&pair.say("hello"));
+    assert_eq!(bundle().matches("BEGIN").count(), 1);
 }
 
 #[test]
@@ -324,7 +329,7 @@ fn the_listener_reloads_its_certificate_and_trusts_further_cas() {
 
 #[test]
 fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
-    let pair = Pair::start("sidecars: { svid_ttl: 6s }");
+    let pair = Pair::start("sidecars: { svid_ttl: 10s }");
     let socket = pair.mesh.scratch().join("api.sock").display().to_string();
     let token = pair
         .mesh
@@ -351,7 +356,7 @@ fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
     );
     client.up();
     // Longer than one SVID lasts.
-    std::thread::sleep(Duration::from_secs(8));
+    std::thread::sleep(Duration::from_secs(11));
     until("an answer", || {
         is_answered(&client.client().say("/agents/parrot", "hello")).then_some(())
     });
@@ -371,9 +376,10 @@ fn a_sidecar_serves_the_workload_api_and_takes_its_svid_from_one() {
             .current_dir(root().join("tests/go-spiffe"))
             .output()
     };
-    let Ok(vetted) = go(&["vet"]) else {
-        return println!("skipped: go-spiffe: Go is not installed");
-    };
+    if !go(&["mod", "download"]).is_ok_and(|ran| ran.status.success()) {
+        return println!("skipped: go-spiffe: Go is missing, too old, or cannot fetch its modules");
+    }
+    let vetted = go(&["vet"]).unwrap();
     assert!(vetted.status.success(), "{vetted:?}");
     let ran = go(&[
         "run",

@@ -28,7 +28,7 @@ impl Process {
             .stdout(Stdio::null())
             .spawn();
         let Ok(process) = started else {
-            eprintln!("skipped: `redis-server` is not installed");
+            println!("skipped: redis-server: not installed");
             return None;
         };
         until(|| TcpStream::connect(("127.0.0.1", port)).is_ok());

@@ -107,7 +107,7 @@ impl Redis {
             .stdout(Stdio::null())
             .spawn();
         let Ok(process) = started else {
-            eprintln!("skipped: `redis-server` is not installed");
+            println!("skipped: redis-server: not installed");
             return None;
         };
         while tokio::net::TcpStream::connect(("127.0.0.1", port))
