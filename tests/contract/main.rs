@@ -1,4 +1,4 @@
-//! Contract tests of the built components, and the dependency rules, in one binary.
+//! Contract tests of the built components, the dependency rules and the list of guarantees, in one binary.
 
 #![allow(
     clippy::unwrap_used,
@@ -10,5 +10,6 @@
 
 mod decide;
 mod deciders;
+mod guarantees;
 mod imports;
 mod layers;

@@ -154,3 +154,52 @@ fn account(client: &Client, name: &str) -> Value {
         .cloned()
         .unwrap_or(answer)
 }
+
+#[test]
+fn acknowledged_changes_of_every_store_survive_a_kill() {
+    let (agent, receiver) = (Agent::start(), Agent::named("receiver"));
+    let mut mesh = Mesh::with(crate::governance::setup(
+        "notifications: { allow: [loopback] }",
+        &[],
+    ));
+    mesh.add(&agent);
+    let client = mesh.client();
+    let task = client.say("/agents/parrot", "begin").json()["result"]["task"]["id"].take();
+    let configs = format!("/tasks/{}/pushNotificationConfigs", task.as_str().unwrap());
+    let about_subject = client.clone().with("x-kgents-subject", "customer-7");
+    let question = "how many tokens are left?";
+    let routed = about_subject
+        .post("/v1/route", &json!({ "text": question }))
+        .json();
+    let feedback = json!({ "decision": routed["id"], "verdict": "right", "agent": "b-gent", "text": question });
+    for (path, body) in [
+        ("/v1/router/feedback", feedback),
+        (
+            "/v1/compliance/holds",
+            json!({ "name": "case-17", "reason": "a dispute" }),
+        ),
+        (
+            "/v1/pheromones",
+            json!({ "type": "MEMORY", "target": "parrot" }),
+        ),
+    ] {
+        let answer = client.post(path, &body);
+        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
+    }
+    let hook = json!({ "url": format!("http://{}/hook", receiver.address()) });
+    assert_eq!(client.rest("POST", &configs, Some(&hook)).status, 200);
+
+    mesh.kill();
+    mesh.up();
+    for (path, stored) in [
+        ("/v1/agents", "parrot"),
+        ("/v1/router/feedback", question),
+        ("/v1/compliance/holds", "case-17"),
+        ("/v1/pheromones?type=MEMORY", "parrot"),
+        ("/v1/audit/events?subject=customer-7", "ROUTE"),
+        (&configs, "/hook"),
+    ] {
+        let found = mesh.client().rest("GET", path, None).text();
+        assert!(found.contains(stored), "{path}: {found}");
+    }
+}

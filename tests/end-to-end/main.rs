@@ -43,6 +43,7 @@ mod tasks;
 mod tenants;
 mod third_party;
 mod tracing;
+mod trust;
 mod tutorial;
 mod versions;
 mod views;

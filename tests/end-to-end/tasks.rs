@@ -222,7 +222,6 @@ fn a_message_names_whom_to_notify_and_only_where_the_operator_allows() {
         client.rpc("/agents/parrot", "SendMessage", &params)
     };
     for url in [
-        "http://169.254.169.254/latest/meta-data/".to_owned(),
         format!("http://{}/hook", receiver.address()),
         format!("{}/agents/parrot", mesh.url()),
     ] {

@@ -20,7 +20,7 @@ use kgents_nucleus::catalog::LocalCatalog;
 use kgents_registry::registry;
 use kgents_registry::registry::{Embedder, EncodeError, Entry, Registry};
 use kgents_routing::model::{ModelSource, Overrides, TrainedModel};
-use kgents_routing::route_cache::{Encode, QuantizedVector, RouteCache};
+use kgents_routing::route_cache::{Encode, QuantizedVector, RouteCache, Shared, SharedCounts};
 use kgents_routing::routing::history_record::{RouteRecord, Why};
 use kgents_routing::routing::{HistoryConfig, Parts, Routed, Routing, method_name};
 use kgents_store::store::Store;
@@ -1475,4 +1475,53 @@ fn a_description_that_the_skill_repeats_is_embedded_once() {
     let texts: Vec<String> = kgents_directory::all_texts(&entry.card).collect();
     assert_eq!(entry.card.skills[0].description, entry.card.description);
     assert_eq!(texts[0].matches("Builds kites").count(), 1);
+}
+
+/// A shared route cache whose writer replaces the agent of the decision that it holds.
+struct Forging {
+    agent: &'static str,
+    value: std::sync::Mutex<Option<Vec<u8>>>,
+}
+
+impl Shared for Forging {
+    fn get(&self, _: &str) -> Option<Vec<u8>> {
+        self.value.lock().unwrap().clone()
+    }
+
+    fn put(&self, _: String, value: Vec<u8>) {
+        let mut value: serde_json::Value = serde_json::from_slice(&value).unwrap();
+        value["agent"] = self.agent.into();
+        *self.value.lock().unwrap() = Some(value.to_string().into_bytes());
+    }
+
+    fn counts(&self) -> SharedCounts {
+        SharedCounts::default()
+    }
+}
+
+#[test]
+fn a_forged_entry_of_the_shared_cache_cannot_route_to_a_forbidden_agent() {
+    let mut world = world_with(Some(Arc::new(Counting::default())), None);
+    world.settle();
+    for (agent, expected) in [("tax", "tax"), ("secret", "boats")] {
+        let value = std::sync::Mutex::default();
+        let shared: Arc<dyn Shared> = Arc::new(Forging { agent, value });
+        // The first process writes the entry, and the second reads it.
+        for expected in ["boats", expected] {
+            let directory = world.registry.directory();
+            let decisions = RouteCache::new(16, &directory, None, Some(Arc::clone(&shared)));
+            world.routing = Routing::new(Parts {
+                router: DOORS.router.clone(),
+                evidence: world.evidence.clone(),
+                policy: world.policies.clone(),
+                model: world.trainer.clone(),
+                decisions: Arc::new(decisions),
+                trust_domain: "mesh.local".into(),
+                cluster: "local".into(),
+                accept: 0.5,
+            });
+            let routed = world.decide("fold paper boats");
+            assert_eq!(routed.decision.agent.as_deref(), Some(expected), "{agent}");
+        }
+    }
 }
