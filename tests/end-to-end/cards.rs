@@ -231,14 +231,14 @@ fn cards_without_what_is_for_older_clients_are_signed_as_they_are_served() {
 
 #[test]
 fn an_agent_of_the_mesh_folder_is_not_replaced_from_outside() {
-    let mut card: Value = serde_json::from_str(&sdk("plain.json")).unwrap();
-    card["name"] = "filed".into();
+    let (filed, other) = (Agent::named("filed"), Agent::start());
+    let card = filed.card();
     let mesh = Mesh::with(Setup {
         files: vec![("agents/filed.json".into(), card.to_string())],
         ..Setup::default()
     });
     let file = mesh.scratch().join("other.json");
-    fs::write(&file, sdk("plain.json")).unwrap();
+    fs::write(&file, other.card().to_string()).unwrap();
     let added = mesh.cli(&["agents", "add", file.to_str().unwrap(), "--name", "filed"]);
     assert!(
         added.stderr.contains("agents/filed.json"),

@@ -1,5 +1,8 @@
 //! Replaying history under other settings predicts what a mesh with those settings does.
 
+use std::sync::LazyLock;
+
+use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, Setup, until};
 use serde_json::{Value, json};
 
@@ -48,13 +51,17 @@ const ASKED: [&str; 9] = [
     "Book a flight to Madrid",
 ];
 
+/// Answers the agents' probes. Without it a slow test would see them fail, and routed around.
+static ENDPOINT: LazyLock<Scripted> =
+    LazyLock::new(|| Scripted::start(|_, reply| reply.head(200, &[])));
+
 fn card(name: &str, examples: &[&str]) -> (String, String) {
     let card = json!({
         "name": name, "description": format!("The {name} agent"), "version": "1",
         "capabilities": {}, "defaultInputModes": ["text/plain"],
         "defaultOutputModes": ["text/plain"],
         "supportedInterfaces": [
-            {"url": "http://127.0.0.1:9/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}
+            {"url": ENDPOINT.url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}
         ],
         "skills": [{"id": name, "name": name, "description": name, "tags": [], "examples": examples}],
     });

@@ -131,7 +131,7 @@ fn cluster(hub: &Namespace, name: &str, number: u8) -> (Mesh, Process, Namespace
 
 #[test]
 fn a_partition_stops_nothing_local_and_after_it_all_clusters_agree() {
-    let probe = "ip link add hub type bridge; ip link add a type veth peer name b; \
+    let probe = "ip link add hub type bridge; ip link add v1 type veth peer name v2; \
         nft 'table ip cut { chain in { type filter hook input priority 0; }; }'";
     if !is_supported(&["nft"], probe) {
         return;
