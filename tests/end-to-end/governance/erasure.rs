@@ -88,6 +88,7 @@ spec:
   description: Copies requests.
   io_pattern: mesh-only
   trigger: { request: { to: parrot } }
+  when: request.text != ""
   memory: { last: { type: string } }
   then:
     - emit: { type: STATE, payload: { copy: "${request.text}" } }
