@@ -205,11 +205,10 @@ fn a_callee_cannot_attribute_calls_or_tasks_to_a_caller_that_gave_no_receipt() {
     assert_eq!(liar.ask("owners", &asked)[0]["agent"], "liar");
 
     pair.mesh.event(&call);
-    let exported = pair
-        .mesh
-        .cli(&["audit", "export", "-", "--format", "ocsf"])
-        .ended(0)
-        .stdout;
+    let exported = until("a checkpoint that covers the claim", || {
+        let export = pair.mesh.cli(&["audit", "export", "-", "--format", "ocsf"]);
+        Some(export.ended(0).stdout).filter(|rows| rows.contains("claimed"))
+    });
     let rows = |word: &'static str| exported.lines().filter(move |row| row.contains(word));
     assert_eq!(rows("(unverified)").count(), 1, "{exported}");
     assert!(
