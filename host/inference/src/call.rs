@@ -181,7 +181,10 @@ impl Call {
             })
             .header("content-type", "application/json");
         let response = match request
-            .body(self.request.body(candidate, self.bound))
+            .body(
+                self.request
+                    .body(&candidate.provider, &candidate.foreign_ids, self.bound),
+            )
             .send()
             .await
         {

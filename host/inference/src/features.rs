@@ -8,6 +8,16 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+/// Fields by which a server would generate beyond the cap, or after the response has ended.
+pub(crate) const REFUSED: [&str; 7] = [
+    "background",
+    "best_of",
+    "n_predict",
+    "n_cmpl",
+    "num_predict",
+    "options",
+    "models",
+];
 /// Fields whose use the size of the request and the output cap bound, at the model's prices.
 #[rustfmt::skip]
 const FIELDS: &[&str] = &[
@@ -112,7 +122,7 @@ impl Features {
                 }
             }
             _ if FIELDS.contains(&name) => {}
-            _ if crate::request::REFUSED.contains(&name) && *value == false => {}
+            _ if REFUSED.contains(&name) && *value == false => {}
             _ if PRICED_FIELDS.contains(&name)
                 || CACHE_WRITES.contains(&name)
                 || name == "prompt_cache_options" =>

@@ -7,8 +7,7 @@ use kgents_types::validate::invalid;
 use kgents_types::{Failure, InferenceApi, InferenceCall};
 use serde_json::{Map, Value, json};
 
-use crate::admission::Candidate;
-use crate::features::{Features, each};
+use crate::features::{Features, REFUSED, each};
 use crate::provider::{Price, Provider};
 use crate::stored::{self, Reference};
 
@@ -19,16 +18,6 @@ const TOOL_TEMPLATE_TOKENS: u64 = 512;
 const OUTPUT_TOKENS_MIN: u64 = 16;
 const MODEL_BYTES_MAX: usize = 128;
 const CAP_FIELDS: [&str; 3] = ["max_completion_tokens", "max_tokens", "max_output_tokens"];
-/// Fields by which a server would generate beyond the cap, or after the response has ended.
-pub(crate) const REFUSED: [&str; 7] = [
-    "background",
-    "best_of",
-    "n_predict",
-    "n_cmpl",
-    "num_predict",
-    "options",
-    "models",
-];
 /// Fields that bring in input which the request does not hold.
 const HIDDEN_INPUT: [&str; 5] = [
     "context_management",
@@ -213,10 +202,15 @@ impl Request {
         })
     }
 
-    /// The body for a provider.
-    pub fn body(&self, to: &Candidate, bound: Bound) -> Vec<u8> {
-        let (provider, mut fields) = (&to.provider, self.fields.clone());
-        stored::remove_ids(&mut fields, &to.foreign_ids);
+    /// The body for a provider, without the ids that are not the caller's.
+    pub fn body(
+        &self,
+        provider: &Provider,
+        foreign_ids: &BTreeSet<String>,
+        bound: Bound,
+    ) -> Vec<u8> {
+        let mut fields = self.fields.clone();
+        stored::remove_ids(&mut fields, foreign_ids);
         fields.retain(|name, _| !CAP_FIELDS.contains(&name.as_str()));
         match self.api {
             InferenceApi::Chat => {

@@ -89,6 +89,8 @@ impl Mesh {
                 text: POLICIES.into(),
             }],
             budgets: Vec::new(),
+            shares: None,
+            claim_tokens_max: 100_000,
             decisions: kgents_routing::route_cache::Settings::default(),
             // As a mesh has it that nobody has set up otherwise.
             history: Some(HistorySettings {
