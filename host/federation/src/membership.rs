@@ -207,8 +207,8 @@ impl Federation {
         }
         let settled = self.settle().await;
         // Gossip alone needs more rounds the more members there are.
-        for member in self.view.load().members.values().cloned() {
-            let federation = Arc::clone(self);
+        for member in self.view.load().members.values() {
+            let (federation, member) = (Arc::clone(self), member.clone());
             tokio::spawn(async move { federation.meet(&member).await });
         }
         settled

@@ -1494,6 +1494,11 @@ impl Shared for Forging {
         *self.value.lock().unwrap() = Some(value.to_string().into_bytes());
     }
 
+    fn clear(&self) -> Result<(), &'static str> {
+        *self.value.lock().unwrap() = None;
+        Ok(())
+    }
+
     fn counts(&self) -> SharedCounts {
         SharedCounts::default()
     }
