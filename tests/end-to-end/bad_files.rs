@@ -59,14 +59,14 @@ fn a_card_that_cannot_be_used_is_refused_with_the_field_named() {
 }
 
 #[test]
-fn private_ranges_are_reached_where_the_operator_allows_them() {
+fn an_allowed_range_admits_its_addresses_and_no_others() {
     let agent = Agent::start();
     let mut card = agent.card();
     for interface in card["supportedInterfaces"].as_array_mut().unwrap() {
-        interface["url"] = json!("http://192.168.1.7/");
+        interface["url"] = json!("http://127.0.35.7/");
     }
     let mesh = Mesh::with(Setup {
-        yaml: "upstreams: {allow: [private], connect_timeout: 100ms}\n".into(),
+        yaml: "upstreams: {allow: [127.0.35.0/24], connect_timeout: 100ms}\n".into(),
         ..Setup::default()
     });
     let answer = mesh.client().post("/v1/agents", &json!({ "card": card }));
@@ -78,7 +78,7 @@ fn private_ranges_are_reached_where_the_operator_allows_them() {
     assert_eq!(
         answer.refusal().reason,
         "REFUSED",
-        "loopback is not on the list"
+        "127.0.0.1 is not in the range"
     );
 }
 
