@@ -18,6 +18,8 @@ pub(crate) enum Authority {
 pub(crate) fn authority(tenant: &str, who: &Principal, action: Action) -> Authority {
     use Action as A;
     match action {
+        // A matching card would otherwise take another namespace's questions, and charge for them.
+        A::Route if who.namespace().is_some_and(|caller| caller != tenant) => Authority::ForbidOnly,
         A::List | A::Route | A::Invoke | A::ReadTask | A::CancelTask => Authority::Full,
         A::Balance | A::Allocate | A::Settle | A::TopConsumers => Authority::Full,
         // A `forbid` would otherwise switch off the operator's reflexes.

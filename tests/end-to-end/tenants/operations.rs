@@ -115,18 +115,19 @@ impl Generator {
     /// The state that every run begins with.
     pub fn opening(&self) -> Vec<(Actor, Operation)> {
         let neighbour = self.neighbour;
-        let rules = format!(
-            r#"permit (principal == Reflex::"no-secrets", action == Action::"screen", resource);
+        let rules = r#"permit (principal == Reflex::"no-secrets", action == Action::"screen", resource);
             permit (principal in Group::"everyone", action in [Action::"infer", Action::"propose"], resource);
-            permit (principal in Group::"everyone", action in Action::"use", resource == Agent::"b-gent");
-            forbid (principal in Group::"namespace.{TENANT}", action == Action::"route", resource is Agent)
-            when {{ resource has namespace && resource.namespace == "{neighbour}" }};"#
-        );
+            permit (principal in Group::"everyone", action in Action::"use", resource == Agent::"b-gent");"#;
         let deny = json!({ "deny": { "reason": "no secrets" } });
         let own = card(TENANT, &self.tenant_agent, "Sends payslips", "send-payslip");
-        let other = card(neighbour, &self.neighbour_agent, "Sells fruit", "sell");
+        let other = card(
+            neighbour,
+            &self.neighbour_agent,
+            "Sends payslips",
+            "send-payslip",
+        );
         vec![
-            (Actor::Operator, policy(MESH, "rules", &rules)),
+            (Actor::Operator, policy(MESH, "rules", rules)),
             (
                 Actor::Operator,
                 reflex(MESH, "no-secrets", None, BANNED, &deny),
