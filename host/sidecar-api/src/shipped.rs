@@ -51,7 +51,7 @@ pub(crate) enum Served {
     Foreign,
 }
 
-/// What the nucleus knows about the calls in the records.
+/// The nucleus's facts against which shipped records are checked.
 pub(crate) trait Evidence {
     /// The policy that keeps the sidecar's agent from this registered agent, if one does.
     fn denial(&mut self, target: &str, is_invoke: bool, data_class: Option<&str>)

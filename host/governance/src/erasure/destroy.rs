@@ -20,7 +20,7 @@ pub(super) const COUNTS: [&str; 5] = ["events", "feedback", "pheromones", "push_
 /// Less than the default timeout of a request.
 const RETRAIN_WAIT: Duration = Duration::from_secs(45);
 
-/// What the trail has of a subject.
+/// A subject's entries in the trail.
 #[derive(Default)]
 struct Found {
     /// The events under its pseudonym.

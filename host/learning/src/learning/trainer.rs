@@ -8,7 +8,8 @@ use super::debounce::Debouncer;
 use super::feedback::{Decided, Feedback, FeedbackContext, Given};
 use super::feedback_version::says;
 use super::negative_feedback::rejections;
-use super::operator_examples::{ExampleFile, Unknown};
+use super::operator_examples::ExampleFile;
+use super::status::{State, TrainingStatus};
 use super::training::Training;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use kgents_classifier_training::{Progress, Report, Table};
@@ -27,61 +28,6 @@ use std::time::{Duration, Instant};
 /// How much the thread stands back behind others: half way to the most.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
-
-/// Where the learning stands.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TrainingStatus {
-    /// What goes on.
-    pub state: State,
-    /// Parts done, and of how many, while it trains in full.
-    pub progress: Option<(usize, usize)>,
-    /// Why the newest lesson is not in force; none when it is.
-    pub problem: Option<String>,
-    /// Operators' files that name what is not registered.
-    pub unknown: Vec<Unknown>,
-}
-
-/// The state of the trainer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum State {
-    /// Nothing was learnt yet.
-    #[default]
-    Waiting,
-    /// It learns; a model may be in force meanwhile.
-    Learning,
-    /// The newest lesson is in force.
-    Learnt,
-    /// The last good model stays in force: the newest lesson made a worse one.
-    Kept,
-    /// There are more routes than are learnt; search serves them.
-    TooLarge,
-    /// Learning failed; what was in force stays.
-    Failed,
-}
-
-impl State {
-    /// Every one.
-    pub const ALL: [Self; 6] = [
-        Self::Waiting,
-        Self::Learning,
-        Self::Learnt,
-        Self::Kept,
-        Self::TooLarge,
-        Self::Failed,
-    ];
-
-    /// Its name in answers and metrics.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Learning => "learning",
-            Self::Learnt => "learnt",
-            Self::Kept => "kept",
-            Self::TooLarge => "too-large",
-            Self::Failed => "failed",
-        }
-    }
-}
 
 /// Learns in the background. Dropping it waits for the thread, which ends at the
 /// next question it has to its judge or encoder.
