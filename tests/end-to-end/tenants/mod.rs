@@ -6,6 +6,7 @@
 
 mod cluster;
 mod operations;
+mod revocation;
 mod shares;
 mod view;
 

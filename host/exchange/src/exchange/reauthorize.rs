@@ -11,10 +11,13 @@ use kgents_directory::{Agent, unknown};
 use kgents_types::{Call, Failure, Operation, Target};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Leaves most of the promised five seconds for a change to reach this process.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Verifying a token can cost a signature check, which is too much for every event.
+const VERIFY_EVERY_MS: u64 = 500;
 
 type StreamCheck = dyn Fn(&Principal, Option<&Agent>) -> Result<(), Failure> + Send + Sync;
 
@@ -39,8 +42,11 @@ struct OpenStream {
     /// Whether it is an MCP subscription. That has no end of its own, so it ends with its token
     /// or its server. Any other stream may finish its work.
     is_endless: bool,
-    /// The token of such a subscription, or the peer of any stream.
     credential: Credential,
+    /// When it began, in milliseconds since the Unix epoch.
+    opened_ms: u64,
+    /// When its token was last verified, likewise.
+    verified_ms: AtomicU64,
     grant: Mutex<Option<Grant>>,
 }
 
@@ -93,7 +99,7 @@ impl Reauthorization {
         exchange: &Exchange,
         who: &Principal,
         call: &Call,
-        mut credential: Credential,
+        credential: Credential,
     ) -> Self {
         let is_endless = match &call.operation {
             // A server may answer any request with a stream.
@@ -101,12 +107,14 @@ impl Reauthorization {
             operation if operation.streams() => false,
             _ => return Self(None),
         };
-        credential.token.take_if(|_| !is_endless);
+        let opened_ms = exchange.clock.now_ms();
         Self(Some(Arc::new(OpenStream {
             exchange: exchange.clone(),
             who: who.clone(),
             is_endless,
             credential,
+            opened_ms,
+            verified_ms: opened_ms.into(),
             grant: Mutex::new(None),
         })))
     }
@@ -164,10 +172,7 @@ impl Reauthorization {
 impl OpenStream {
     fn check(&self) -> Result<(), Revocation> {
         let exchange = &self.exchange;
-        let Credential { peer, token } = &self.credential;
-        if peer.is_some() || token.is_some() {
-            exchange.identify(peer.as_ref(), token.as_deref())?;
-        }
+        self.authenticate()?;
         let mut grant = self.grant.lock();
         if let Some(grant) = &mut *grant {
             let directory = exchange.evidence.directory();
@@ -193,6 +198,27 @@ impl OpenStream {
         });
         for check in exchange.0.stream_checks.0.read().iter() {
             check(&self.who, agent)?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the caller's credential was revoked. Its expiry ends only an endless stream.
+    fn authenticate(&self) -> Result<(), Failure> {
+        let Credential { peer, token } = &self.credential;
+        if let Some(peer) = peer {
+            return peer.revocation.check();
+        }
+        let Some(token) = token else {
+            return Ok(());
+        };
+        let now_ms = self.exchange.clock.now_ms();
+        let age_ms = now_ms.abs_diff(self.verified_ms.load(Ordering::Relaxed));
+        if self.is_endless || age_ms >= VERIFY_EVERY_MS {
+            // A token that was about to expire may have done so before `opened_ms` was read.
+            let opened_ms = self.opened_ms.saturating_sub(VERIFY_EVERY_MS);
+            let at_ms = if self.is_endless { now_ms } else { opened_ms };
+            self.exchange.identity.identify(Some(token), at_ms)?;
+            self.verified_ms.store(now_ms, Ordering::Relaxed);
         }
         Ok(())
     }
