@@ -119,9 +119,14 @@ impl PolicyStore {
                 .into_iter();
             for index in indices {
                 if let (Some(decision), Some(ask)) = (decisions.get_mut(index), asks.get(index)) {
-                    let may_permit = scope.authority(who, ask) == Authority::Full;
+                    let authority = scope.authority(who, ask);
                     *decision = match answers.next() {
-                        Some(answer) if answer.allowed && !may_permit => continue,
+                        Some(answer) if answer.allowed && authority == Authority::ForbidOnly => {
+                            continue;
+                        }
+                        Some(_) if decision.allowed && authority == Authority::PermitOnly => {
+                            continue;
+                        }
                         Some(answer) => combine(decision, &answer),
                         None => PolicyDecision::none(),
                     };

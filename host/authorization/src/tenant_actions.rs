@@ -10,6 +10,8 @@ pub(crate) enum Authority {
     Full,
     /// They can forbid, but only the operator can permit.
     ForbidOnly,
+    /// They can permit, but cannot take away what the operator permits.
+    PermitOnly,
     /// They are not consulted.
     None,
 }
@@ -21,7 +23,11 @@ pub(crate) fn authority(tenant: &str, who: &Principal, action: Action) -> Author
         // A matching card would otherwise take another namespace's questions, and charge for them.
         A::Route if who.namespace().is_some_and(|caller| caller != tenant) => Authority::ForbidOnly,
         A::List | A::Route | A::Invoke | A::ReadTask | A::CancelTask => Authority::Full,
-        A::Balance | A::Allocate | A::Settle | A::TopConsumers => Authority::Full,
+        // A `forbid` would otherwise hide the tenant's spending from the operator.
+        A::Balance | A::Allocate | A::Settle | A::TopConsumers => match who.namespace() {
+            Some(caller) if caller == tenant => Authority::Full,
+            _ => Authority::PermitOnly,
+        },
         // A `forbid` would otherwise switch off the operator's reflexes.
         A::Lead | A::Screen | A::Limit | A::Mark | A::RecordEvent | A::Annotate | A::Scale
             if who.kind() == PrincipalKind::Reflex && who.namespace() == Some(tenant) =>

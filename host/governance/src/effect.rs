@@ -7,7 +7,7 @@ use kgents_config::mesh_file::Shipped;
 use kgents_config::resources::{Example, ExamplesSpec, RoutingExamples};
 use kgents_exchange::principal::Principal;
 use kgents_learning::learning::topics::{EXAMPLES_MAX, Topics};
-use kgents_proposals::{Kind, Proposal, Review};
+use kgents_proposals::{Kind, Proposal, Review, Target};
 use kgents_types::json::clip;
 use serde_json::Value;
 
@@ -23,7 +23,10 @@ pub(crate) fn require_harmless(
     let texts = [&review.before, &review.after].map(Option::as_deref);
     let target = &proposal.target;
     match target.kind {
-        Kind::RoutingExamples => examples(mesh, &target.name, texts)?,
+        Kind::RoutingExamples => {
+            own_agent(mesh, target)?;
+            examples(mesh, &target.name, texts)?;
+        }
         Kind::Scale => scale(texts)?,
         Kind::Image => return Err("it changes the code of an agent".to_owned()),
         Kind::AgentCard | Kind::Policy | Kind::Budget | Kind::Reflex => {
@@ -45,6 +48,23 @@ fn proposer(proposal: &Proposal, trust_domain: &str) -> Result<(), &'static str>
     match Principal::parse(&proposal.proposer, trust_domain) {
         Ok(who) if who.name() != target.name && Some(who.name()) != pod.as_deref() => Ok(()),
         _ => Err("it benefits its proposer"),
+    }
+}
+
+/// In Kubernetes, the agent must be of the namespace that the examples are written to.
+fn own_agent(mesh: &Mesh, target: &Target) -> Result<(), &'static str> {
+    let directory = mesh.nucleus.registry.directory();
+    let owner = directory
+        .agent(&target.name)
+        .and_then(|agent| agent.origin.namespace());
+    let operator = mesh
+        .settings
+        .kubernetes
+        .as_ref()
+        .map(|it| it.namespace.get());
+    match target.namespace.as_deref() {
+        namespace if namespace == operator || namespace == owner => Ok(()),
+        _ => Err("the examples are not for an agent of their namespace"),
     }
 }
 

@@ -55,3 +55,18 @@ fn a_tenants_pods_budgets_and_reflexes_spend_only_its_share() {
     let accounts = ["namespace.spender", "namespace.bystander", "mesh"];
     assert_eq!(accounts.map(|name| used(&cluster, name)), [100_700, 5, 9]);
 }
+
+#[test]
+fn a_tenant_cannot_hide_its_share_from_the_operator() {
+    let cluster = Cluster::start("", "");
+    let policy = json!({ "cedar": "forbid (principal, action, resource);" });
+    apply(&cluster, ("Policy", "shy", "nobody"), &policy);
+    let budget = json!({ "account": "crew", "tokens": 10 });
+    apply(&cluster, ("Budget", "shy", "crew"), &budget);
+    for account in ["namespace.shy", "crew.shy"] {
+        assert_eq!(
+            cluster.mesh.json(&["budget", "show", account])["owner"],
+            "shy"
+        );
+    }
+}
