@@ -90,6 +90,8 @@ pub fn run(cluster: &Cluster) {
     }
     cluster.kgents(&["call", "ledger", "add 1 and 2"]);
 
+    // Its `forbid` would hide the namespace's agents from the administrator.
+    cluster.kubectl("-n other delete policy grab");
     services_lead_only_into_their_namespace(cluster, other);
     the_operators_reflex_comes_first(cluster, owner);
 
@@ -160,7 +162,7 @@ fn services_lead_only_into_their_namespace(cluster: &Cluster, tenant: &str) {
         &card("turncoat", "refused", "http://agents.example.com"),
     );
     cluster.reason(tenant, "agentcard/turncoat", "Forbidden");
-    cluster.kgents(&["agents", "show", "turncoat"]);
+    eventually(|| cluster.try_kgents(&["agents", "show", "turncoat"]));
     service("later", alias);
     eventually(|| {
         let shown = cluster.try_kgents(&["agents", "show", "turncoat"]);
