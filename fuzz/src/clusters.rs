@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use kgents_audit::witness::{AddCheckpoint, open_cosigned};
 use kgents_federation::messages::{ClusterCall, Export, Greet, Greeting, Invitation, Join};
-use kgents_sync::gossip::simulation::Network;
-use kgents_sync::gossip::{Message, Node};
+use kgents_replication::gossip::simulation::Network;
+use kgents_replication::gossip::{Message, Node};
 use serde_json::from_slice;
 
 static NODES: LazyLock<Vec<Node>> = LazyLock::new(|| {

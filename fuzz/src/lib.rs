@@ -17,13 +17,13 @@ use kgents_a2a::exchange_wire::ExchangeRequest;
 use kgents_a2a::{
     Card, Decoded, Interface, Refusal, RequestHead, decode, grpc, protobuf, upstream,
 };
+use kgents_card_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
 use kgents_config_yaml::{Node, shape};
 use kgents_mcp::catalog::Offer;
 use kgents_mcp::message::{self, Message};
 use kgents_mcp::{header_params, item};
 use kgents_registry::registry::endpoint::answer;
 use kgents_routing::route_cache::shared;
-use kgents_signing::{Form, Json, KeySet, PrivateKey, Trusted, signed, verify};
 use kgents_spin_app::{LockedApp, RuntimeConfig, manifest};
 use kgents_types::Binding;
 
@@ -284,7 +284,8 @@ pub fn card(bytes: &[u8]) {
 }
 
 /// The public keys with which the signed cards among the seeds verify.
-const SDK_KEYS: &[u8] = include_bytes!("../../host/signing/tests/sdk/es256.jwks.json");
+const SDK_KEYS: &[u8] =
+    include_bytes!("../../host/protocols/card-signing/tests/sdk/es256.jwks.json");
 
 /// A signed card: what is signed of it means the same once it is read again, and says the
 /// same in the same form.

@@ -1,7 +1,7 @@
 //! Gossip among simulated clusters, and the cost of a call between two real ones.
 
 use anyhow::{Context as _, Result};
-use kgents_sync::gossip::simulation::Network;
+use kgents_replication::gossip::simulation::Network;
 use kgents_tests::{Mesh, Setup, until};
 
 use crate::agent::{self, Agent};

@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 
 /// The Python SDK's card of this name, and keys.
 fn sdk(name: &str) -> String {
-    let path = root().join("host/signing/tests/sdk").join(name);
+    let path = root()
+        .join("host/protocols/card-signing/tests/sdk")
+        .join(name);
     fs::read_to_string(path).unwrap()
 }
 

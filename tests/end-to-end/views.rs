@@ -346,7 +346,7 @@ fn the_console_passes_the_linter_and_the_type_checker() {
         tool("eslint")
             .arg("--config")
             .arg(config)
-            .args(["host/console", "tests/views"]),
+            .args(["host/data-plane/listener/console", "tests/views"]),
     );
-    succeeds(tool("tsc").args(["--project", "host/console"]));
+    succeeds(tool("tsc").args(["--project", "host/data-plane/listener/console"]));
 }

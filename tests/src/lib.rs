@@ -55,9 +55,14 @@ pub fn components() -> PathBuf {
     env::var_os("KGENTS_COMPONENTS").map_or_else(|| target().join("components"), PathBuf::from)
 }
 
-/// The binary under test, as `cargo xtask build` leaves it.
+/// The binary under test, from the profile that the test was built with.
 pub fn binary() -> PathBuf {
+    let profile = if cfg!(debug_assertions) {
+        "debug"
+    } else {
+        "release"
+    };
     target()
-        .join("release")
+        .join(profile)
         .join(format!("kgents{}", env::consts::EXE_SUFFIX))
 }

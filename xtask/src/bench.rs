@@ -38,7 +38,7 @@ pub struct Arguments {
 /// When it does not build, or a measurement failed.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     build::components(workspace, build::Scope::Tests)?;
-    let mut programs = workspace.cargo_release("build");
+    let mut programs = workspace.cargo_native("build");
     programs.args([
         "--bin",
         "kgents",

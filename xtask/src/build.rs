@@ -14,7 +14,7 @@ use wit_component::ComponentEncoder;
 
 use crate::faces;
 use crate::prerequisites::{self, DECIDER_TARGET, SPIN_TARGET};
-use crate::workspace::{Workspace, headline, read, step, write};
+use crate::workspace::{Profile, Workspace, headline, read, step, write};
 
 /// The five deciders: names of their folders, worlds and components.
 const DECIDERS: [&str; 5] = ["router", "policy", "pheromone", "health", "agents"];
@@ -52,7 +52,7 @@ impl Scope {
     }
 }
 
-/// Builds the components of `scope`, then `target/release/kgents`.
+/// Builds the components of `scope`, then the binaries.
 ///
 /// # Errors
 /// A missing prerequisite, or the first step that failed.
@@ -61,24 +61,7 @@ pub fn run(workspace: &Workspace, scope: Scope) -> Result<()> {
     binary(workspace)
 }
 
-/// Builds the components of `scope` into `target/components`.
-///
-/// # Errors
-/// A missing prerequisite, or the first step that failed.
-pub fn components(workspace: &Workspace, scope: Scope) -> Result<()> {
-    build_components(workspace, scope, "release")
-}
-
-/// Builds the embedded components for the build script of `kgents`. Its target folder shares
-/// nothing with the build that waits for it, so the native tools are left unoptimised.
-///
-/// # Errors
-/// A missing prerequisite, or the first step that failed.
-pub fn bootstrap(workspace: &Workspace) -> Result<()> {
-    build_components(workspace, Scope::Embedded, "bootstrap")
-}
-
-/// Builds `kgents` and `kgents-sidecar` in `target/release`. The embedded components must exist.
+/// Builds `kgents` and `kgents-sidecar`. The embedded components must exist.
 ///
 /// # Errors
 /// When it does not build.
@@ -86,7 +69,7 @@ pub fn binary(workspace: &Workspace) -> Result<()> {
     step(
         "binary",
         workspace
-            .cargo_release("build")
+            .cargo_native("build")
             .args(["--bin", "kgents", "--bin", "kgents-sidecar"]),
     )?;
     println!("{}", workspace.binary("kgents").display());
@@ -128,16 +111,20 @@ pub fn cargo_spin(workspace: &Workspace, subcommand: &str, scope: Scope) -> Comm
     command
 }
 
-fn build_components(workspace: &Workspace, scope: Scope, tools_profile: &str) -> Result<()> {
+/// Builds the components of `scope` into `target/components`.
+///
+/// # Errors
+/// A missing prerequisite, or the first step that failed.
+pub fn components(workspace: &Workspace, scope: Scope) -> Result<()> {
     prerequisites::ensure(match scope {
         Scope::Embedded => &[DECIDER_TARGET],
         Scope::Spin | Scope::Tests => &[DECIDER_TARGET, SPIN_TARGET],
     })?;
+    // The tools run once, so they are not worth a release build.
     // INVARIANT: `--workspace` gives wasmtime the features that it has in the binary, which
     // would otherwise refuse the machine code.
     let mut tools = workspace.cargo("build");
-    tools.args(["--profile", tools_profile, "--workspace"]);
-    tools.args(["--bin", "precompile", "--bin", "reflexes"]);
+    tools.args(["--workspace", "--bin", "precompile", "--bin", "reflexes"]);
     thread::scope(|threads| {
         let native = threads.spawn(move || step("native tools", &mut tools));
         let wasm = deciders(workspace).and_then(|()| spin_components(workspace, scope));
@@ -145,7 +132,7 @@ fn build_components(workspace: &Workspace, scope: Scope, tools_profile: &str) ->
         wasm?;
         native.unwrap_or_else(|_| bail!("a build thread panicked"))
     })?;
-    let tool = |name| Command::new(workspace.program(tools_profile, name));
+    let tool = |name| Command::new(workspace.program(Profile::Dev.folder(), name));
     step(
         "machine code",
         tool("precompile").arg(&workspace.components),

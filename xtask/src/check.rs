@@ -14,7 +14,7 @@ use crate::test::{self, FEATURE_ANCHORS};
 use crate::workspace::{Workspace, output, succeeds};
 use crate::{build, model};
 
-/// The package whose tests run `target/release/kgents` without depending on it.
+/// The package whose tests run the `kgents` binary without depending on it.
 const END_TO_END: &str = "kgents-tests";
 
 /// A member of the workspace.
@@ -76,7 +76,7 @@ fn prepare(workspace: &Workspace, packages: &[&Package]) -> Result<Vec<Command>>
     for selection in selections(packages) {
         let cargo_test = || {
             let mut command = workspace.cargo("test");
-            command.arg("--release").args(&selection);
+            command.args(&selection);
             command
         };
         test::compile_tests(&mut cargo_test())?;

@@ -32,11 +32,8 @@ pub fn prepare(workspace: &Workspace, scenarios: &[String]) -> Result<Command> {
 /// # Errors
 /// The first step that failed.
 pub fn command(workspace: &Workspace) -> Result<Command> {
-    let mut build = workspace.cargo_release("build");
-    step(
-        "cluster tests",
-        crate::rustc_wrapper::wrap(build.args(["--example", EXAMPLE]))?,
-    )?;
+    let mut build = workspace.cargo_native("build");
+    step("cluster tests", build.args(["--example", EXAMPLE]))?;
     let mut command = Command::new(workspace.example(EXAMPLE));
     command.arg("--image").arg(image::pack(workspace)?);
     command.arg("--kgents").arg(workspace.binary("kgents"));

@@ -33,7 +33,7 @@ pub struct Arguments {
 /// When it does not build, or the mesh lost what holds without it.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<ExitCode> {
     build::components(workspace, build::Scope::Tests)?;
-    let mut programs = workspace.cargo_release("build");
+    let mut programs = workspace.cargo_native("build");
     programs.args(["--bin", "kgents", "--example", EXAMPLE]);
     step("binary and suites", &mut programs)?;
     let mut suites = Command::new(workspace.example(EXAMPLE));

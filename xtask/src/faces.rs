@@ -32,7 +32,7 @@ const REALLOC: &str = "cabi_realloc";
 /// Id of the section of a component that holds a module.
 const MODULE: u8 = 1;
 
-/// All faces in one file, in the form that `host/reflex-compiler/src/spin/http_adapter.rs` reads: the module
+/// All faces in one file, in the form that `host/wasm/reflex-compiler/src/spin/http_adapter.rs` reads: the module
 /// once, and for each face what stands before and after it; each with its length before it,
 /// 32 bits, least significant byte first; the whole as zlib has it. `wit` is the text of
 /// `wit/reflex/reflex.wit`.

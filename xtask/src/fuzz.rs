@@ -94,7 +94,7 @@ fn properties(workspace: &Workspace, package: Option<&str>, cases: u32) -> Resul
     build::components(workspace, build::Scope::Spin)?;
     let mut command = workspace.cargo("test");
     command.env("PROPTEST_CASES", cases.to_string());
-    command.args(["--release", "--lib", "--tests"]);
+    command.args(["--lib", "--tests"]);
     match package {
         Some(package) => command.args(["-p", package]),
         None => command.arg("--workspace"),

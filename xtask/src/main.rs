@@ -2,8 +2,7 @@
 //! the command that repeats it.
 //!
 //! In reading order: [`workspace`] (paths, running commands), [`prerequisites`], [`build`] (with
-//! [`faces`]), then one module per command. [`rustc_wrapper`] compiles test binaries and
-//! [`test_report`] counts their results.
+//! [`faces`]), then one module per command. [`test_report`] counts the results of tests.
 
 mod bench;
 mod build;
@@ -18,7 +17,6 @@ mod install;
 mod launch;
 mod model;
 mod prerequisites;
-mod rustc_wrapper;
 mod test;
 mod test_report;
 mod workspace;
@@ -29,7 +27,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use crate::build::Scope;
-use crate::workspace::Workspace;
+use crate::workspace::{Profile, Workspace};
 
 /// Build, test and run kgents.
 #[derive(Parser)]
@@ -41,7 +39,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Build the WebAssembly components, precompile the deciders, build the binary.
+    /// Build the WebAssembly components, precompile the deciders, build the optimised binary.
     #[command(
         after_help = "Examples:\n  cargo xtask build && target/release/kgents --version\n  cargo xtask build --components   (only what spin.toml needs)"
     )]
@@ -133,8 +131,21 @@ enum Command {
     Fuzz(fuzz::Arguments),
 }
 
+impl Command {
+    fn profile(&self) -> Profile {
+        match self {
+            Self::Build { .. }
+            | Self::Dist(_)
+            | Self::Image(_)
+            | Self::Bench(_)
+            | Self::Install { .. } => Profile::Release,
+            _ => Profile::Dev,
+        }
+    }
+}
+
 fn main() -> ExitCode {
-    match rustc_wrapper::compile().unwrap_or_else(|| run(Arguments::parse().command)) {
+    match run(Arguments::parse().command) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -144,7 +155,7 @@ fn main() -> ExitCode {
 }
 
 fn run(command: Command) -> anyhow::Result<ExitCode> {
-    let workspace = Workspace::find()?;
+    let workspace = Workspace::find(command.profile())?;
     let success = |()| ExitCode::SUCCESS;
     match command {
         Command::Build { sidecar: true, .. } => build::sidecar(&workspace).map(success),
@@ -152,7 +163,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             components: true, ..
         } => build::components(&workspace, Scope::Spin).map(success),
         Command::Build { .. } => build::run(&workspace, Scope::Spin).map(success),
-        Command::Bootstrap => build::bootstrap(&workspace).map(success),
+        Command::Bootstrap => build::components(&workspace, Scope::Embedded).map(success),
         Command::Up { arguments } => launch::run(&workspace, "up", &arguments),
         Command::Demo { arguments } => launch::run(&workspace, "demo", &arguments),
         Command::Check { base } => check::run(&workspace, base.as_deref()),

@@ -10,7 +10,6 @@ use anyhow::{Context, Result};
 
 use crate::build::{self, Scope};
 use crate::model;
-use crate::rustc_wrapper;
 use crate::test_report::{TestReport, failed_binary};
 use crate::workspace::{Failed, Workspace, headline, shell_line, step};
 
@@ -136,7 +135,7 @@ fn prepare(workspace: &Workspace) -> Result<()> {
     lint(workspace)?;
     build::binary(workspace)?;
     model::fetch(workspace);
-    compile_tests(workspace.cargo_release("test").arg("--tests"))
+    compile_tests(workspace.cargo_native("test").arg("--tests"))
 }
 
 /// Checks the format, builds all components, and lints the whole workspace.
@@ -148,7 +147,7 @@ pub fn lint(workspace: &Workspace) -> Result<()> {
     build::components(workspace, Scope::Tests)?;
     let deciders = build::cargo_deciders(workspace, "clippy");
     let spin = build::cargo_spin(workspace, "clippy", Scope::Tests);
-    let mut native = workspace.cargo_release("clippy");
+    let mut native = workspace.cargo_native("clippy");
     native.arg("--all-targets");
     for (title, mut clippy) in [
         ("lints: deciders", deciders),
@@ -160,16 +159,12 @@ pub fn lint(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// Compiles the test binaries that this `cargo test` selects, unoptimised. It is a step of its
-/// own so that the tests do not inherit the wrapper's environment.
+/// Compiles the test binaries that this `cargo test` selects.
 ///
 /// # Errors
 /// When they do not compile.
 pub fn compile_tests(cargo_test: &mut Command) -> Result<()> {
-    step(
-        "test binaries",
-        rustc_wrapper::wrap(cargo_test.arg("--no-run"))?,
-    )
+    step("test binaries", cargo_test.arg("--no-run"))
 }
 
 /// Makes this `cargo test` print what [`TestReport`] reads.
@@ -180,7 +175,7 @@ pub fn reporting(mut cargo_test: Command) -> Command {
 
 /// The command that runs all tests, or those whose name contains `filter`.
 fn test_command(workspace: &Workspace, filter: Option<&str>) -> Command {
-    let mut command = workspace.cargo_release("test");
+    let mut command = workspace.cargo_native("test");
     command.arg("--tests");
     let mut command = reporting(command);
     command.args(filter);
@@ -229,7 +224,6 @@ fn run_tests(
 /// The command for one binary, or one test of it, with the features that it was built with.
 fn repeat_command(workspace: &Workspace, binary: &str, test: Option<&str>) -> String {
     let mut command = workspace.cargo("test");
-    command.arg("--release");
     match binary.split_whitespace().collect::<Vec<_>>()[..] {
         ["-p", package, "--lib"] => command.args(["-p", package, "--lib"]).args(FEATURE_ANCHORS),
         ["-p", _, kind, name] => command.args(["--workspace", kind, name]),
@@ -274,6 +268,7 @@ mod tests {
         fs::create_dir(root.join("src")).unwrap();
         fs::write(root.join("src/lib.rs"), tests).unwrap();
         let workspace = Workspace {
+            profile: crate::workspace::Profile::Dev,
             target: root.join("built"),
             components: root.join("components"),
             root,
@@ -294,8 +289,8 @@ mod tests {
     fn the_command_to_repeat_keeps_the_features_of_the_workspace() {
         let (_folder, workspace) = project("");
         for (binary, expected) in [
-            ("-p a --lib", "--release -p a --lib -p kgents -p xtask -- t"),
-            ("-p a --test b", "--release --workspace --test b -- t"),
+            ("-p a --lib", "-p a --lib -p kgents -p xtask -- t"),
+            ("-p a --test b", "--workspace --test b -- t"),
         ] {
             let repeat = repeat_command(&workspace, binary, Some("t"));
             assert!(repeat.ends_with(expected), "{repeat}");
@@ -319,7 +314,7 @@ mod tests {
         .unwrap()
         .unwrap();
         assert!(
-            repeat.ends_with("cargo test --locked --release --lib -- broken"),
+            repeat.ends_with("cargo test --locked --lib -- broken"),
             "{repeat}"
         );
         assert_eq!(report.to_string(), "1 passed, 1 failed, 1 skipped");
@@ -339,7 +334,7 @@ mod tests {
         )
         .unwrap()
         .unwrap();
-        assert!(repeat.ends_with("--release --lib"), "{repeat}");
+        assert!(repeat.ends_with("--lib"), "{repeat}");
         assert_eq!(report.to_string(), "0 passed, 1 failed, 0 skipped");
     }
 

@@ -16,6 +16,27 @@ pub struct Workspace {
     pub target: PathBuf,
     /// Where the deciders are put, absolute.
     pub components: PathBuf,
+    /// The profile of native builds.
+    pub profile: Profile,
+}
+
+/// A Cargo profile for native code.
+#[derive(Clone, Copy)]
+pub enum Profile {
+    /// Compiles quickly. For the demo and the tests.
+    Dev,
+    /// Fully optimised. For packages, images and benchmarks.
+    Release,
+}
+
+impl Profile {
+    /// The profile's folder under `target`.
+    pub fn folder(self) -> &'static str {
+        match self {
+            Self::Dev => "debug",
+            Self::Release => "release",
+        }
+    }
 }
 
 /// A command that failed, and how to repeat it.
@@ -38,7 +59,7 @@ impl Workspace {
     ///
     /// # Errors
     /// When the working directory cannot be read.
-    pub fn find() -> Result<Self> {
+    pub fn find(profile: Profile) -> Result<Self> {
         let package = Path::new(env!("CARGO_MANIFEST_DIR"));
         let root = package.parent().unwrap_or(package).to_owned();
         // A relative CARGO_TARGET_DIR is relative to where cargo was called.
@@ -53,6 +74,7 @@ impl Workspace {
             root,
             target,
             components,
+            profile,
         })
     }
 
@@ -80,17 +102,20 @@ impl Workspace {
         command
     }
 
-    /// `cargo SUBCOMMAND --release --workspace`. Every native step selects the whole workspace
+    /// `cargo SUBCOMMAND --workspace` in the profile. Every native step selects the whole workspace
     /// and narrows it by target, so that dependencies keep their features and compile once.
-    pub fn cargo_release(&self, subcommand: &str) -> Command {
+    pub fn cargo_native(&self, subcommand: &str) -> Command {
         let mut command = self.cargo(subcommand);
-        command.args(["--release", "--workspace"]);
+        if let Profile::Release = self.profile {
+            command.arg("--release");
+        }
+        command.arg("--workspace");
         command
     }
 
-    /// A binary of the release build.
+    /// A binary of the profile.
     pub fn binary(&self, name: &str) -> PathBuf {
-        self.program("release", name)
+        self.program(self.profile.folder(), name)
     }
 
     /// A program in a folder under `target`.
@@ -99,9 +124,9 @@ impl Workspace {
         self.target.join(folder).join(file)
     }
 
-    /// An example of the release build.
+    /// An example of the profile.
     pub fn example(&self, name: &str) -> PathBuf {
-        self.program("release/examples", name)
+        self.program(&format!("{}/examples", self.profile.folder()), name)
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use kgents_sync::gossip::Message;
+use kgents_replication::gossip::Message;
 use kgents_tests::http::message;
 use kgents_tests::{Agent, Mesh, Sidecar, until};
 use serde_json::{Value, json};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 
+use kgents_replication::signing::{PublicKey, Scope};
+use kgents_replication::{Cursor, Update};
 use kgents_svid::Credentials;
-use kgents_sync::signing::{PublicKey, Scope};
-use kgents_sync::{Cursor, Update};
 use kgents_tests::Mesh;
 use serde_json::{Value, json};
 

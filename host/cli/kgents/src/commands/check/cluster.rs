@@ -1,0 +1,297 @@
+//! Checks a remote mesh: its objects in Kubernetes, then the mesh itself.
+
+use kgents_kubernetes_api::{CONTROLLER, Client, Error, NUCLEUS_POD, kinds, request};
+use kube::api::{ApiResource, DynamicObject, ListParams};
+use kube::{Api, ResourceExt as _};
+use serde_json::Value;
+
+use super::{Finding, problems};
+use crate::client::chain;
+use crate::clock;
+use crate::remote::Target;
+
+/// Resources that are listed one by one, for each kind.
+const SHOWN_MAX: usize = 10;
+/// The controller repeats the Event of a lasting failure every minute.
+const EVENT_AGE_MAX_MS: i64 = 150_000;
+/// A leader renews every few seconds; the rest allows for clock skew.
+const LEASE_AGE_MAX_MS: i64 = 60_000;
+const INSTALL: &str = "helm upgrade --install kgents spinkube/chart -n kgents --create-namespace";
+
+pub async fn findings(target: Target) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Target::Cluster { context, namespace } = &target {
+        let connect = async {
+            let client = kgents_kubernetes_api::connect(Some(context)).await?;
+            let version = request("reach the cluster", client.apiserver_version()).await?;
+            Ok::<_, Error>((client, version.git_version))
+        };
+        match connect.await {
+            Ok((client, version)) => {
+                findings.push(Finding::ok("cluster", format!("Kubernetes {version}")));
+                findings.extend(installation(&client, namespace).await);
+                if findings.iter().any(is_nucleus_down) {
+                    return findings;
+                }
+            }
+            Err(error) => {
+                let fix = format!("try `kubectl --context {context} version`");
+                return vec![Finding::fail("cluster", error.message, fix)];
+            }
+        }
+    }
+    findings.extend(mesh(target).await);
+    findings
+}
+
+fn is_nucleus_down(finding: &Finding) -> bool {
+    finding.subject == "nucleus" && finding.level == super::Level::Fail
+}
+
+async fn installation(client: &Client, namespace: &str) -> Vec<Finding> {
+    let list = async |resource: ApiResource, namespace: Option<&str>, labels: &str| {
+        let api: Api<DynamicObject> = match namespace {
+            Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
+            None => Api::all_with(client.clone(), &resource),
+        };
+        let (what, selected) = (format!("list {}", resource.plural), ListParams::default());
+        Ok(request(&what, api.list(&selected.labels(labels)))
+            .await?
+            .items)
+    };
+    let mut findings = Vec::new();
+    for component in ["nucleus", "controller"] {
+        let labels =
+            format!("app.kubernetes.io/name=kgents,app.kubernetes.io/component={component}");
+        let found = list(
+            kinds::named("", "v1", "Pod", "pods"),
+            Some(namespace),
+            &labels,
+        )
+        .await;
+        findings.extend(or_unknown(
+            component,
+            found.map(|all| vec![pods(component, namespace, &all)]),
+        ));
+    }
+    if findings.iter().any(is_nucleus_down) {
+        return findings;
+    }
+    let leases = kinds::named("coordination.k8s.io", "v1", "Lease", "leases");
+    let leases = list(leases, Some(namespace), "").await;
+    findings.extend(or_unknown(
+        "controller",
+        leases.map(|all| vec![leader(namespace, &all)]),
+    ));
+    let events = list(
+        kinds::named("", "v1", "Event", "events"),
+        Some(namespace),
+        "",
+    )
+    .await;
+    let events = events.map(|all| all.iter().filter_map(recent_failure).collect());
+    findings.extend(or_unknown("controller", events));
+    for kind in kinds::ALL {
+        let resource = kinds::resource(kind);
+        let found = list(resource.clone(), None, "").await;
+        findings.extend(or_unknown(
+            "resources",
+            found.map(|all| resources(&resource, &all)),
+        ));
+    }
+    findings
+}
+
+fn or_unknown(subject: &'static str, found: Result<Vec<Finding>, Error>) -> Vec<Finding> {
+    found.unwrap_or_else(|error| {
+        vec![match error.reason {
+            Error::FORBIDDEN => Finding::warn(
+                subject,
+                error.message,
+                "ask an administrator to run this check",
+            ),
+            Error::NOT_FOUND => {
+                Finding::fail(subject, format!("{error}; its CRD is missing"), INSTALL)
+            }
+            _ => Finding::fail(subject, error.message, "check the API server"),
+        }]
+    })
+}
+
+fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
+    value
+        .pointer(pointer)
+        .and_then(Value::as_str)
+        .unwrap_or_default()
+}
+
+fn condition<'a>(object: &'a DynamicObject, kind: &str) -> &'a Value {
+    let all = object
+        .data
+        .pointer("/status/conditions")
+        .and_then(Value::as_array);
+    let found = all
+        .into_iter()
+        .flatten()
+        .find(|one| text(one, "/type") == kind);
+    found.unwrap_or(&Value::Null)
+}
+
+fn pods(component: &'static str, namespace: &str, all: &[DynamicObject]) -> Finding {
+    let is_ready = |pod: &&DynamicObject| text(condition(pod, "Ready"), "/status") == "True";
+    match (all.iter().filter(is_ready).count(), all.first()) {
+        (_, None) => {
+            let fix = format!("choose its namespace with --namespace, or install it: {INSTALL}");
+            Finding::fail(
+                component,
+                format!("no pod in the namespace `{namespace}`"),
+                fix,
+            )
+        }
+        (0, Some(pod)) => {
+            let causes = [
+                text(condition(pod, "PodScheduled"), "/message"),
+                text(
+                    &pod.data,
+                    "/status/containerStatuses/0/lastState/terminated/message",
+                )
+                .trim(),
+                text(
+                    &pod.data,
+                    "/status/containerStatuses/0/state/waiting/message",
+                ),
+                text(condition(pod, "Ready"), "/message"),
+            ];
+            let cause = causes.into_iter().find(|cause| !cause.is_empty());
+            let name = pod.name_any();
+            let message = format!(
+                "pod {name} is not ready: {}",
+                cause.unwrap_or("it is starting")
+            );
+            let mut fix = format!("kubectl -n {namespace} describe pod {name}");
+            if name == NUCLEUS_POD && message.contains("PersistentVolumeClaim") {
+                fix = "provide a volume: set the chart's `persistence.storageClass`".to_owned();
+            }
+            Finding::fail(component, message, fix)
+        }
+        (ready, _) => Finding::ok(component, format!("{ready} of {} pods ready", all.len())),
+    }
+}
+
+/// How long ago an RFC 3339 time was.
+fn age_ms(time: &str) -> Option<i64> {
+    let at = humantime::parse_rfc3339(time).ok()?;
+    let at_ms = at.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis();
+    Some(clock::now_ms().cast_signed() - i64::try_from(at_ms).ok()?)
+}
+
+/// A controller without any rights cannot even record an Event, but its Lease shows it.
+fn leader(namespace: &str, leases: &[DynamicObject]) -> Finding {
+    let is_held = |lease: &&DynamicObject| {
+        let age = age_ms(text(&lease.data, "/spec/renewTime"));
+        lease.name_any() == CONTROLLER && age.is_some_and(|age| age < LEASE_AGE_MAX_MS)
+    };
+    match leases.iter().find(is_held) {
+        Some(lease) => Finding::ok(
+            "controller",
+            format!("{} leads", text(&lease.data, "/spec/holderIdentity")),
+        ),
+        None => Finding::fail(
+            "controller",
+            "no replica holds the Lease, so changes to resources have no effect",
+            format!("kubectl -n {namespace} logs deployment/{CONTROLLER}"),
+        ),
+    }
+}
+
+fn recent_failure(event: &DynamicObject) -> Option<Finding> {
+    let field = |pointer| text(&event.data, pointer);
+    let times = [field("/series/lastObservedTime"), field("/eventTime")];
+    let age_ms = times.into_iter().find_map(age_ms)?;
+    let is_ours =
+        field("/reportingComponent") == CONTROLLER && field("/involvedObject/name") == CONTROLLER;
+    (is_ours && age_ms < EVENT_AGE_MAX_MS).then(|| {
+        let message = format!("{} s ago: {}", age_ms.max(0) / 1000, field("/message"));
+        Finding::warn(
+            "controller",
+            message,
+            "it retries; if this lasts, fix the cause that is named",
+        )
+    })
+}
+
+fn resources(resource: &ApiResource, all: &[DynamicObject]) -> Vec<Finding> {
+    let problem = |object: &DynamicObject| {
+        let in_force = condition(object, "InForce");
+        let observed = in_force.get("observedGeneration").and_then(Value::as_i64);
+        let why = match text(in_force, "/status") {
+            _ if observed != object.metadata.generation => {
+                "the controller has not reported on it yet"
+            }
+            "True" if text(&object.data, "/status/health") == "failed" => {
+                "its endpoint does not answer"
+            }
+            "True" => return None,
+            _ => text(in_force, "/message"),
+        };
+        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        let fix = format!(
+            "kubectl -n {namespace} describe {}.{} {name}",
+            resource.plural, resource.group
+        );
+        let message = format!("{} {namespace}/{name}: {why}", resource.kind);
+        Some(match text(in_force, "/status") {
+            "False" => Finding::fail("resources", message, fix),
+            _ => Finding::warn("resources", message, fix),
+        })
+    };
+    let mut findings: Vec<Finding> = all.iter().filter_map(problem).collect();
+    let fine = all.len() - findings.len();
+    findings.sort_by_key(|finding| finding.level != super::Level::Fail);
+    findings.truncate(SHOWN_MAX);
+    let summary = format!(
+        "{fine} of {} {} without problems",
+        all.len(),
+        resource.plural
+    );
+    findings.push(Finding::ok("resources", summary));
+    findings
+}
+
+async fn mesh(target: Target) -> Vec<Finding> {
+    const FIX: &str = "the nucleus's log has the details";
+    let remote = target.connect().await;
+    let connected = remote.and_then(|remote| Ok((remote.mesh()?, remote.login)));
+    let (mesh, login) = match connected {
+        Ok(connected) => connected,
+        Err(failure) => {
+            let fix = failure.hint.filter(|hint| !hint.contains("kgents check"));
+            return vec![Finding::fail(
+                "login",
+                failure.message,
+                fix.unwrap_or_else(|| FIX.to_owned()),
+            )];
+        }
+    };
+    let mut findings = vec![match mesh.probe("/readyz").await {
+        Ok((status, body)) if status.is_success() => {
+            super::runtime::ready(&String::from_utf8_lossy(&body))
+        }
+        Ok((_, body)) => Finding::fail("readiness", String::from_utf8_lossy(&body).trim(), FIX),
+        Err(error) => Finding::fail("readiness", chain(&error), FIX),
+    }];
+    findings.push(match (mesh.get::<Value>("/v1/agents").await, &login) {
+        (Ok(_), Some(login)) => Finding::ok("login", &login.user.subject),
+        (Ok(_), None) => Finding::ok("login", "the mesh accepts the token"),
+        (Err(error), _) => Finding::fail("login", chain(&error), "check the token"),
+    });
+    if let Some(login) = login {
+        let own = env!("CARGO_PKG_VERSION");
+        if login.version != own {
+            let message = format!("the mesh runs {}, and this is {own}", login.version);
+            findings.push(Finding::warn("version", message, "upgrade the older one"));
+        }
+        findings.extend(problems::known(&mesh).await);
+    }
+    findings
+}

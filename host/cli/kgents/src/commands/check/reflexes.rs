@@ -1,0 +1,255 @@
+//! Checks the mesh folder's reflexes: YAML sources must be valid and compiled components must
+//! load. A running mesh, which has also run their examples, adds the problems it found.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::path::{Path, PathBuf};
+
+use kgents_engine::reflexes::{Error, ReflexConfig, ReflexEngine};
+use kgents_reflex_compiler::{Checked, Mistake};
+use serde::Deserialize;
+
+use super::Finding;
+use crate::client::{Mesh, chain};
+use crate::config::folder::{self, RuleFile};
+
+const SUBJECT: &str = "reflexes";
+const FIX: &str = "correct the file; until then a running mesh keeps the last valid version";
+
+/// What of the admin listener's `/reflexes` is read here.
+#[derive(Deserialize)]
+struct ReflexStatus {
+    /// Of files.
+    problems: Vec<String>,
+    /// Of reflexes that are deployed.
+    troubles: Vec<String>,
+    /// What had no value for these lately. A mesh of an older version does not tell.
+    #[serde(default)]
+    faults: Vec<String>,
+    /// Of the applications that mesh.yaml names.
+    elsewhere: Vec<String>,
+}
+
+/// What loads compiled reflexes, once a file has one.
+type Engine = LazyCell<Result<ReflexEngine, Error>>;
+
+/// Checks the files of a mesh folder, without compiling any rule; nothing to say where there
+/// are none. Where a mesh that runs `is_asked` as well, it tells of what is compiled, and of
+/// names. Beside what was found: the files in which something is wrong.
+pub fn in_folder(mesh_dir: &Path, is_running: bool) -> (Vec<Finding>, Vec<PathBuf>) {
+    let mut files = match folder::read_rules(mesh_dir) {
+        Ok(files) => files,
+        Err(why) => return (vec![Finding::fail(SUBJECT, why, FIX)], Vec::new()),
+    };
+    files.retain(|file| !(is_running && file.is_component && file.read.is_ok()));
+    let engine = Engine::new(|| ReflexEngine::new(ReflexConfig::default()));
+    let (mut found, mut misread, mut named) = (Vec::new(), Vec::new(), Vec::new());
+    for file in &files {
+        match name(file, &engine) {
+            Ok(name) => named.push((name, file.path.as_path())),
+            Err(why) => {
+                found.push(wrong(&file.path, &why));
+                misread.push(file.path.clone());
+            }
+        }
+    }
+    if !is_running {
+        found.extend(duplicate_names(named));
+    }
+    if found.is_empty() && !files.is_empty() {
+        let count = super::files::counted(files.len(), "file");
+        found.push(Finding::ok(SUBJECT, format!("{count}, no errors")));
+    }
+    (found, misread)
+}
+
+/// What the reflex of a file is called, or what is wrong with the file.
+fn name(file: &RuleFile, engine: &Engine) -> Result<String, String> {
+    let bytes = file.read.as_ref().map_err(String::clone)?;
+    if file.is_component {
+        let engine = LazyCell::force(engine).as_ref();
+        let engine = engine.map_err(ToString::to_string)?;
+        let reflex = engine
+            .load(bytes, None)
+            .map_err(|error| error.to_string())?;
+        return Ok(reflex.manifest().name.clone());
+    }
+    let lines = |mistakes: Vec<Mistake>| {
+        let lines = mistakes.iter().map(ToString::to_string);
+        lines.collect::<Vec<_>>().join("\n")
+    };
+    Ok(checked(bytes).map_err(lines)?.manifest.name)
+}
+
+/// Tells of each file whose reflex is called like that of a file before it.
+fn duplicate_names(named: Vec<(String, &Path)>) -> Vec<Finding> {
+    let mut holders = BTreeMap::new();
+    let mut found = Vec::new();
+    for (name, path) in named {
+        match holders.entry(name) {
+            Entry::Vacant(free) => {
+                free.insert(path);
+            }
+            Entry::Occupied(held) => {
+                let why = format!(
+                    "`{}` is already defined in {}",
+                    held.key(),
+                    held.get().display()
+                );
+                found.push(wrong(path, &why));
+            }
+        }
+    }
+    found
+}
+
+fn wrong(path: &Path, why: &str) -> Finding {
+    Finding::fail(SUBJECT, format!("{}: {why}", path.display()), FIX)
+}
+
+fn checked(bytes: &[u8]) -> Result<Checked, Vec<Mistake>> {
+    kgents_reflex_compiler::check(
+        kgents_reflex_compiler::text(bytes).map_err(|mistake| vec![mistake])?,
+    )
+}
+
+/// What is wrong in the mesh that runs; but of files that were `misread` here, which is told
+/// already.
+pub async fn in_force(mesh: &Mesh, misread: &[PathBuf]) -> Vec<Finding> {
+    let told = match mesh.admin("/reflexes").await {
+        Ok(page) => serde_json::from_str::<ReflexStatus>(&page).map_err(|error| error.to_string()),
+        Err(error) => Err(chain(&error)),
+    };
+    match told {
+        Ok(told) => found(told, misread),
+        Err(why) => {
+            let message = format!("cannot get the active reflexes: {why}");
+            let fix = "check that the `admin` address in mesh.yaml is reachable";
+            vec![Finding::warn(SUBJECT, message, fix)]
+        }
+    }
+}
+
+fn found(told: ReflexStatus, misread: &[PathBuf]) -> Vec<Finding> {
+    let known: Vec<String> = misread
+        .iter()
+        .map(|path| format!("{}: ", path.display()))
+        .collect();
+    let mut files = told.problems;
+    files.retain(|problem| !known.iter().any(|file| problem.starts_with(file)));
+    let wrong = [
+        (files, FIX),
+        (
+            told.troubles,
+            "`kgents reflex explain NAME` shows its recent runs; correct the reflex and save it \
+             again",
+        ),
+        (
+            told.elsewhere,
+            "start the application at that URL, or remove it from `reflexes.elsewhere` in \
+             mesh.yaml",
+        ),
+    ];
+    let wrong = wrong.into_iter().filter(|(lines, _)| !lines.is_empty());
+    let wrong = wrong.map(|(lines, fix)| Finding::fail(SUBJECT, lines.join("\n"), fix));
+    // A caller's odd request may be enough for one.
+    let faults = (!told.faults.is_empty()).then(|| {
+        let fix =
+            "make the reflex check that the value exists before reading it, then save it again";
+        Finding::warn(SUBJECT, told.faults.join("\n"), fix)
+    });
+    wrong.chain(faults).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kgents_engine::reflexes::{Manifest, shell};
+
+    /// A reflex that comes with the mesh.
+    const SHIPPED: &[u8] = include_bytes!(concat!(
+        env!("KGENTS_COMPONENTS"),
+        "/reflexes/route-by-rule.wasm"
+    ));
+    /// A module that imports `b` of `a`, a function.
+    const IMPORTS: &[u8] = b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x02\x07\x01\x01a\x01b\0\0";
+
+    #[test]
+    fn what_was_stopped_rolled_back_faulted_or_is_down_elsewhere_is_told_beside_files() {
+        let told = || ReflexStatus {
+            problems: vec!["a.yaml: why".into(), "b.wasm: no component".into()],
+            troubles: vec!["`b`: stopped".into(), "`c`: taken back".into()],
+            faults: vec!["`e`: no such key".into()],
+            elsewhere: vec!["http://d.example: refused".into()],
+        };
+        let messages = |misread: &[PathBuf]| {
+            let findings = found(told(), misread).into_iter();
+            findings.map(|one| one.message).collect::<Vec<_>>()
+        };
+        let beside = [
+            "`b`: stopped\n`c`: taken back",
+            "http://d.example: refused",
+            "`e`: no such key",
+        ];
+        assert_eq!(messages(&[])[0], "a.yaml: why\nb.wasm: no component");
+        assert_eq!(messages(&[])[1..], beside);
+        // One file that is told already hides no other.
+        assert_eq!(messages(&["a.yaml".into()])[0], "b.wasm: no component");
+        assert_eq!(messages(&["a.yaml".into(), "b.wasm".into()]), beside);
+    }
+
+    #[test]
+    fn what_is_wrong_with_a_file_is_told_without_a_mesh() {
+        let dir = tempfile::tempdir().unwrap();
+        let rules = dir.path().join(folder::REFLEXES);
+        std::fs::create_dir(&rules).unwrap();
+        let write = |name: &str, bytes: &[u8]| std::fs::write(rules.join(name), bytes).unwrap();
+        assert_eq!(in_folder(dir.path(), false), (Vec::new(), Vec::new()));
+        write("a.wasm", SHIPPED);
+        write(
+            "b.yaml",
+            include_bytes!("../../../../../../reflexes/heartbeat.yaml"),
+        );
+        let (found, misread) = in_folder(dir.path(), false);
+        assert_eq!(found[0].message, "2 files, no errors");
+        assert!(misread.is_empty());
+
+        let mut imports = shell::around(IMPORTS);
+        Manifest::read(SHIPPED).unwrap().add(&mut imports);
+        write("c.wasm", &imports);
+        write("d.wasm", b"garbage");
+        write("e.wasm", SHIPPED);
+        write("f.yaml", b"a: 1");
+        let (found, misread) = in_folder(dir.path(), false);
+        let told = |name: &str, why: &str| {
+            let line = format!("reflexes/{name}: {why}");
+            found.iter().any(|one| one.message.starts_with(&line))
+        };
+        assert!(
+            told("c.wasm", "reflex `route-by-rule` imports `b`"),
+            "{found:?}"
+        );
+        assert!(told("d.wasm", "not a WebAssembly component"), "{found:?}");
+        assert!(
+            told(
+                "e.wasm",
+                "`route-by-rule` is already defined in reflexes/a.wasm"
+            ),
+            "{found:?}"
+        );
+        assert!(told("f.yaml", ""), "{found:?}");
+        let misread: Vec<String> = misread
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect();
+        assert_eq!(
+            misread,
+            ["reflexes/c.wasm", "reflexes/d.wasm", "reflexes/f.yaml"]
+        );
+        assert_eq!(found.len(), 4, "{found:?}");
+        // A mesh that runs tells of all but the specification.
+        let (found, _) = in_folder(dir.path(), true);
+        assert_eq!(found.len(), 1, "{found:?}");
+    }
+}

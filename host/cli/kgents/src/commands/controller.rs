@@ -1,0 +1,56 @@
+//! `kgents controller`: runs the Kubernetes controller and serves its probes.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use http::StatusCode;
+use kgents_controller::Settings;
+use kgents_listener::http_handler::text;
+
+use super::Context;
+use crate::cli::ControllerArgs;
+use crate::exit::Failure;
+use crate::up::{bind, logs, serve, shutdown_signal};
+
+/// Runs until it is told to stop.
+///
+/// # Errors
+/// When it has no credentials for a cluster, or cannot listen.
+pub fn run(args: ControllerArgs, context: &Context, verbosity: u8) -> anyhow::Result<ExitCode> {
+    logs::start(
+        args.log,
+        verbosity,
+        context.output.error_style.is_coloured(),
+    );
+    let settings = Settings {
+        namespace: args.namespace,
+        domain: args.cluster_domain,
+        nucleus: args.nucleus,
+        token_file: args.token_file,
+        identity: args.identity,
+        cache_dir: context.data_dir.join("controller"),
+        spinkube: args.spinkube,
+        adapters: super::reflex::FACES,
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()?;
+    let ended = runtime.block_on(async {
+        let client = kgents_kubernetes_api::connect(None).await;
+        let client = client.map_err(Failure::from)?;
+        let listener = bind(args.listen, "listen").await?;
+        let (_running, stop) = tokio::sync::watch::channel(false);
+        // A standby is ready too, and a restart would not bring the API server back.
+        tokio::spawn(serve(listener, stop, |request, _| async move {
+            match request.uri().path() {
+                "/healthz" | "/readyz" => text(StatusCode::OK, "ok\n"),
+                _ => text(StatusCode::NOT_FOUND, "not found\n"),
+            }
+        }));
+        let ended = kgents_controller::run(client, settings, shutdown_signal()).await;
+        anyhow::Ok(ended.map_err(Failure::from)?)
+    });
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    ended.map(|()| ExitCode::SUCCESS)
+}

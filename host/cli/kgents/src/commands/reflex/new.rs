@@ -1,0 +1,181 @@
+//! `kgents reflex new`: creates a reflex from a template. The templates are the tested examples
+//! in `reflexes/`.
+
+use std::io::{BufRead as _, IsTerminal as _};
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use super::Rule;
+use crate::cli::{ReflexNewArgs, TriggerKind};
+use crate::commands::Context;
+use crate::config::folder::mesh_file;
+use crate::exit::{Exit, Failure};
+
+#[derive(Serialize)]
+struct Written {
+    file: String,
+}
+
+/// The rule to start from.
+const fn template(on: TriggerKind) -> &'static str {
+    match on {
+        TriggerKind::Sense => include_str!("../../../../../../reflexes/back-off-on-warnings.yaml"),
+        TriggerKind::Request => include_str!("../../../../../../reflexes/deny-by-header.yaml"),
+        TriggerKind::Schedule => include_str!("../../../../../../reflexes/heartbeat.yaml"),
+        TriggerKind::Health => include_str!("../../../../../../reflexes/call-for-help.yaml"),
+    }
+}
+
+pub fn run(args: &ReflexNewArgs, context: &Context) -> Result<Exit, Failure> {
+    let name = match &args.name {
+        Some(name) => name.clone(),
+        None => prompt(context, "Reflex name (a-z, 0-9 and `-`):", "NAME")?,
+    };
+    kgents_reflex_compiler::formats::check("kgents-label", &name)
+        .map_err(|message| Failure::new(Exit::Usage, "REFLEX_NAME", message))?;
+    let on = match args.on {
+        Some(on) => on,
+        None => parse_trigger(&prompt(
+            context,
+            "Trigger (`sense` for pheromones, `request`, `schedule` or `health`):",
+            "--on",
+        )?)?,
+    };
+    let description = match &args.description {
+        Some(description) => Some(description.clone()),
+        // A rule says something already: whoever gave the rest is not asked.
+        None if args.name.is_some() && args.on.is_some() => None,
+        None => Some(prompt(
+            context,
+            "Description (one sentence):",
+            "--description",
+        )?),
+    };
+    let here = &context.environment.current_dir;
+    let folder = if mesh_file(here).is_some() {
+        PathBuf::from("reflexes")
+    } else {
+        PathBuf::new()
+    };
+    let file = folder.join(format!("{name}.yaml"));
+    let new = Rule {
+        shown: file.display().to_string(),
+        text: rule(template(on), &name, description.as_deref()),
+        read_error: None,
+    };
+    // What is asked for here may be too long, or have signs in it that nobody sees.
+    new.checked(context)
+        .map_err(|failure| failure.hint("nothing was written; choose another description"))?;
+    write(here.join(&file), &new.text)?;
+    let written = Written {
+        file: file.display().to_string(),
+    };
+    context.output.show(&written, |style| {
+        let file = &written.file;
+        format!(
+            "{} {file}\n\nNext:\n  kgents reflex test {file}\n  kgents reflex run {file} --watch",
+            style.green("wrote")
+        )
+    });
+    Ok(Exit::Done)
+}
+
+/// Asks on the terminal; elsewhere what is missing is a mistake of the command line.
+fn prompt(context: &Context, question: &str, argument: &str) -> Result<String, Failure> {
+    if !std::io::stdin().is_terminal() {
+        let message = format!("{argument} is required when stdin is not a terminal");
+        return Err(Failure::new(Exit::Usage, "REFLEX_NEW", message)
+            .hint("kgents reflex new NAME --on request"));
+    }
+    context.output.note(question);
+    let mut line = String::new();
+    let read = std::io::stdin().lock().read_line(&mut line);
+    match read {
+        Ok(1..) if !line.trim().is_empty() => Ok(line.trim().to_owned()),
+        _ => Err(Failure::new(
+            Exit::Usage,
+            "REFLEX_NEW",
+            "no value was entered",
+        )),
+    }
+}
+
+fn parse_trigger(answer: &str) -> Result<TriggerKind, Failure> {
+    <TriggerKind as clap::ValueEnum>::from_str(answer, true).map_err(|_| {
+        let message = format!("unknown trigger `{answer}`");
+        Failure::new(Exit::Usage, "REFLEX_NEW", message)
+            .hint("expected sense, request, schedule or health")
+    })
+}
+
+/// The rule to start from, under its new name.
+fn rule(start: &str, name: &str, description: Option<&str>) -> String {
+    let mut lines = Vec::new();
+    for line in start.lines() {
+        lines.push(match (line.split_once(": "), description) {
+            // In quotes, since YAML reads some names as a number or a truth.
+            (Some(("metadata", _)), _) => format!("metadata: {{ name: \"{name}\" }}"),
+            (Some(("  description", _)), Some(description)) => {
+                // JSON's texts are YAML's.
+                let text = serde_json::to_string(description).unwrap_or_default();
+                format!("  description: {text}")
+            }
+            _ => line.to_owned(),
+        });
+    }
+    lines.join("\n") + "\n"
+}
+
+fn write(path: PathBuf, text: &str) -> Result<(), Failure> {
+    let failed = |error: std::io::Error| {
+        let exists = error.kind() == std::io::ErrorKind::AlreadyExists;
+        let message = format!("cannot write `{}`: {error}", path.display());
+        let failure = Failure::new(Exit::Failed, "REFLEX_FILE", message);
+        if exists {
+            failure.hint("choose another name")
+        } else {
+            failure
+        }
+    };
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder).map_err(failed)?;
+    }
+    let file = std::fs::File::create_new(&path).map_err(failed)?;
+    std::io::Write::write_all(&mut &file, text.as_bytes()).map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_text_whatever_it_looks_like() {
+        for name in ["404", "true", "null", "1e3", "0x1f"] {
+            let checked =
+                kgents_reflex_compiler::check(&rule(template(TriggerKind::Request), name, None))
+                    .unwrap();
+            assert_eq!(checked.program.name, name);
+        }
+    }
+
+    #[test]
+    fn every_start_is_a_rule_that_works_under_its_new_name() {
+        for on in [
+            TriggerKind::Sense,
+            TriggerKind::Request,
+            TriggerKind::Schedule,
+            TriggerKind::Health,
+        ] {
+            for description in [None, Some("It \"does\": what\\I want.")] {
+                let text = rule(template(on), "my-rule", description);
+                let checked = kgents_reflex_compiler::check(&text).unwrap();
+                assert_eq!(checked.program.name, "my-rule");
+                assert!(!checked.examples.is_empty());
+                if let Some(description) = description {
+                    assert_eq!(checked.program.description, description);
+                }
+            }
+        }
+    }
+}

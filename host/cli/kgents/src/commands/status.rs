@@ -1,0 +1,99 @@
+//! `kgents status` and `kgents terrarium`.
+
+use std::io::IsTerminal as _;
+
+use kgents_status::Status;
+use serde_json::Value;
+
+use super::Context;
+use crate::cli::StatusArgs;
+use crate::exit::{Exit, Failure};
+use crate::output::one_line;
+
+pub async fn show(args: &StatusArgs, context: &Context) -> Result<Exit, Failure> {
+    let status: Status = context
+        .mesh()?
+        .get(if args.all_clusters {
+            "/v1/status?cluster=all"
+        } else {
+            "/v1/status"
+        })
+        .await?;
+    context.output.show(&status, |style| {
+        let mut lines = vec![one_line(&format!(
+            "Clusters: {}",
+            status.clusters.join(", ")
+        ))];
+        for (title, rows) in status.panels() {
+            lines.push(format!("\n{}", style.bold(title)));
+            lines.extend(rows.iter().map(|(label, value)| {
+                format!(
+                    "  {} {}",
+                    style.dim(&format!("{:<18}", one_line(label))),
+                    one_line(value)
+                )
+            }));
+        }
+        lines.join("\n")
+    });
+    Ok(Exit::Done)
+}
+
+pub async fn terrarium(args: &StatusArgs, context: &Context) -> Result<Exit, Failure> {
+    if !std::io::stdout().is_terminal() {
+        return Err(
+            Failure::new(Exit::Usage, "USAGE", "the terrarium needs a terminal")
+                .hint("for scripts, use `kgents status --output json`"),
+        );
+    }
+    let _: Status = context.mesh()?.get("/v1/status").await?;
+    // A new client each time: tokens expire, and a restarted mesh may have another port.
+    let call = async |path: String, body: Option<Value>| {
+        let answer: Result<Value, Failure> = async {
+            let mesh = context.mesh()?;
+            match (path.as_str(), body) {
+                (kgents_tui::ASK, Some(Value::String(text))) => {
+                    let id = crate::client::MessageId::new(
+                        crate::clock::now_ms(),
+                        std::process::id(),
+                        1,
+                    );
+                    let answer = mesh
+                        .send(
+                            None,
+                            &crate::client::Message {
+                                text: &text,
+                                data: None,
+                                id,
+                                stream: false,
+                            },
+                        )
+                        .await?;
+                    let said = crate::output::said(&answer.result);
+                    Ok(format!(
+                        "{}\n\n{}",
+                        said.text,
+                        crate::output::attribution(
+                            &answer.head,
+                            &said,
+                            &crate::output::Style::new(false)
+                        )
+                    )
+                    .into())
+                }
+                (_, Some(body)) => Ok(mesh.post(&path, body.to_string().into()).await?),
+                (_, None) => Ok(mesh.get(&path).await?),
+            }
+        }
+        .await;
+        answer.map_err(|failure| failure.message)
+    };
+    let ended = kgents_tui::run(call, args.all_clusters, crate::up::shutdown_signal()).await;
+    ended.map(|()| Exit::Done).map_err(|error| {
+        Failure::new(
+            Exit::Failed,
+            "TERMINAL",
+            format!("cannot use the terminal: {error}"),
+        )
+    })
+}

@@ -1,0 +1,143 @@
+//! `mcp` in mesh.yaml: MCP servers, and the AgentCard resource for each.
+
+use std::collections::BTreeMap;
+
+use kgents_config_yaml::Mistake;
+use kgents_types::Binding;
+use kgents_types::resources::{
+    AgentCard, ApiVersion, CredentialList, Credentials, EnvValue, HeaderCredential, Kind, Metadata,
+    Program, Spec, SpecInterface,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::values::{HttpUrl, Label};
+
+/// An MCP server: either a `url` to connect to or a `command` to start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Server {
+    /// The server's URL.
+    pub url: Option<HttpUrl>,
+    /// The program and its arguments. The mesh starts it, uses the stdio transport, and
+    /// restarts it when it exits.
+    pub command: Command,
+    /// More arguments, after those in `command`.
+    pub args: Vec<String>,
+    /// The program's environment variables. It inherits only PATH, HOME and similar ones from
+    /// the mesh.
+    pub env: BTreeMap<String, EnvValue>,
+    /// The program's working directory, relative to this folder; by default this folder.
+    pub cwd: Option<String>,
+    /// The transport, as in the settings of MCP clients. It is ignored: the mesh detects the
+    /// transport.
+    #[serde(rename = "type")]
+    pub transport: Option<String>,
+    /// Headers to send to `url`; `${NAME}` in a value is replaced by the mesh's environment
+    /// variable.
+    pub headers: BTreeMap<String, String>,
+    /// A description of the server, used for routing.
+    pub description: String,
+    /// The credentials that the mesh sends to it; none by default.
+    pub credentials: Option<CredentialList>,
+}
+
+/// A program, alone or with its arguments.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Command {
+    /// The program and its arguments.
+    List(Vec<String>),
+    /// The program alone.
+    Program(String),
+}
+
+impl Default for Command {
+    fn default() -> Self {
+        Self::List(Vec::new())
+    }
+}
+
+/// The card of a server, as JSON text.
+///
+/// # Errors
+/// The mistake, where it has not one place.
+pub fn card(name: &Label, server: &Server) -> Result<String, Mistake> {
+    Ok(serde_json::to_string(&resource(name, server)?).unwrap_or_default())
+}
+
+/// The card of a server.
+///
+/// # Errors
+/// The mistake, where it has not one place.
+pub fn resource(name: &Label, server: &Server) -> Result<AgentCard, Mistake> {
+    let command = match &server.command {
+        Command::List(command) => command.as_slice(),
+        Command::Program(program) => std::slice::from_ref(program),
+    };
+    let (interface, program) = match (&server.url, command.is_empty()) {
+        (Some(url), true) => {
+            let interface = SpecInterface {
+                url: url.get().to_owned(),
+                binding: Binding::Mcp,
+                version: kgents_mcp::version::MODERN.to_owned(),
+            };
+            (Some(interface), None)
+        }
+        (None, false) => {
+            let program = Program {
+                command: [command, &server.args].concat(),
+                cwd: server.cwd.clone(),
+                env: server.env.clone(),
+            };
+            (None, Some(program))
+        }
+        _ => {
+            let path = format!("mcp.{}", name.get());
+            return Err(Mistake::whole(
+                &path,
+                "give either `url` or `command`".to_owned(),
+            ));
+        }
+    };
+    let description = match server.description.as_str() {
+        "" => format!("Tools of {}", name.get()),
+        text => text.to_owned(),
+    };
+    Ok(AgentCard {
+        api_version: ApiVersion::V1,
+        kind: Kind::AgentCard,
+        metadata: Metadata {
+            name: name.get().to_owned(),
+            ..Metadata::default()
+        },
+        spec: Spec {
+            description,
+            version: "1".to_owned(),
+            interfaces: interface.into_iter().collect(),
+            program,
+            credentials: credentials(server),
+            ..Spec::default()
+        },
+    })
+}
+
+/// `credentials` and `headers` together.
+fn credentials(server: &Server) -> Option<CredentialList> {
+    if server.headers.is_empty() {
+        return server.credentials.clone();
+    }
+    let headers = server.headers.iter().map(|(name, value)| {
+        Credentials::Header(HeaderCredential {
+            name: name.clone(),
+            value: Some(value.clone()),
+            ..HeaderCredential::default()
+        })
+    });
+    let others = server
+        .credentials
+        .iter()
+        .flat_map(CredentialList::as_slice)
+        .cloned();
+    Some(CredentialList::Many(others.chain(headers).collect()))
+}

@@ -1,0 +1,219 @@
+//! The files that `kgents init` writes, from `templates/`, and atomic file writes.
+
+use std::path::{Path, PathBuf};
+
+use kgents_types::resources::AgentCard;
+
+use crate::layout::{MESH_FILE, mesh_file};
+
+/// mesh.yaml; every key shown is at its default.
+pub const MESH_YAML: &str = include_str!("templates/mesh.yaml");
+const OPERATOR_CEDAR: &str = include_str!("templates/operator.cedar");
+const REFLEXES_CEDAR: &str = include_str!("templates/reflexes.cedar");
+const BUDGET_YAML: &str = include_str!("templates/budget.yaml");
+const AGENTS_README: &str = include_str!("templates/agents.md");
+const GITIGNORE: &str =
+    "# Secrets that cards refer to, and editor temporary files.\nsecrets/\n*.swp\n*~\n";
+const ALLOW_CEDAR: &str = include_str!("templates/allow.cedar");
+const CARD_COMMENT: &str =
+    "# Written by `kgents agents add`. Delete this file to remove the agent.\n";
+
+/// The folder cannot be written.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A file is there already.
+    #[error("`{}` already exists", .0.display())]
+    Exists(PathBuf),
+    /// The operating system said no.
+    #[error("cannot write `{}`", path.display())]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
+}
+
+/// Name and text of the policy that lets the local operator do everything.
+/// `operator` has only characters that SPIFFE takes, so it needs no escaping.
+pub fn operator_policy(operator: &str) -> (&'static str, String) {
+    (
+        "operator.cedar",
+        OPERATOR_CEDAR.replace("{operator}", operator),
+    )
+}
+
+/// Name and text of the policies for the reflexes that come with the mesh.
+pub const fn reflexes_policy() -> (&'static str, &'static str) {
+    ("reflexes.cedar", REFLEXES_CEDAR)
+}
+
+/// Name and text of the budget of the whole mesh.
+pub const fn mesh_budget() -> (&'static str, &'static str) {
+    ("mesh.yaml", BUDGET_YAML)
+}
+
+/// Name and text of the policy that lets every identified principal route to
+/// and invoke `agent`, an RFC 1123 label, so it needs no escaping.
+pub fn allow_policy(agent: &str) -> (String, String) {
+    (
+        format!("allow-{agent}.cedar"),
+        ALLOW_CEDAR.replace("{agent}", agent),
+    )
+}
+
+/// Id of that policy.
+pub fn allow_policy_id(agent: &str) -> String {
+    format!("allow-{agent}")
+}
+
+/// Writes a card like [`put`], for its owner alone: arguments, URLs and variables may hold secrets.
+///
+/// # Errors
+/// When the disk says no.
+pub fn put_card(path: &Path, card: &AgentCard) -> Result<(), Error> {
+    let yaml = serde_saphyr::to_string(card).unwrap_or_default();
+    put_with_mode(path, &format!("{CARD_COMMENT}{yaml}"), 0o600)
+}
+
+/// Writes a mesh folder and tells which files, relative to it.
+///
+/// # Errors
+/// When one of the files is there already and `force` is not set (then nothing
+/// is written), or the disk says no.
+pub fn write(dir: &Path, operator: &str, force: bool) -> Result<Vec<PathBuf>, Error> {
+    let (policy, policy_text) = operator_policy(operator);
+    let (reflexes, reflexes_text) = reflexes_policy();
+    let (budget, budget_text) = mesh_budget();
+    let files = [
+        (PathBuf::from(MESH_FILE), MESH_YAML.to_owned()),
+        (Path::new("policies").join(policy), policy_text),
+        (
+            Path::new("policies").join(reflexes),
+            reflexes_text.to_owned(),
+        ),
+        (Path::new("budgets").join(budget), budget_text.to_owned()),
+        (
+            Path::new("agents").join("README.md"),
+            AGENTS_README.to_owned(),
+        ),
+        (PathBuf::from(".gitignore"), GITIGNORE.to_owned()),
+    ];
+    let paths = files.iter().map(|(file, _)| file.clone());
+    let mut paths = paths.chain(mesh_file(dir));
+    if !force && let Some(file) = paths.find(|file| dir.join(file).exists()) {
+        return Err(Error::Exists(dir.join(file)));
+    }
+    for (file, text) in &files {
+        put(&dir.join(file), text)?;
+    }
+    Ok(files.into_iter().map(|(file, _)| file).collect())
+}
+
+/// Writes one file whole or not at all, so that a watcher never reads half.
+///
+/// # Errors
+/// When the disk says no.
+pub fn put(path: &Path, text: &str) -> Result<(), Error> {
+    put_with_mode(path, text, 0o666)
+}
+
+/// The same for a new file with these Unix permissions.
+///
+/// # Errors
+/// When the disk says no.
+pub fn put_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
+    let fail = |source| Error::Io {
+        path: path.to_owned(),
+        source,
+    };
+    if let Some(parent) = path.parent() {
+        std::fs::create_dir_all(parent).map_err(fail)?;
+    }
+    let mut fresh = path.as_os_str().to_owned();
+    fresh.push(".new");
+    // One that an interrupted write has left would keep its permissions.
+    let _ = std::fs::remove_file(&fresh);
+    let mut options = std::fs::File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .open(&fresh)
+        .map_err(fail)?;
+    std::io::Write::write_all(&mut file, text.as_bytes()).map_err(fail)?;
+    std::fs::rename(&fresh, path).map_err(fail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_overwritten_unless_it_is_asked_for() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("policies")).unwrap();
+        let mine = dir.path().join("policies/operator.cedar");
+        std::fs::write(&mine, "mine").unwrap();
+        assert!(
+            matches!(write(dir.path(), "ada", false), Err(Error::Exists(path)) if path == mine)
+        );
+        assert!(!dir.path().join("mesh.yaml").exists());
+        write(dir.path(), "ada", true).unwrap();
+        assert_ne!(std::fs::read_to_string(&mine).unwrap(), "mine");
+    }
+
+    #[test]
+    fn the_card_that_the_readme_shows_is_one() {
+        let yaml = AGENTS_README
+            .split("```yaml\n")
+            .nth(1)
+            .unwrap()
+            .split("```")
+            .next()
+            .unwrap();
+        for line in [
+            "credentials: svid",
+            "credentials: {bearerEnv: PLANNER_TOKEN}",
+        ] {
+            let shown = yaml.replace(&format!("# {line}"), line);
+            assert_ne!(shown, yaml);
+            let json = crate::cards::card_json(&shown).unwrap();
+            assert!(json.contains(r#""name":"planner""#));
+        }
+    }
+
+    #[test]
+    fn a_program_keeps_its_name_and_arguments_whatever_is_in_them() {
+        let command = ["npx", "-y", "a: \"b\" # {agent}", "ü\\"];
+        let spec = serde_json::json!({"description": "", "program": {"command": command, "env": {"A": "no"}}});
+        let card = serde_json::json!({"apiVersion": "a2a.kgents.io/v1", "kind": "AgentCard", "metadata": {"name": "off"}, "spec": spec});
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("off.yaml");
+        put_card(&path, &serde_json::from_value(card).unwrap()).unwrap();
+        #[cfg(unix)]
+        assert_eq!(
+            std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap()) & 0o077,
+            0
+        );
+        let json = crate::cards::card_json(&std::fs::read_to_string(path).unwrap()).unwrap();
+        let card: serde_json::Value = serde_json::from_str(&json).unwrap();
+        assert_eq!(
+            card["spec"]["program"]["command"],
+            serde_json::json!(command)
+        );
+    }
+
+    #[test]
+    fn no_template_keeps_a_hole() {
+        for text in [operator_policy("ada").1, allow_policy("planner").1] {
+            assert!(
+                !text.contains("{operator}") && !text.contains("{agent}"),
+                "{text}"
+            );
+        }
+        assert!(allow_policy("planner").1.contains(r#"Agent::"planner""#));
+    }
+}

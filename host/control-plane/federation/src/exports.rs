@@ -1,0 +1,110 @@
+//! Publishes this cluster's head, with the agents that policies export.
+
+use crate::federation::{Derived, Federation, Topic};
+use crate::messages::{Details, Export};
+use crate::stored::unavailable;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kgents_directory::{Agent, Status};
+use kgents_exchange::ports::Action;
+use kgents_peer::items::AgentItem;
+use kgents_peer::server::json;
+use kgents_replication::gossip::{CLUSTER_BYTES_MAX, Head, ITEM_BYTES_MAX, ITEMS_MAX};
+use kgents_svid::Credentials;
+use kgents_types::Failure;
+
+/// Health by its number in a listing.
+pub(crate) const STATES: [Status; 4] = [
+    Status::Unknown,
+    Status::Healthy,
+    Status::Degraded,
+    Status::Failed,
+];
+
+impl Federation {
+    /// Signs a new head if anything in it has changed.
+    pub(crate) fn export(
+        &self,
+        derived: &mut Derived,
+        credentials: &Credentials,
+    ) -> Result<(), Failure> {
+        let (nucleus, settings) = (&self.nucleus, &self.settings);
+        let (exchange, directory) = (&nucleus.exchange, nucleus.registry.directory());
+        let details = json(&Details {
+            region: settings.region.clone(),
+            address: settings.address.clone(),
+            bundle: credentials
+                .bundle
+                .iter()
+                .map(|one| URL_SAFE_NO_PAD.encode(one))
+                .collect(),
+            log_key: nucleus.log.checkpoint().map(|(_, _, key)| key.to_string()),
+            witness_key: self.cosigner()?.verifier(),
+        })
+        .to_vec();
+        let inputs = (
+            [
+                directory.revision,
+                exchange.policy.generation(),
+                exchange.dial.offers(),
+                nucleus.health.changes(),
+            ],
+            details.clone(),
+        );
+        if derived.is_leaving || derived.exported.as_ref() == Some(&inputs) {
+            return Ok(());
+        }
+        let own: Vec<&Agent> = directory
+            .agents()
+            .map(|agent| &**agent)
+            .filter(|agent| is_exportable(agent))
+            .collect();
+        let (mut items, mut left_out, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for (agent, _) in own
+            .iter()
+            .zip(self.permits(Action::Export, &own)?)
+            .filter(|(_, is_permitted)| *is_permitted)
+        {
+            let mut item = AgentItem::of(agent, std::iter::empty(), exchange.dial.offer(agent));
+            item.revision = 0;
+            let item = json(&Export {
+                name: agent.name.clone(),
+                agent: item,
+            });
+            if item.len() > ITEM_BYTES_MAX
+                || bytes + item.len() > CLUSTER_BYTES_MAX
+                || items.len() == ITEMS_MAX
+            {
+                left_out.push(agent.name.as_str());
+                continue;
+            }
+            bytes += item.len();
+            items.push((
+                item,
+                STATES
+                    .iter()
+                    .position(|state| *state == agent.status())
+                    .unwrap_or(0) as u8,
+            ));
+        }
+        self.note(Topic::Exports, left_out.first().map(|first| {
+            format!("{} agents are not exported, such as `{first}`: the limits are {ITEMS_MAX} agents, 1 MiB each and 16 MiB in all", left_out.len())
+        }));
+        let head = Head {
+            name: settings.cluster.clone(),
+            trust_domain: settings.trust_domain.clone(),
+            details,
+            ..Head::default()
+        };
+        self.node
+            .lock()
+            .publish(head, items)
+            .map_err(|_| unavailable("cannot sign this cluster's head: it has too many CAs"))?;
+        derived.exported = Some(inputs);
+        Ok(())
+    }
+}
+
+pub(crate) fn is_exportable(agent: &Agent) -> bool {
+    !agent.is_builtin() && !agent.is_remote()
+}

@@ -1,0 +1,202 @@
+//! The shared state, and the work that follows a change of it.
+
+use crate::stored::{Checkpoints, Folder, Secrets, unavailable};
+use crate::view::View;
+use arc_swap::ArcSwap;
+use kgents_audit::DecisionOutcome;
+use kgents_audit::witness::Cosigner;
+use kgents_directory::Agent;
+use kgents_exchange::exchange::Notice;
+use kgents_exchange::ports::{Action, Effects, PolicyRequest, Resource};
+use kgents_exchange::principal::Principal;
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_peer::Peers;
+use kgents_replication::gossip::{Digest, Id, Node, Timing};
+use kgents_sidecar_api::Sidecars;
+use kgents_svid::{Credentials, nucleus_id};
+use kgents_types::{Failure, Payload};
+use parking_lot::{Mutex, RwLock};
+use std::collections::{BTreeMap, HashMap};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Instant;
+
+/// Agents that the policies are asked about at once, within their time limit.
+const POLICY_BATCH: usize = 1000;
+
+/// `federation` of mesh.yaml, and what it needs of the rest.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// `cluster`.
+    pub cluster: String,
+    /// `trust_domain`.
+    pub trust_domain: String,
+    /// `region`.
+    pub region: Option<String>,
+    /// Where it listens.
+    pub listen: SocketAddr,
+    /// The `HOST:PORT` that peers use.
+    pub address: String,
+    /// A file with an invitation.
+    pub join_file: Option<PathBuf>,
+    /// The cluster that takes registrations.
+    pub primary: Option<String>,
+    /// How long a peer may be silent.
+    pub timing: Timing,
+}
+
+/// One cluster's part in a federation.
+pub struct Federation {
+    pub(crate) nucleus: Arc<Nucleus>,
+    pub(crate) sidecars: Arc<Sidecars>,
+    pub(crate) settings: Settings,
+    pub(crate) folder: Folder,
+    /// Locked before `node`.
+    pub(crate) secrets: Mutex<Secrets>,
+    pub(crate) node: Mutex<Node>,
+    pub(crate) view: Arc<ArcSwap<View>>,
+    pub(crate) peers: Peers,
+    pub(crate) checkpoints: Mutex<Checkpoints>,
+    /// Locked before all others.
+    pub(crate) derived: Mutex<Derived>,
+    /// What each imported MCP server offers, and how often that has changed.
+    pub(crate) offers: (RwLock<HashMap<String, Payload>>, AtomicU64),
+    pub(crate) problems: Mutex<BTreeMap<Topic, String>>,
+    /// The principal of `export` and `import`.
+    gateway: Principal,
+    began: Instant,
+}
+
+/// What a problem is about. Each has its last one, until that is solved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Topic {
+    Refresh,
+    Exports,
+    Join,
+    Contact(Id),
+    Imports(Id),
+    Witness(Id),
+}
+
+/// What was last derived, and from which versions.
+#[derive(Default)]
+pub(crate) struct Derived {
+    pub exported: Option<([u64; 4], Vec<u8>)>,
+    pub imported: Option<([u64; 3], Vec<Id>)>,
+    /// The parsed exports of each peer.
+    pub candidates: HashMap<(Id, Digest), Result<Arc<Candidate>, String>>,
+    /// Those in the directory, with the state that their cluster reports.
+    pub mirrored: BTreeMap<String, (Arc<Candidate>, Id, u8)>,
+    pub parsed: u64,
+    pub is_leaving: bool,
+    pub credentials: Option<Arc<Credentials>>,
+    pub viewed: Option<u64>,
+    /// The changes that are stored, and when they were.
+    pub saved: (u64, u64),
+}
+
+/// An agent of a peer.
+pub(crate) struct Candidate {
+    pub agent: Agent,
+    pub offer: Option<Payload>,
+}
+
+impl Federation {
+    pub(crate) fn load(
+        nucleus: Arc<Nucleus>,
+        sidecars: Arc<Sidecars>,
+        data_dir: &Path,
+        settings: Settings,
+    ) -> Result<Self, Failure> {
+        let folder = Folder::in_data_folder(data_dir);
+        let (secrets, node, checkpoints) = folder.load()?;
+        let home = &settings.trust_domain;
+        let gateway = Principal::parse(&format!("spiffe://{home}/gateways/federation"), home)
+            .map_err(unavailable)?;
+        Ok(Self {
+            nucleus,
+            sidecars,
+            settings,
+            folder,
+            gateway,
+            secrets: Mutex::new(secrets),
+            node: Mutex::new(node),
+            view: Arc::default(),
+            peers: Peers::default(),
+            checkpoints: Mutex::new(checkpoints),
+            derived: Mutex::default(),
+            offers: Default::default(),
+            problems: Mutex::default(),
+            began: Instant::now(),
+        })
+    }
+
+    /// The monotonic clock of the state machine.
+    pub(crate) fn now_ms(&self) -> u64 {
+        u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.nucleus.exchange.clock.now_ms()
+    }
+
+    pub(crate) fn is_primary(&self) -> bool {
+        self.settings.primary.as_ref() == Some(&self.settings.cluster)
+    }
+
+    pub(crate) fn cosigner(&self) -> Result<Cosigner, Failure> {
+        let name = format!("kgents/{}/witness", self.settings.cluster);
+        Cosigner::new(name, &self.secrets.lock().witness_seed)
+            .ok_or_else(|| unavailable("the witness key is invalid"))
+    }
+
+    /// For each agent, whether the policies permit its export or import.
+    pub(crate) fn permits(&self, action: Action, agents: &[&Agent]) -> Result<Vec<bool>, Failure> {
+        let mut permitted = Vec::new();
+        for some in agents.chunks(POLICY_BATCH) {
+            let asks: Vec<_> = some
+                .iter()
+                .map(|agent| PolicyRequest::new(action, Resource::Agent(agent)))
+                .collect();
+            permitted.extend(
+                self.nucleus
+                    .exchange
+                    .evaluate_all(&self.gateway, &asks)?
+                    .iter()
+                    .map(|one| one.allowed),
+            );
+        }
+        Ok(permitted)
+    }
+
+    /// Keeps or clears a problem, and logs a new one.
+    pub(crate) fn note(&self, topic: Topic, problem: Option<String>) {
+        let mut problems = self.problems.lock();
+        let Some(problem) = problem else {
+            problems.remove(&topic);
+            return;
+        };
+        if problems.insert(topic, problem.clone()).is_none() {
+            tracing::warn!(problem, "federation");
+        }
+    }
+
+    /// Audits a change of the membership.
+    pub(crate) fn record(&self, cluster: &str, operation: &str) {
+        let exchange = &self.nucleus.exchange;
+        let mut event = exchange.event(Notice {
+            kind: "FEDERATION",
+            svid: &nucleus_id(&self.settings.trust_domain),
+            target: &format!("cluster:{cluster}"),
+            operation,
+            outcome: DecisionOutcome::Allowed,
+            reason: None,
+        });
+        "Federation".clone_into(&mut event.spec.action.method);
+        tracing::info!(cluster, operation, "federation");
+        // The adapter logs a failure, and the change has happened.
+        let _ = exchange.audit.conclude(event, Effects::default());
+    }
+}

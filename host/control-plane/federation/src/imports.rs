@@ -1,0 +1,256 @@
+//! Keeps the agents that policies import in the directory, with their health.
+
+use crate::exports::STATES;
+use crate::federation::{Candidate, Derived, Federation, Topic};
+use crate::messages::Export;
+use crate::view::{Member, View};
+use kgents_directory::{Agent, Origin, SignatureStatus, Status, remote_name};
+use kgents_exchange::ports::Action;
+use kgents_replication::gossip::{Contact, Id, Reachability};
+use kgents_types::Failure;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+type Wanted = BTreeMap<String, (Arc<Candidate>, Id, u8)>;
+
+impl Federation {
+    /// Brings the directory in line with the table. Blocks while cards are embedded.
+    pub(crate) fn import(&self, derived: &mut Derived, view: &View) -> Result<(), Failure> {
+        let (registry, now_ms) = (&self.nucleus.registry, self.now_ms());
+        let (changes, contacts): (u64, BTreeMap<Id, Contact>) = {
+            let node = self.node.lock();
+            (
+                node.changes(),
+                node.peers()
+                    .map(|(id, one)| (*id, one.contact.clone()))
+                    .collect(),
+            )
+        };
+        let is_present = |id: &&Id| {
+            contacts.get(id).is_some_and(|one| {
+                one.reachability(self.settings.timing, now_ms) != Reachability::Expired
+            })
+        };
+        let present: Vec<Id> = view.members.keys().filter(is_present).copied().collect();
+        let inputs = (
+            [
+                changes,
+                self.nucleus.exchange.policy.generation(),
+                registry.directory().revision,
+            ],
+            present,
+        );
+        if derived.imported.as_ref() != Some(&inputs) {
+            let mut problems = BTreeMap::new();
+            let wanted = self.wanted(
+                derived,
+                inputs.1.iter().filter_map(|id| view.members.get(id)),
+                &mut problems,
+            )?;
+            self.mirror(derived, wanted, &mut problems)?;
+            view.members
+                .keys()
+                .for_each(|id| self.note(Topic::Imports(*id), problems.remove(id)));
+            derived.imported = Some(inputs);
+        }
+        let directory = registry.directory();
+        for (name, (_, id, state)) in &derived.mirrored {
+            if let Some((agent, contact)) = directory
+                .agent(name)
+                .filter(|agent| agent.is_remote())
+                .zip(contacts.get(id))
+            {
+                let reported = STATES
+                    .get(usize::from(*state))
+                    .copied()
+                    .unwrap_or(Status::Unknown);
+                let (status, reason) = self.health(&agent.cluster, reported, contact);
+                self.nucleus.health.report(agent, status, reason);
+            }
+        }
+        Ok(())
+    }
+
+    fn health(&self, cluster: &str, reported: Status, contact: &Contact) -> (Status, String) {
+        let now_ms = self.now_ms();
+        let heard = contact.heard_ms.map_or_else(
+            || "not heard since this mesh started".to_owned(),
+            |at| format!("last heard {} s ago", now_ms.saturating_sub(at) / 1000),
+        );
+        match contact.reachability(self.settings.timing, now_ms) {
+            Reachability::Live => (reported, format!("as `{cluster}` reports; {heard}")),
+            Reachability::Stale if reported != Status::Failed => (
+                Status::Degraded,
+                format!("stale: `{cluster}` does not answer; {heard}"),
+            ),
+            _ => (
+                Status::Failed,
+                format!("unavailable: `{cluster}` does not answer; {heard}"),
+            ),
+        }
+    }
+
+    /// The agents of these members that are valid and permitted.
+    fn wanted<'a>(
+        &self,
+        derived: &mut Derived,
+        members: impl Iterator<Item = &'a Member>,
+        problems: &mut BTreeMap<Id, String>,
+    ) -> Result<Wanted, Failure> {
+        let (mut candidates, mut offered) = (HashMap::new(), Vec::new());
+        for member in members {
+            let complete = self
+                .node
+                .lock()
+                .cluster(&member.id)
+                .and_then(|one| one.complete.clone());
+            for listed in complete
+                .iter()
+                .filter_map(|entry| entry.member())
+                .flat_map(|head| &head.listing)
+            {
+                let key = (member.id, listed.digest);
+                let is_current = |one: &Arc<Candidate>| {
+                    *one.agent.cluster == member.name && one.agent.region == member.details.region
+                };
+                let known = derived
+                    .candidates
+                    .get(&key)
+                    .filter(|known| known.as_ref().map_or(true, is_current))
+                    .cloned();
+                let candidate = known.unwrap_or_else(|| {
+                    derived.parsed += 1;
+                    let item = self
+                        .node
+                        .lock()
+                        .item(&listed.digest)
+                        .cloned()
+                        .unwrap_or_default();
+                    // Policy decisions are cached by revision, and no agent of the registry has these.
+                    candidate(&item, member, u64::MAX - derived.parsed).map(Arc::new)
+                });
+                match &candidate {
+                    Ok(candidate) => offered.push((Arc::clone(candidate), member.id, listed.state)),
+                    Err(problem) => drop(problems.insert(member.id, problem.clone())),
+                }
+                candidates.insert(key, candidate);
+            }
+        }
+        derived.candidates = candidates;
+        let agents: Vec<&Agent> = offered.iter().map(|(one, ..)| &one.agent).collect();
+        let permitted = self.permits(Action::Import, &agents)?;
+        let (directory, mut wanted) = (self.nucleus.registry.directory(), Wanted::new());
+        for (one, _) in offered
+            .into_iter()
+            .zip(permitted)
+            .filter(|(_, is_permitted)| *is_permitted)
+        {
+            let name = one.0.agent.name.clone();
+            if directory
+                .agent(&name)
+                .is_some_and(|agent| !agent.is_remote())
+            {
+                problems.insert(
+                    one.1,
+                    format!("`{name}` is not imported: an agent of this cluster has that name"),
+                );
+            } else {
+                wanted.insert(name, one);
+            }
+        }
+        Ok(wanted)
+    }
+
+    fn mirror(
+        &self,
+        derived: &mut Derived,
+        mut wanted: Wanted,
+        problems: &mut BTreeMap<Id, String>,
+    ) -> Result<(), Failure> {
+        let registry = &self.nucleus.registry;
+        let removed: Vec<&str> = derived
+            .mirrored
+            .keys()
+            .filter(|name| !wanted.contains_key(*name))
+            .map(String::as_str)
+            .collect();
+        let is_new = |(name, (one, ..)): &(&String, &(Arc<Candidate>, Id, u8))| {
+            derived
+                .mirrored
+                .get(*name)
+                .is_none_or(|(known, ..)| !Arc::ptr_eq(known, one))
+        };
+        let added: Vec<_> = wanted
+            .iter()
+            .filter(is_new)
+            .map(|(_, one)| one.clone())
+            .collect();
+        if !removed.is_empty() || !added.is_empty() {
+            let offers = wanted
+                .iter()
+                .filter_map(|(name, (one, ..))| Some((name.clone(), one.offer.clone()?)));
+            *self.offers.0.write() = offers.collect();
+            self.offers.1.fetch_add(1, Ordering::Relaxed);
+            let agents: Vec<&Agent> = added.iter().map(|(one, ..)| &one.agent).collect();
+            if registry.mirror(&removed, &agents).is_err() {
+                // One card that the index refuses must not keep the others out.
+                let names = agents.iter().map(|agent| agent.name.as_str());
+                registry.mirror(
+                    &removed.iter().copied().chain(names).collect::<Vec<_>>(),
+                    &[],
+                )?;
+                for (one, id, _) in &added {
+                    if let Err(failure) = registry.mirror(&[], &[&one.agent]) {
+                        let problem =
+                            format!("`{}` is not imported: {}", one.agent.name, failure.message);
+                        derived
+                            .candidates
+                            .values_mut()
+                            .filter(|known| {
+                                known.as_ref().is_ok_and(|known| Arc::ptr_eq(known, one))
+                            })
+                            .for_each(|known| *known = Err(problem.clone()));
+                        problems.insert(*id, problem);
+                        wanted.remove(&one.agent.name);
+                    }
+                }
+            }
+        }
+        derived.mirrored = wanted;
+        Ok(())
+    }
+}
+
+/// Reads a peer's item. Its card gets no say in how it is reached.
+fn candidate(item: &[u8], member: &Member, revision: u64) -> Result<Candidate, String> {
+    let export: Export = serde_json::from_slice(item)
+        .map_err(|_| "one of its agents is not imported: this version cannot read it".to_owned())?;
+    let name = remote_name(&export.name, &member.name);
+    if !kgents_types::is_label(&export.name) || !kgents_types::is_label(&name) {
+        return Err(format!(
+            "`{:.80}` is not imported: it is not an RFC 1123 label of at most 63 characters",
+            name.escape_default().to_string()
+        ));
+    }
+    let cluster = member.name.as_str().into();
+    let read = export.agent.agent(&name, revision, &cluster);
+    let mut card = read
+        .map_err(|failure| format!("`{name}` is not imported: {}", failure.message))?
+        .card;
+    // The mesh then follows its tasks itself, instead of giving it a webhook.
+    (card.pushes, card.has_extended, card.program) = (false, false, None);
+    card.credentials.clear();
+    let mut agent = Agent::new(
+        name,
+        card,
+        (Origin::in_cluster(&member.name), SignatureStatus::Unsigned),
+        revision,
+        &cluster,
+    );
+    agent.region.clone_from(&member.details.region);
+    Ok(Candidate {
+        agent,
+        offer: export.agent.offer,
+    })
+}

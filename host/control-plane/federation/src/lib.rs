@@ -1,0 +1,29 @@
+//! Connects a nucleus to those of other clusters, over mutual TLS on a listener of its own.
+//!
+//! `rounds` drives the state machine of `kgents_replication::gossip`, and `view` is what calls need of
+//! its table. `exports` and `imports` connect it to the registry, and `calls` carries calls both
+//! ways. `membership` joins and leaves, `witnesses` cosigns audit checkpoints, [`operator`] has
+//! the commands, and `routes` answers all of these.
+//!
+//! Invariants:
+//! - A cluster speaks only for callers of its own trust domain, which no other member has.
+//! - A call from another cluster goes only to an exported agent of this one, so none is relayed.
+//! - Nothing on the local request path waits for another cluster.
+
+mod calls;
+mod exports;
+mod federation;
+mod imports;
+mod membership;
+pub mod messages;
+pub mod operator;
+mod rounds;
+mod routes;
+mod status;
+mod stored;
+mod view;
+mod witnesses;
+
+pub use federation::{Federation, Settings};
+pub use status::{PeerStatus, Status};
+pub use witnesses::Witnessed;

@@ -1,0 +1,309 @@
+//! Inviting, joining, leaving, evicting, and rotating the cluster's key.
+
+use crate::federation::{Federation, Topic};
+use crate::messages::{self, Details, Invitation, Join};
+use crate::rounds::{ROUND, post_anonymously};
+use crate::stored::{Invited, Secrets, random, unavailable};
+use bytes::Bytes;
+use kgents_peer::server::json;
+use kgents_replication::gossip::{Fault, Head, Node, Snapshot, Verified, digest};
+use kgents_types::{Failure, FailureKind};
+use std::sync::Arc;
+
+/// Members that are told of leaving. They tell the others.
+const TOLD_MAX: usize = 16;
+
+impl Federation {
+    pub(crate) fn invite(&self, ttl_ms: u64) -> Result<(String, u64), Failure> {
+        self.check_member()?;
+        let (secret, now_ms) = (random()?, self.wall_ms());
+        let expires_ms = now_ms.saturating_add(ttl_ms);
+        let cluster = self.change_secrets(|secrets| {
+            secrets.invited.retain(|one| one.expires_ms > now_ms);
+            secrets.invited.push(Invited {
+                digest: digest(&secret),
+                expires_ms,
+                used_by: None,
+            });
+            Ok(secrets.identity.id())
+        })?;
+        Ok((
+            Invitation {
+                cluster,
+                secret,
+                address: self.settings.address.clone(),
+            }
+            .token(),
+            expires_ms,
+        ))
+    }
+
+    /// Joins the cluster that made the token, and returns its name.
+    pub(crate) async fn join(self: &Arc<Self>, token: &str) -> Result<String, Failure> {
+        let Invitation {
+            cluster,
+            secret,
+            address,
+        } = Invitation::read(token)?;
+        let own = self.check_member()?;
+        if cluster == own.subject() {
+            return Err(refused("this cluster made the invitation")
+                .hint("run `kgents federation join` on the other one"));
+        }
+        let members = self.view.load().members.keys().copied().collect::<Vec<_>>();
+        if !members.is_empty() && !members.contains(&cluster) {
+            return Err(refused(
+                "this cluster is in another federation, whose members would all join with it",
+            )
+            .hint("run `kgents federation leave` first"));
+        }
+        let (entry, _) = self.greet(&address, &cluster).await?;
+        let (head, details) = valid(&entry)?;
+        self.node
+            .lock()
+            .clone()
+            .accept(Arc::clone(&entry), 0)
+            .map_err(|fault| not_admitted(head, fault))?;
+        let server = (
+            details.certificates(),
+            kgents_svid::nucleus_id(&head.trust_domain),
+        );
+        let request = json(&Join {
+            secret,
+            head: own.entry.clone(),
+        });
+        post_anonymously(
+            &format!("https://{address}{}", messages::JOIN),
+            (&server.0, &server.1),
+            request,
+        )
+        .await?;
+        self.node
+            .lock()
+            .accept(Arc::clone(&entry), self.now_ms())
+            .map_err(|fault| not_admitted(head, fault))?;
+        self.settle().await?;
+        if let Some(member) = self.view.load_full().members.get(&cluster) {
+            self.meet(member).await;
+        }
+        self.settle().await.map(|()| head.name.clone())
+    }
+
+    /// The inviting side of [`Self::join`].
+    pub(crate) async fn admit(self: &Arc<Self>, join: Join) -> Result<Bytes, Failure> {
+        self.check_member()?;
+        let (secret, now_ms) = (digest(&join.secret), self.wall_ms());
+        let unusable = || {
+            self.nucleus.exchange.refuse_peer(
+                "",
+                "mesh",
+                "a cluster's request to join",
+                "INVALID_INVITATION",
+            );
+            Failure::new(
+                FailureKind::Denied,
+                "the invitation is unknown, expired or used",
+            )
+            .hint("get another: kgents federation invite")
+        };
+        tokio::task::block_in_place(|| {
+            self.change_secrets(|secrets| {
+                let invited = secrets
+                    .invited
+                    .iter_mut()
+                    .find(|one| one.digest == secret && one.expires_ms > now_ms)
+                    .ok_or_else(unusable)?;
+                let entry = join
+                    .head
+                    .verify()
+                    .map_err(|fault| refused(&format!("the cluster {fault}")))?;
+                if *invited.used_by.get_or_insert(entry.subject()) != entry.subject() {
+                    return Err(unusable());
+                }
+                let ((head, _), mut node) = (valid(&entry)?, self.node.lock());
+                if node
+                    .cluster(&entry.subject())
+                    .is_some_and(|known| known.entry.member().is_none())
+                {
+                    return Err(evicted());
+                }
+                node.accept(Arc::clone(&entry), 0)
+                    .map_err(|fault| not_admitted(head, fault))
+            })
+        })?;
+        self.settle().await.map(|()| json(&()))
+    }
+
+    /// Tells the members, and starts again alone with a new key. Returns how many heard it.
+    pub(crate) async fn leave(self: &Arc<Self>) -> Result<usize, Failure> {
+        let view = self.view.load_full();
+        // Its last head is signed with nothing exported, and stays until the key is replaced.
+        tokio::task::block_in_place(|| {
+            let mut derived = self.derived.lock();
+            derived.is_leaving = true;
+            let mut node = self.node.lock();
+            let head = node
+                .own()
+                .and_then(|own| own.member())
+                .cloned()
+                .unwrap_or_default();
+            let _ = node.publish(
+                Head {
+                    has_left: true,
+                    ..head
+                },
+                Vec::new(),
+            );
+        });
+        let meetings: Vec<_> = view
+            .members
+            .values()
+            .take(TOLD_MAX)
+            .map(|member| self.meet(member))
+            .collect();
+        let heard = futures_util::future::join_all(meetings)
+            .await
+            .into_iter()
+            .filter(|has_heard| *has_heard)
+            .count();
+        tokio::task::block_in_place(|| {
+            let mut derived = self.derived.lock();
+            (
+                derived.is_leaving,
+                derived.exported,
+                derived.imported,
+                derived.viewed,
+            ) = (false, None, None, Some(u64::MAX));
+            let fresh = Secrets::generate()?;
+            // The table first: a new key beside the old table would be a stranger to all in it.
+            self.folder.save_table(&Snapshot::default())?;
+            *self.node.lock() =
+                Node::restore(fresh.identity.clone(), Snapshot::default()).map_err(unavailable)?;
+            self.problems.lock().clear();
+            self.change_secrets(|secrets| {
+                *secrets = Secrets {
+                    joined_with: secrets.joined_with,
+                    ..fresh
+                };
+                Ok(())
+            })
+        })?;
+        self.settle().await.map(|()| heard)
+    }
+
+    pub(crate) async fn evict(self: &Arc<Self>, name: &str) -> Result<(), Failure> {
+        self.check_member()?;
+        {
+            let mut node = self.node.lock();
+            let found = node
+                .peers()
+                .find(|(_, one)| one.entry.member().is_some() && one.entry.name() == name)
+                .map(|(id, _)| *id);
+            let id = found.ok_or_else(|| {
+                refused(&format!("no other member is called `{name}`"))
+                    .hint("list them: kgents federation status")
+            })?;
+            node.evict(id, name, self.now_ms()).map_err(unavailable)?;
+        }
+        let settled = self.settle().await;
+        // Gossip alone needs more rounds the more members there are.
+        for member in self.view.load().members.values() {
+            let (federation, member) = (Arc::clone(self), member.clone());
+            tokio::spawn(async move { federation.meet(&member).await });
+        }
+        settled
+    }
+
+    pub(crate) async fn rotate_key(self: &Arc<Self>) -> Result<(), Failure> {
+        self.check_member()?;
+        tokio::task::block_in_place(|| {
+            let _one_at_a_time = self.derived.lock();
+            let identity = self.change_secrets(|secrets| {
+                let rotated = secrets.identity.rotated(random()?);
+                secrets.identity = rotated.ok_or_else(|| {
+                    refused("the key has been rotated 64 times").hint("leave, and join again")
+                })?;
+                Ok(secrets.identity.clone())
+            })?;
+            self.node.lock().rotate(identity).map_err(unavailable)
+        })?;
+        self.settle().await
+    }
+
+    /// Joins with each new token in `join_file`, until it works.
+    pub(crate) async fn keep_joining(self: &Arc<Self>) {
+        let Some(file) = &self.settings.join_file else {
+            return;
+        };
+        loop {
+            let joining = async {
+                let token = kgents_upstream::dial::secret_file(file).map_err(unavailable)?;
+                let known = Some(digest(token.as_bytes()));
+                if self.secrets.lock().joined_with != known {
+                    self.join(&token).await?;
+                    self.change_secrets(|secrets| {
+                        Ok(std::mem::replace(&mut secrets.joined_with, known))
+                    })?;
+                }
+                Ok::<_, Failure>(())
+            };
+            let problem = joining.await.err().map(|failure| {
+                format!(
+                    "cannot join with `federation.join_file`: {}",
+                    failure.message
+                )
+            });
+            self.note(Topic::Join, problem);
+            tokio::time::sleep(5 * ROUND).await;
+        }
+    }
+
+    /// This cluster's head.
+    fn check_member(&self) -> Result<Arc<Verified>, Failure> {
+        self.node
+            .lock()
+            .own()
+            .filter(|own| own.member().is_some())
+            .cloned()
+            .ok_or_else(evicted)
+    }
+
+    /// Changes the secrets only if they can be stored.
+    fn change_secrets<T>(
+        &self,
+        change: impl FnOnce(&mut Secrets) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut secrets = self.secrets.lock();
+        let mut changed = secrets.clone();
+        let result = change(&mut changed)?;
+        self.folder.save_secrets(&changed)?;
+        *secrets = changed;
+        Ok(result)
+    }
+}
+
+fn valid(entry: &Verified) -> Result<(&Head, Details), Failure> {
+    let head = entry
+        .member()
+        .and_then(|head| Some((head, Details::of(head)?)));
+    head.ok_or_else(|| {
+        refused("the other cluster has left, or its name, region or address is invalid")
+    })
+}
+
+fn not_admitted(head: &Head, fault: Fault) -> Failure {
+    match fault {
+        Fault::NameTaken => refused(&format!("the name `{}` or the trust domain `{}` is taken", head.name, head.trust_domain))
+            .hint("each cluster needs its own `cluster` and `trust_domain`; docs/federation.md says how to rename one. A former self is removed with `kgents federation evict NAME`"),
+        fault => refused(&format!("`{}` {fault}", head.name)),
+    }
+}
+
+fn evicted() -> Failure {
+    refused("the cluster is evicted")
+        .hint("run `kgents federation leave` on it, then join with a new invitation")
+}
+
+fn refused(message: &str) -> Failure {
+    Failure::new(FailureKind::Refused, message)
+}

@@ -1,0 +1,148 @@
+//! The paths between clusters, and what is sent to them besides gossip and calls.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kgents_peer::items::AgentItem;
+use kgents_replication::gossip::{Entry, Head, Id};
+use kgents_types::{Failure, FailureKind};
+use serde::{Deserialize, Serialize};
+
+pub(crate) const GREET: &str = "/v1/federation/greet";
+pub(crate) const JOIN: &str = "/v1/federation/join";
+pub(crate) const GOSSIP: &str = "/v1/federation/gossip";
+pub(crate) const CALL: &str = "/v1/federation/call";
+pub(crate) const ADD_CHECKPOINT: &str = "/v1/federation/add-checkpoint";
+pub(crate) const CHECKPOINT: &str = "/v1/federation/checkpoint";
+pub(crate) const COMMAND: &str = "/v1/federation/command";
+
+/// Messages that carry at most two entries, in JSON.
+pub(crate) const SMALL_BYTES_MAX: usize = 1 << 20;
+const TOKEN_PREFIX: &str = "invite.";
+
+/// The details of a head. They are JSON, so that fields can be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Details {
+    pub region: Option<String>,
+    /// `HOST:PORT`.
+    pub address: String,
+    /// Its CAs, in base64url.
+    pub bundle: Vec<String>,
+    /// The verifier keys of its audit log and of its cosignatures.
+    pub log_key: Option<String>,
+    pub witness_key: String,
+}
+
+impl Details {
+    /// Those of a head; `None` unless they are valid.
+    pub fn of(head: &Head) -> Option<Self> {
+        let details: Self = serde_json::from_slice(&head.details).ok()?;
+        let has_region = details.region.as_deref().is_none_or(kgents_types::is_label);
+        (is_cluster_name(&head.name) && is_address(&details.address) && has_region)
+            .then_some(details)
+    }
+
+    pub fn certificates(&self) -> Vec<Vec<u8>> {
+        self.bundle
+            .iter()
+            .filter_map(|one| URL_SAFE_NO_PAD.decode(one).ok())
+            .collect()
+    }
+}
+
+/// Whether a cluster of a federation can have this name.
+pub fn is_cluster_name(name: &str) -> bool {
+    kgents_types::is_label(name) && !name.contains(kgents_directory::CLUSTER_SEPARATOR)
+}
+
+/// Whether this is `HOST:PORT`.
+pub fn is_address(text: &str) -> bool {
+    let authority = text.parse::<http::uri::Authority>();
+    !text.contains('@')
+        && authority
+            .is_ok_and(|it| !it.host().is_empty() && it.port_u16().is_some_and(|port| port > 0))
+}
+
+/// An exported agent. Each cluster embeds its texts with its own encoder.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Export {
+    /// Its name in its own cluster.
+    pub name: String,
+    /// Its card, without credentials, program or addresses.
+    pub agent: AgentItem,
+}
+
+/// Asks for a [`Greeting`]. It needs no TLS, so it works when the CAs are not known.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Greet {
+    pub(crate) from: Id,
+    pub(crate) nonce: String,
+}
+
+/// A cluster's head, and a [`Greeted`] that its current key has signed with the nonce.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Greeting {
+    pub(crate) head: Entry,
+    pub(crate) signed: Vec<u8>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Greeted {
+    pub time_ms: u64,
+    /// The eviction of the cluster that asked.
+    pub eviction: Option<Entry>,
+}
+
+/// Asks to be admitted.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Join {
+    pub(crate) secret: [u8; 16],
+    pub(crate) head: Entry,
+}
+
+/// What a token of `kgents federation invite` holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invitation {
+    pub(crate) cluster: Id,
+    pub(crate) secret: [u8; 16],
+    pub(crate) address: String,
+}
+
+impl Invitation {
+    /// The token.
+    pub fn token(&self) -> String {
+        format!(
+            "{TOKEN_PREFIX}{}",
+            URL_SAFE_NO_PAD.encode(postcard::to_allocvec(self).unwrap_or_default())
+        )
+    }
+
+    /// Reads a token.
+    ///
+    /// # Errors
+    /// When it is none.
+    pub fn read(token: &str) -> Result<Self, Failure> {
+        let encoded = token
+            .trim_start_matches('\u{feff}')
+            .trim()
+            .strip_prefix(TOKEN_PREFIX);
+        let bytes = encoded.and_then(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok());
+        let read = bytes.and_then(|bytes| postcard::from_bytes::<Self>(&bytes).ok());
+        read.filter(|read| is_address(&read.address))
+            .ok_or_else(|| {
+                Failure::new(
+                    FailureKind::InvalidParams,
+                    "this is not an invitation, or not all of it",
+                )
+                .hint("get one on a member: kgents federation invite")
+            })
+    }
+}
+
+/// A call from another cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ClusterCall {
+    /// The SPIFFE ID of the original caller.
+    pub caller: String,
+    /// The call.
+    pub call: kgents_peer::call::PeerCall,
+}

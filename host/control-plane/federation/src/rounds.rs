@@ -1,0 +1,381 @@
+//! The work of each second: derives what follows from the table, and exchanges it with peers.
+
+use crate::federation::{Federation, Topic};
+use crate::messages::{self, Greet, Greeted, Greeting, SMALL_BYTES_MAX};
+use crate::stored::{random, unavailable};
+use crate::view::{Member, View};
+use bytes::Bytes;
+use kgents_exchange::exchange::blocking;
+use kgents_peer::server::json;
+use kgents_replication::gossip::{Fault, Id, LEGS_MAX, MESSAGE_BYTES_MAX, Message, Verified};
+use kgents_replication::signing::Scope;
+use kgents_svid::Credentials;
+use kgents_types::{Failure, FailureKind};
+use kgents_upstream::dial::{MtlsClient, MtlsResponse};
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+pub(crate) const ROUND: Duration = Duration::from_secs(1);
+/// For the first answer of a peer. Later ones may carry megabytes.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// For a whole exchange.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often changed cards are stored. A changed membership is stored at once.
+const SAVE_EVERY_MS: u64 = 10_000;
+
+impl Federation {
+    /// Exports, trusts, stores and imports what has changed. Blocks.
+    pub(crate) fn refresh(&self, must_save: bool) -> Result<(), Failure> {
+        let mut derived = self.derived.lock();
+        let credentials = self
+            .sidecars
+            .credentials()
+            .ok_or_else(|| unavailable("the nucleus has no SVID"))?;
+        // A failing policy must not delay an eviction.
+        let exported = self.export(&mut derived, &credentials);
+        let (changes, view) = {
+            let node = self.node.lock();
+            (
+                node.changes(),
+                (derived.viewed != Some(node.changes())).then(|| View::of(&node)),
+            )
+        };
+        let old = self.view.load_full();
+        // A cluster that leaves must trust the members until it has told them.
+        let view = view
+            .filter(|view| *view != *old && !derived.is_leaving)
+            .map(Arc::new);
+        let is_renewed = derived
+            .credentials
+            .as_ref()
+            .is_none_or(|known| !Arc::ptr_eq(known, &credentials));
+        let (is_changed, view) = (view.is_some(), view.unwrap_or_else(|| Arc::clone(&old)));
+        if is_changed || is_renewed {
+            self.peers.install(Arc::new(
+                credentials.federated(view.bundles()).map_err(unavailable)?,
+            ));
+            self.view.store(Arc::clone(&view));
+            let is_gone = |one: &Member| !view.members.contains_key(&one.id);
+            self.peers
+                .disconnect(|id| old.with_svid(id).is_some_and(is_gone));
+        }
+        if is_changed && derived.viewed.is_some() {
+            for (these, those, what) in [
+                (&view, &old, "is a member"),
+                (&old, &view, "is no longer a member"),
+            ] {
+                let only = these
+                    .members
+                    .values()
+                    .filter(|one| !those.members.contains_key(&one.id));
+                only.for_each(|one| self.record(&one.name, what));
+            }
+        }
+        (derived.credentials, derived.viewed) = (Some(credentials), Some(changes));
+        let imported = self.import(&mut derived, &view);
+        let (saved, saved_ms) = derived.saved;
+        if must_save
+            || is_changed
+            || (saved != changes && self.now_ms() - saved_ms >= SAVE_EVERY_MS)
+        {
+            self.node.lock().sweep();
+            let snapshot = self.node.lock().snapshot();
+            self.folder.save_table(&snapshot)?;
+            derived.saved = (changes, self.now_ms());
+        }
+        exported.and(imported)
+    }
+
+    /// [`Self::refresh`] for an async caller that needs the result stored.
+    pub(crate) async fn settle(self: &Arc<Self>) -> Result<(), Failure> {
+        let federation = Arc::clone(self);
+        blocking(move || federation.refresh(true)).await
+    }
+
+    pub(crate) async fn keep_refreshing(self: &Arc<Self>) {
+        loop {
+            let federation = Arc::clone(self);
+            let refreshed = blocking(move || federation.refresh(false)).await;
+            self.note(
+                Topic::Refresh,
+                refreshed.err().map(|failure| failure.message),
+            );
+            tokio::time::sleep(ROUND / 4).await;
+        }
+    }
+
+    pub(crate) async fn keep_gossiping(self: &Arc<Self>) {
+        let (mut exchanges, mut busy) = (JoinSet::new(), HashSet::new());
+        loop {
+            while let Some(ended) = exchanges.try_join_next() {
+                match ended {
+                    Ok(id) => drop(busy.remove(&id)),
+                    Err(_) => busy.clear(),
+                }
+            }
+            let chosen = self
+                .node
+                .lock()
+                .choose(self.now_ms(), || random().map_or(0, u64::from_le_bytes));
+            let view = self.view.load_full();
+            for member in chosen
+                .iter()
+                .filter_map(|id| view.members.get(id))
+                .filter(|one| busy.insert(one.id))
+            {
+                let (federation, member) = (Arc::clone(self), member.clone());
+                exchanges.spawn(async move {
+                    federation.meet(&member).await;
+                    member.id
+                });
+            }
+            tokio::time::sleep(ROUND).await;
+        }
+    }
+
+    /// One exchange; false if it fails.
+    pub(crate) async fn meet(self: &Arc<Self>, member: &Member) -> bool {
+        let began_ms = self.now_ms();
+        let result = within(EXCHANGE_TIMEOUT, member, self.exchange(member)).await;
+        let is_done = result.is_ok();
+        self.node
+            .lock()
+            .contact(&member.id)
+            .into_iter()
+            .for_each(|contact| contact.ended(began_ms, is_done));
+        self.note(
+            Topic::Contact(member.id),
+            result.err().map(|failure| failure.message),
+        );
+        // A handshake fails after a missed CA rotation, an eviction, or with a wrong clock.
+        if !is_done
+            && let Ok((head, greeted)) = self.greet(&member.details.address, &member.id).await
+        {
+            self.note_clock(&member.id, greeted.time_ms);
+            let eviction = greeted.eviction.and_then(|entry| entry.verify().ok());
+            let mut node = self.node.lock();
+            let own = node.identity().id();
+            for entry in [head]
+                .into_iter()
+                .chain(eviction.filter(|entry| entry.subject() == own))
+            {
+                let _ = node.accept(entry, self.now_ms());
+            }
+        }
+        is_done
+    }
+
+    async fn exchange(self: &Arc<Self>, member: &Member) -> Result<(), Failure> {
+        let mut message = self.node.lock().open(&member.id);
+        for leg in 0..LEGS_MAX {
+            let posting = self.peers.post(
+                &member.endpoint,
+                messages::GOSSIP,
+                message.encode(self.wall_ms()).into(),
+            );
+            let timeout = if leg == 0 {
+                ANSWER_TIMEOUT
+            } else {
+                EXCHANGE_TIMEOUT
+            };
+            let response = within(timeout, member, async {
+                posting.await.map_err(|failure| of_peer(member, failure))
+            })
+            .await?;
+            message = self
+                .receive(member.id, body(response, MESSAGE_BYTES_MAX).await?)
+                .await?;
+            if message.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes in a member's message, and returns the answer.
+    pub(crate) async fn receive(
+        self: &Arc<Self>,
+        from: Id,
+        bytes: Bytes,
+    ) -> Result<Message, Failure> {
+        let federation = Arc::clone(self);
+        blocking(move || {
+            let (time_ms, message) =
+                Message::decode(&bytes).map_err(|fault| federation.blame(&from, fault))?;
+            federation.note_clock(&from, time_ms);
+            Ok(federation
+                .node
+                .lock()
+                .receive(&from, message, federation.now_ms()))
+        })
+        .await
+    }
+
+    pub(crate) fn blame(&self, id: &Id, fault: Fault) -> Failure {
+        self.node
+            .lock()
+            .contact(id)
+            .into_iter()
+            .for_each(|contact| contact.blame(fault));
+        Failure::new(FailureKind::Malformed, format!("the peer {fault}"))
+    }
+
+    fn note_clock(&self, id: &Id, time_ms: u64) {
+        let skew_ms = time_ms
+            .checked_signed_diff(self.wall_ms())
+            .unwrap_or(i64::MAX);
+        self.node
+            .lock()
+            .contact(id)
+            .into_iter()
+            .for_each(|contact| contact.skew_ms = skew_ms);
+    }
+
+    /// Asks the cluster `id` for its head, without TLS.
+    pub(crate) async fn greet(
+        &self,
+        address: &str,
+        id: &Id,
+    ) -> Result<(Arc<Verified>, Greeted), Failure> {
+        let nonce = Id::from(random::<32>()?).to_string();
+        let greet = Greet {
+            from: self.node.lock().identity().id(),
+            nonce: nonce.clone(),
+        };
+        let answer = post_anonymously(
+            &format!("http://{address}{}", messages::GREET),
+            (&[], ""),
+            json(&greet),
+        )
+        .await?;
+        let greeting: Option<Greeting> = serde_json::from_slice(&answer).ok();
+        let opened = greeting.and_then(|Greeting { head, signed }| {
+            let head = head
+                .verify()
+                .ok()
+                .filter(|head| head.author() == *id && head.subject() == *id)?;
+            let greeted = head.key.verify(greeting_scope(&nonce), &signed).ok()?;
+            Some((head, greeted))
+        });
+        opened.ok_or_else(|| {
+            Failure::new(
+                FailureKind::Denied,
+                format!("the server at {address} is not the cluster that was expected"),
+            )
+        })
+    }
+
+    /// The answer to [`Self::greet`].
+    pub(crate) fn greeting(&self, greet: &Greet) -> Result<Bytes, Failure> {
+        let node = self.node.lock();
+        let own = node.own().filter(|own| own.member().is_some());
+        let head = own
+            .ok_or_else(|| unavailable("that cluster is evicted"))?
+            .entry
+            .clone();
+        let gone = node
+            .cluster(&greet.from)
+            .filter(|one| one.entry.member().is_none());
+        let greeted = Greeted {
+            time_ms: self.wall_ms(),
+            eviction: gone.map(|one| one.entry.entry.clone()),
+        };
+        let signer = node.identity().signer();
+        drop(node);
+        let signed = signer
+            .and_then(|signer| signer.sign(greeting_scope(&greet.nonce), &greeted))
+            .map_err(unavailable)?;
+        Ok(json(&Greeting { head, signed }))
+    }
+}
+
+const fn greeting_scope(nonce: &str) -> Scope<'_> {
+    Scope {
+        purpose: "kgents federation greeting v1",
+        nonce,
+    }
+}
+
+/// Posts without a client certificate, to the server with this bundle and SPIFFE ID.
+pub(crate) async fn post_anonymously(
+    url: &str,
+    (bundle, id): (&[Vec<u8>], &str),
+    request: Bytes,
+) -> Result<Bytes, Failure> {
+    let client = MtlsClient::new(Credentials::anonymous_client(bundle, id).map_err(unavailable)?)
+        .map_err(unavailable)?;
+    let unreachable = |why: &str| {
+        Failure::new(
+            FailureKind::Unreachable,
+            format!(
+                "cannot reach {}: {why}",
+                url.split('/').nth(2).unwrap_or_default()
+            ),
+        )
+        .hint("check `federation.listen` and `federation.advertise` there, and the network")
+    };
+    let asking = async {
+        let response = client.post(url.to_owned(), request).await;
+        let response = response.map_err(|error| {
+            unreachable(
+                kgents_svid::Refusal::of(&error)
+                    .map_or("the connection failed", |refusal| refusal.code()),
+            )
+        })?;
+        body(response, SMALL_BYTES_MAX).await
+    };
+    tokio::time::timeout(2 * ANSWER_TIMEOUT, asking)
+        .await
+        .map_err(|_| unreachable("timed out"))?
+}
+
+/// The body of a successful response, or the failure in another.
+pub(crate) async fn body(response: MtlsResponse, bytes_max: usize) -> Result<Bytes, Failure> {
+    let status = response.status();
+    let broken = |what| {
+        Failure::new(
+            FailureKind::Unreachable,
+            format!("the peer returned {what}"),
+        )
+    };
+    let body = response
+        .body(if status.is_success() { bytes_max } else { 4096 })
+        .await
+        .map_err(broken)?;
+    match status.is_success() {
+        true => Ok(body),
+        false => {
+            Err(serde_json::from_slice(&body).unwrap_or_else(|_| broken(format!("HTTP {status}"))))
+        }
+    }
+}
+
+pub(crate) async fn within<T>(
+    timeout: Duration,
+    member: &Member,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let timed_out = |_| {
+        Failure::new(
+            FailureKind::TimedOut,
+            format!("`{}` timed out at {}", member.name, member.details.address),
+        )
+    };
+    tokio::time::timeout(timeout, work)
+        .await
+        .map_err(timed_out)?
+}
+
+/// A failure of the connection to a member, with the right advice.
+pub(crate) fn of_peer(member: &Member, failure: Failure) -> Failure {
+    match failure.message.contains(&member.endpoint.id) {
+        true => Failure {
+            message: failure.message.replace(&member.endpoint.id, &member.name),
+            ..failure
+        }
+        .hint("see: kgents federation status"),
+        false => failure,
+    }
+}

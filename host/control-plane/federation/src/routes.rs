@@ -1,0 +1,275 @@
+//! The listener for other clusters, and the start of all parts.
+
+use crate::calls::ToClusters;
+use crate::federation::{Federation, Settings};
+use crate::messages::{self, SMALL_BYTES_MAX};
+use crate::view::Member;
+use bytes::Bytes;
+use http::{HeaderValue, Request, Response, StatusCode, header};
+use hyper::body::Incoming;
+use kgents_a2a::exchange_wire::ExchangeRequest;
+use kgents_audit::witness::REQUEST_BYTES_MAX;
+use kgents_directory::unknown;
+use kgents_exchange::exchange::{RevocationCheck, blocking, bug};
+use kgents_listener::http_handler::peers::connection;
+use kgents_listener::http_handler::{Body, HttpHandler};
+use kgents_listener::serve::serve_with;
+use kgents_listener::tls::{Connection, Handshake, Tls};
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_peer::call;
+use kgents_peer::server::{read, respond};
+use kgents_replication::gossip::{Fault, Id, MESSAGE_BYTES_MAX};
+use kgents_sidecar_api::Sidecars;
+use kgents_svid::{Certificate, Refusal, nucleus_id};
+use kgents_types::{Failure, FailureKind};
+use rustls::ServerConfig;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+/// A request for a greeting.
+const GREET_BYTES_MAX: usize = 1024;
+
+impl Federation {
+    /// Opens the stored state, and puts the agents that were imported back. Blocks.
+    ///
+    /// # Errors
+    /// When a file cannot be used.
+    pub fn open(
+        nucleus: Arc<Nucleus>,
+        sidecars: Arc<Sidecars>,
+        data_dir: &Path,
+        settings: Settings,
+    ) -> Result<Arc<Self>, Failure> {
+        let federation = Arc::new(Self::load(
+            Arc::clone(&nucleus),
+            sidecars,
+            data_dir,
+            settings,
+        )?);
+        let primary = federation
+            .settings
+            .primary
+            .clone()
+            .filter(|_| !federation.is_primary());
+        let to_clusters = Arc::new(ToClusters {
+            federation: Arc::downgrade(&federation),
+            primary: primary.clone().unwrap_or_default(),
+        });
+        if primary.is_some() {
+            let _ = nucleus
+                .admin
+                .services
+                .primary
+                .set(Arc::clone(&to_clusters) as _);
+        }
+        nucleus.upstream.divert(to_clusters);
+        let weak = Arc::downgrade(&federation);
+        nucleus.exchange.add_stream_check(move |who, agent| {
+            match (who.home_cluster().and(agent), weak.upgrade()) {
+                (Some(agent), Some(federation)) if !federation.exports(agent)? => {
+                    Err(unknown(&agent.name))
+                }
+                _ => Ok(()),
+            }
+        });
+        federation.refresh(true).map(|()| federation)
+    }
+
+    /// Serves other clusters and gossips with them, until `stop` turns true and their calls have
+    /// ended.
+    pub async fn serve(
+        self: Arc<Self>,
+        handler: Arc<HttpHandler>,
+        listener: TcpListener,
+        stop: watch::Receiver<bool>,
+    ) {
+        let federation = Arc::clone(&self);
+        let serving = serve_with(
+            listener,
+            Some(Arc::clone(&self) as _),
+            stop,
+            move |request, _| {
+                let (federation, handler) = (Arc::clone(&federation), Arc::clone(&handler));
+                async move {
+                    federation
+                        .answer(&handler, request)
+                        .await
+                        .unwrap_or_else(|failure| respond(Err(failure)))
+                }
+            },
+        );
+        let tending = async {
+            tokio::join!(
+                self.keep_refreshing(),
+                self.keep_gossiping(),
+                self.keep_witnessed(),
+                self.keep_joining()
+            )
+        };
+        tokio::select! {
+            () = serving => {}
+            _ = tending => {}
+        }
+        if let Err(failure) = self.settle().await {
+            tracing::warn!(failure.message, "cannot store the federation's state");
+        }
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        handler: &HttpHandler,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Failure> {
+        let (path, now_ms) = (request.uri().path().to_owned(), self.wall_ms());
+        let answer = match (path.as_str(), connection(request.extensions()).clone()) {
+            (messages::GREET, _) => self.greeting(&read(handler, request, GREET_BYTES_MAX).await?),
+            (messages::JOIN, Connection::Tls) => {
+                self.admit(read(handler, request, SMALL_BYTES_MAX).await?)
+                    .await
+            }
+            (messages::COMMAND, Connection::Mutual { expires_ms, .. }) if now_ms < expires_ms => {
+                let command = read(handler, request, SMALL_BYTES_MAX).await?;
+                // It ends even if the operator's command does not wait.
+                tokio::spawn(self.perform(command))
+                    .await
+                    .map_err(|_| bug())?
+            }
+            (_, Connection::Cluster { id, expires_ms, .. }) if now_ms < expires_ms => {
+                let view = self.view.load_full();
+                let member = view.members.get(&Id::from(id)).ok_or_else(stranger)?;
+                return self.answer_member(member, handler, request).await;
+            }
+            _ => Err(stranger()),
+        };
+        Ok(respond(answer))
+    }
+
+    /// Fails once that cluster is no member.
+    pub(crate) fn membership_check(&self, id: Id) -> RevocationCheck {
+        let view = Arc::clone(&self.view);
+        RevocationCheck::new(move || match view.load().members.contains_key(&id) {
+            true => Ok(()),
+            false => Err(stranger()),
+        })
+    }
+
+    async fn answer_member(
+        self: Arc<Self>,
+        member: &Member,
+        handler: &HttpHandler,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Failure> {
+        let (head, body) = request.into_parts();
+        if head.uri.path() == messages::CALL {
+            let message = read(
+                handler,
+                Request::from_parts(head, body),
+                ExchangeRequest::bytes_max(handler.body_max),
+            )
+            .await?;
+            let (peer, call) = self.check_call(member, message)?;
+            return Ok(call::run(handler, peer, Ok(call)).await);
+        }
+        if !self
+            .node
+            .lock()
+            .contact(&member.id)
+            .ok_or_else(stranger)?
+            .admit(self.now_ms())
+        {
+            return Err(Failure::new(
+                FailureKind::RateLimited,
+                format!("this cluster {}", Fault::Flooding),
+            ));
+        }
+        let bytes_max = if head.uri.path() == messages::GOSSIP {
+            MESSAGE_BYTES_MAX
+        } else {
+            REQUEST_BYTES_MAX
+        };
+        let body = handler
+            .read(body, bytes_max)
+            .await
+            .map_err(|failure| match failure.kind {
+                FailureKind::TooLarge => self.blame(&member.id, Fault::TooLarge),
+                _ => failure,
+            })?;
+        Ok(match head.uri.path() {
+            messages::GOSSIP => respond(Ok(self
+                .receive(member.id, body)
+                .await?
+                .encode(self.wall_ms())
+                .into())),
+            messages::CHECKPOINT => respond(Ok(self.checkpoint_of(member))),
+            messages::ADD_CHECKPOINT => {
+                let member = member.clone();
+                let (status, text) = blocking(move || self.cosign(&member, &body)).await?;
+                let mut response = respond(Ok(Bytes::from(text)));
+                *response.status_mut() = status;
+                let content_type = if status == StatusCode::CONFLICT {
+                    "text/x.tlog.size"
+                } else {
+                    "text/plain; charset=utf-8"
+                };
+                response
+                    .headers_mut()
+                    .insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+                response
+            }
+            _ => return Err(Failure::new(FailureKind::UnknownMethod, "no such route")),
+        })
+    }
+}
+
+impl Tls for Federation {
+    fn config(&self, _server_name: Option<&str>) -> Option<Arc<ServerConfig>> {
+        Some(self.peers.credentials()?.server())
+    }
+
+    fn admit(&self, from: SocketAddr, handshake: Handshake<'_>) -> Option<Connection> {
+        let refuse = |id: &str, refusal: Refusal| {
+            self.nucleus.exchange.refuse_peer(
+                id,
+                "federation",
+                &format!("from {}", from.ip()),
+                refusal.code(),
+            );
+            None
+        };
+        let Certificate {
+            id,
+            expires_ms,
+            granted_ms,
+        } = match handshake {
+            Handshake::Plaintext => return Some(Connection::Plaintext),
+            Handshake::Done(None) => return Some(Connection::Tls),
+            Handshake::Failed(error) => return refuse("", Refusal::of(error)?),
+            Handshake::Done(Some(leaf)) => Certificate::parse(leaf).ok()?,
+        };
+        match self.view.load().with_svid(&id) {
+            Some(member) => Some(Connection::Cluster {
+                id: *member.id.as_bytes(),
+                expires_ms,
+                revocation: self.membership_check(member.id),
+            }),
+            None if id == nucleus_id(&self.settings.trust_domain) => Some(Connection::Mutual {
+                agent: None,
+                expires_ms,
+                granted_ms,
+                revocation: RevocationCheck::new(|| Ok(())),
+            }),
+            None => refuse(&id, Refusal::WrongIdentity),
+        }
+    }
+}
+
+fn stranger() -> Failure {
+    Failure::new(
+        FailureKind::Denied,
+        "this port serves only the members of its federation",
+    )
+    .hint("see: kgents federation status")
+}

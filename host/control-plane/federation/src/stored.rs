@@ -1,0 +1,99 @@
+//! The files in the data folder's `federation/`.
+
+use kgents_replication::gossip::{Digest, Id, Identity, Node, Snapshot};
+use kgents_svid::files;
+use kgents_types::{Failure, FailureKind};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+const SECRETS: &str = "keys.json";
+const TABLE: &str = "clusters.bin";
+const WITNESSED: &str = "witnessed.json";
+
+/// What only this cluster knows.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Secrets {
+    pub identity: Identity,
+    pub witness_seed: [u8; 32],
+    /// The invitations that it has made.
+    pub invited: Vec<Invited>,
+    /// The digest of the last token of `join_file` that worked.
+    pub joined_with: Option<Digest>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Invited {
+    /// Of its secret.
+    pub digest: Digest,
+    pub expires_ms: u64,
+    /// That cluster may repeat its request.
+    pub used_by: Option<Id>,
+}
+
+/// The last cosigned checkpoint of each cluster, by its id.
+pub(crate) type Checkpoints = BTreeMap<String, String>;
+
+pub(crate) struct Folder(PathBuf);
+
+impl Secrets {
+    pub fn generate() -> Result<Self, Failure> {
+        let identity = Identity::new(random()?).map_err(unavailable)?;
+        Ok(Self {
+            identity,
+            witness_seed: random()?,
+            invited: Vec::new(),
+            joined_with: None,
+        })
+    }
+}
+
+impl Folder {
+    pub fn in_data_folder(data_dir: &Path) -> Self {
+        Self(data_dir.join("federation"))
+    }
+
+    pub fn load(&self) -> Result<(Secrets, Node, Checkpoints), Failure> {
+        let stored = files::read_json(&self.0.join(SECRETS)).map_err(unavailable)?;
+        let secrets = stored.map_or_else(Secrets::generate, Ok)?;
+        self.save_secrets(&secrets)?;
+        let path = self.0.join(TABLE);
+        let damaged = |why: &dyn std::fmt::Display| {
+            unavailable(format!("`{}` is unreadable: {why}", path.display()))
+                .hint("restore it; or delete it, and join again with a new invitation")
+        };
+        let snapshot = match std::fs::read(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Snapshot::default(),
+            read => postcard::from_bytes(&read.map_err(|error| damaged(&error))?)
+                .map_err(|error| damaged(&error))?,
+        };
+        let node = Node::restore(secrets.identity.clone(), snapshot)
+            .map_err(|_| damaged(&"an entry is invalid"))?;
+        let checkpoints = files::read_json(&self.0.join(WITNESSED)).map_err(unavailable)?;
+        Ok((secrets, node, checkpoints.unwrap_or_default()))
+    }
+
+    pub fn save_secrets(&self, secrets: &Secrets) -> Result<(), Failure> {
+        files::write_json(&self.0.join(SECRETS), secrets).map_err(unavailable)
+    }
+
+    pub fn save_table(&self, snapshot: &Snapshot) -> Result<(), Failure> {
+        let bytes = postcard::to_allocvec(snapshot).map_err(unavailable)?;
+        files::write_private(&self.0.join(TABLE), &bytes).map_err(unavailable)
+    }
+
+    pub fn save_checkpoints(&self, checkpoints: &Checkpoints) -> Result<(), Failure> {
+        files::write_json(&self.0.join(WITNESSED), checkpoints).map_err(unavailable)
+    }
+}
+
+pub(crate) fn random<const BYTES: usize>() -> Result<[u8; BYTES], Failure> {
+    let mut bytes = [0; BYTES];
+    getrandom::fill(&mut bytes)
+        .map(|()| bytes)
+        .map_err(unavailable)
+}
+
+pub(crate) fn unavailable(error: impl std::fmt::Display) -> Failure {
+    Failure::new(FailureKind::Unavailable, error.to_string())
+}

@@ -1,0 +1,176 @@
+//! Checks the OpenAPI document against the request decoder, the documentation and itself.
+
+use super::{Schemas, document, operations};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method};
+use kgents_a2a::ingress::{HEALTH_PATH, READY_PATH};
+use kgents_a2a::path::{Endpoint, accepts};
+use kgents_a2a::{Decoded, Refusal, RequestHead, decode};
+use kgents_types::FailureKind;
+use std::collections::BTreeSet;
+
+const API: &str = include_str!("../../../../../../docs/api.md");
+
+/// Whether a request that the router knows is described: who teaches it another one
+/// decides here, and adds it to `operations`.
+fn is_described(what: &Endpoint<'_>) -> bool {
+    match what {
+        Endpoint::Card
+        | Endpoint::CardKeys
+        | Endpoint::NotificationKeys
+        | Endpoint::SvidKeys
+        | Endpoint::OpenApi
+        | Endpoint::Ask
+        | Endpoint::ListAgents
+        | Endpoint::RegisterAgent
+        | Endpoint::DescribeAgent
+        | Endpoint::OriginalCard
+        | Endpoint::RemoveAgent
+        | Endpoint::Sense
+        | Endpoint::Emit
+        | Endpoint::Notify(_)
+        | Endpoint::ListFeedback
+        | Endpoint::GiveFeedback
+        | Endpoint::UndoFeedback(_)
+        | Endpoint::ListReflexes
+        | Endpoint::DescribeReflex(_)
+        | Endpoint::Admin(..)
+        | Endpoint::Infer(_)
+        | Endpoint::Model(_)
+        | Endpoint::ForgetReflex(_) => true,
+        // A2A describes them.
+        Endpoint::JsonRpc
+        | Endpoint::Send
+        | Endpoint::Stream
+        | Endpoint::GetTask(_)
+        | Endpoint::CancelTask(_)
+        | Endpoint::Subscribe(_)
+        | Endpoint::ListTasks
+        | Endpoint::Push { .. }
+        | Endpoint::ExtendedCard => false,
+    }
+}
+
+/// A path with `a` for its parameter.
+fn real(path: &str) -> String {
+    match path.split_once('{') {
+        Some((before, rest)) => format!("{before}a{}", rest.split_once('}').unwrap().1),
+        None => path.to_owned(),
+    }
+}
+
+fn ask(method: &str, path: &str, query: Option<&str>, body: &str) -> Result<Decoded, Refusal> {
+    let method: Method = method.to_uppercase().parse().unwrap();
+    let mut headers = HeaderMap::new();
+    headers.insert("content-type", HeaderValue::from_static("application/json"));
+    let head = RequestHead {
+        method: &method,
+        path: &real(path),
+        query,
+        headers: &headers,
+    };
+    decode(&head, Bytes::copy_from_slice(body.as_bytes()))
+}
+
+#[test]
+fn the_codec_takes_the_methods_that_are_described_and_no_others() {
+    let document = document();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        if [HEALTH_PATH, READY_PATH].contains(&path.as_str()) {
+            continue;
+        }
+        for method in ["get", "post", "put", "patch", "delete"] {
+            let asked: Method = method.to_uppercase().parse().unwrap();
+            let taken = accepts(&asked, &real(path)).map(|route| is_described(&route.what));
+            let expected = match methods.get(method) {
+                Some(_) => Ok(true),
+                None => Err(FailureKind::MethodNotAllowed),
+            };
+            let taken = taken.map_err(|refusal| refusal.failure.kind);
+            assert_eq!(taken, expected, "{method} {path}");
+        }
+    }
+}
+
+#[test]
+fn an_operation_is_called_as_in_the_trail_and_takes_its_parameters() {
+    let bodies = [
+        ("Route", r#"{"text":"a"}"#),
+        ("RegisterAgent", r#"{"url":"http://a"}"#),
+        ("EmitPheromone", r#"{"type":"A"}"#),
+        ("GiveFeedback", r#"{"decision":"a","verdict":"right"}"#),
+    ];
+    for operation in operations::all() {
+        let body = bodies.iter().find(|(id, _)| *id == operation.id);
+        let is_elsewhere = [HEALTH_PATH, READY_PATH].contains(&operation.path);
+        if is_elsewhere || (operation.takes.is_some() && body.is_none()) {
+            continue;
+        }
+        let names = operation.query.iter().map(|one| one["name"].as_str());
+        let names: Vec<&str> = names.map(Option::unwrap).collect();
+        let query: Vec<String> = names.iter().map(|name| format!("{name}=1")).collect();
+        let body = body.map_or("", |(_, body)| body);
+        let path = operation.path;
+        let arrived = ask(operation.method, path, Some(&query.join("&")), body);
+        let name = arrived.unwrap().call.operation.name();
+        match operation.id {
+            "GetMeshCard" => assert_eq!(name, "GetAgentCard"),
+            id => assert_eq!(name, id),
+        }
+        if !names.is_empty() {
+            let refusal = ask(operation.method, path, Some("x=1"), body).unwrap_err();
+            assert_eq!(refusal.failure.hint, Some(names.join(", ")), "{path}");
+        }
+    }
+}
+
+#[test]
+fn the_documentation_lists_the_same_paths() {
+    let table = API.split("\n## ").find(|part| part.starts_with("Paths"));
+    let listed: BTreeSet<String> = table
+        .unwrap()
+        .split('`')
+        .filter(|code| code.contains(" /v1/") && !code.ends_with("/v1/exchange"))
+        .map(str::to_owned)
+        .collect();
+    let described: BTreeSet<String> = operations::all()
+        .filter(|operation| operation.path.starts_with("/v1/"))
+        .map(|operation| format!("{} {}", operation.method.to_uppercase(), operation.path))
+        .collect();
+    assert_eq!(listed, described);
+}
+
+#[test]
+fn every_reference_leads_somewhere_and_no_name_means_two_things() {
+    let mut schemas = Schemas::new();
+    for operation in operations::all() {
+        let has_parameter = operation.path.contains('{');
+        assert_eq!(
+            has_parameter,
+            !operation.named.is_empty(),
+            "{}",
+            operation.id
+        );
+        operation.describe(&mut schemas);
+    }
+    let answers = schemas.answers.definitions();
+    for (name, schema) in schemas.requests.definitions() {
+        assert!(
+            answers.get(name).is_none_or(|same| same == schema),
+            "{name}"
+        );
+    }
+    // The generator numbers the names that types share.
+    let is_shared = |name: &&String| name.ends_with(|last: char| last.is_ascii_digit());
+    assert_eq!(answers.keys().find(is_shared), None);
+    let document = document();
+    let text = document.to_string();
+    let references = text.split(r##""$ref":"#"##).skip(1);
+    let pointers: BTreeSet<&str> = references
+        .filter_map(|rest| rest.split('"').next())
+        .collect();
+    assert!(pointers.len() > 20, "{pointers:?}");
+    for pointer in pointers {
+        assert!(document.pointer(pointer).is_some(), "{pointer}");
+    }
+}

@@ -1,0 +1,210 @@
+//! Keeps the CAs, the revocations, the nucleus's own SVID and the listener's certificate current.
+
+use crate::keys::Keys;
+use crate::settings::Settings;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use kgents_exchange::exchange::Exchange;
+use kgents_identity::kubernetes::ServiceAccounts;
+use kgents_listener::tls::{Connection, Handshake, Tls};
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_peer::Peers;
+use kgents_peer::server::mutual;
+use kgents_svid::{Authorities, Credentials, Error, KeyRequest, Subject, files, nucleus_id};
+use kgents_upstream::dial::SERVER_NAME;
+use parking_lot::Mutex;
+use rustls::ServerConfig;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+pub(crate) struct Certificates {
+    pub keys: Keys,
+    pub peers: Peers,
+    pub settings: Settings,
+    authorities: ArcSwap<Authorities>,
+    /// From `sidecars.trust`.
+    foreign: ArcSwap<Vec<Vec<u8>>>,
+    /// From `tls.certificate`.
+    from_files: ArcSwapOption<ServerConfig>,
+    /// The last problem of each source, so that it is logged once.
+    problems: Mutex<BTreeMap<&'static str, String>>,
+    exchange: Exchange,
+    /// Locked while the revocations are read, so that an older list cannot replace a newer one.
+    pods: Mutex<Arc<ServiceAccounts>>,
+}
+
+impl Certificates {
+    /// Fails if a configured file is unusable. Later its last good contents stay in force.
+    pub fn open(keys: Keys, settings: Settings, nucleus: &Nucleus) -> Result<Self, Error> {
+        let exchange = nucleus.exchange.clone();
+        let now_ms = exchange.clock.now_ms();
+        let certificates = Self {
+            authorities: ArcSwap::from_pointee(keys.authorities(&settings.trust_domain, now_ms)?),
+            keys,
+            peers: Peers::default(),
+            settings,
+            foreign: ArcSwap::default(),
+            from_files: ArcSwapOption::default(),
+            problems: Mutex::default(),
+            exchange,
+            pods: Mutex::new(Arc::clone(&nucleus.service_accounts)),
+        };
+        certificates.read_revoked()?;
+        certificates.read_foreign()?;
+        certificates.read_files()?;
+        certificates.renew(now_ms)?;
+        Ok(certificates)
+    }
+
+    /// Reads all files again, and renews what is due. Blocks.
+    pub fn refresh(&self) {
+        let now_ms = self.exchange.clock.now_ms();
+        for (source, result) in [
+            ("the CA", self.read_authorities(now_ms)),
+            ("the revocations", self.read_revoked()),
+            ("sidecars.trust", self.read_foreign()),
+            ("tls", self.read_files()),
+            ("the nucleus's SVID", self.renew(now_ms)),
+        ] {
+            let problem = result
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default();
+            let before = self.problems.lock().insert(source, problem.clone());
+            if !problem.is_empty() && before.as_ref() != Some(&problem) {
+                tracing::error!(
+                    source,
+                    problem,
+                    "cannot reload; keeping the current certificates"
+                );
+            }
+        }
+    }
+
+    /// The trusted CAs, in DER.
+    pub fn bundle(&self) -> Vec<Vec<u8>> {
+        let own = self
+            .authorities
+            .load()
+            .bundle(self.settings.svid_ttl, self.exchange.clock.now_ms());
+        let own = own.into_iter().map(|one| one.certificate);
+        own.chain(self.foreign.load().iter().cloned()).collect()
+    }
+
+    /// Signs an SVID for the holder of a token from `granted_ms`.
+    pub fn issue(
+        &self,
+        request: &[u8],
+        (id, granted_ms): (&str, u64),
+        hosts: &[String],
+    ) -> Result<Vec<u8>, Error> {
+        let subject = Subject {
+            id,
+            hosts,
+            ttl: self.settings.svid_ttl,
+        };
+        self.authorities.load().issue_granted(
+            request,
+            subject,
+            (granted_ms, self.exchange.clock.now_ms()),
+        )
+    }
+
+    fn read_authorities(&self, now_ms: u64) -> Result<(), Error> {
+        let Settings {
+            trust_domain,
+            age_max,
+            ..
+        } = &self.settings;
+        let mut authorities = self.keys.authorities(trust_domain, now_ms)?;
+        if authorities.is_due(now_ms) {
+            tracing::info!("rotating the CA, which expires soon");
+            authorities = self.keys.rotate(trust_domain, *age_max, now_ms)?;
+        }
+        self.authorities.store(Arc::new(authorities));
+        Ok(())
+    }
+
+    /// Puts the revocations in force. Blocks.
+    pub fn read_revoked(&self) -> Result<(), Error> {
+        let pods = self.pods.lock();
+        let (revoked, domain) = (self.keys.revoked()?, &self.settings.trust_domain);
+        let by_id = |(name, at_ms): (_, &u64)| (format!("spiffe://{domain}/agents/{name}"), *at_ms);
+        self.peers.set_revoked(revoked.iter().map(by_id).collect());
+        pods.set_revoked(revoked);
+        Ok(())
+    }
+
+    fn read_foreign(&self) -> Result<(), Error> {
+        let all: Result<Vec<_>, _> = self
+            .settings
+            .trust
+            .iter()
+            .map(|file| files::certificates(file))
+            .collect();
+        self.foreign.store(Arc::new(all?.concat()));
+        Ok(())
+    }
+
+    fn read_files(&self) -> Result<(), Error> {
+        if let Some((certificate, key)) = &self.settings.certificate {
+            self.from_files
+                .store(Some(files::server_config(certificate, key)?));
+        }
+        Ok(())
+    }
+
+    /// Renews the nucleus's SVID at half its lifetime, and when the bundle has changed.
+    fn renew(&self, now_ms: u64) -> Result<(), Error> {
+        let bundle = self.bundle();
+        let is_good = |current: Arc<Credentials>| {
+            let left_ms = current.certificate.expires_ms.saturating_sub(now_ms);
+            current.bundle == bundle
+                && u128::from(left_ms) > self.settings.svid_ttl.as_millis() / 2 + 1000
+        };
+        if !self.peers.credentials().is_some_and(is_good) {
+            let KeyRequest { key, request } = KeyRequest::generate()?;
+            let svid = self.issue(
+                &request,
+                (&nucleus_id(&self.settings.trust_domain), now_ms),
+                &self.settings.hosts,
+            )?;
+            self.peers
+                .install(Arc::new(Credentials::new(vec![svid], key, bundle)?));
+        }
+        Ok(())
+    }
+}
+
+impl Tls for Certificates {
+    fn config(&self, server_name: Option<&str>) -> Option<Arc<ServerConfig>> {
+        let from_files = self
+            .from_files
+            .load_full()
+            .filter(|_| server_name != Some(SERVER_NAME));
+        from_files.or_else(|| Some(self.peers.credentials()?.server()))
+    }
+
+    fn admit(&self, from: SocketAddr, handshake: Handshake<'_>) -> Option<Connection> {
+        let is_local = from.ip().to_canonical().is_loopback();
+        match handshake {
+            Handshake::Plaintext if self.settings.requires_tls && !is_local => {
+                Some(Connection::Restricted)
+            }
+            Handshake::Plaintext => Some(Connection::Plaintext),
+            Handshake::Done(None) => Some(Connection::Tls),
+            _ => mutual(handshake, &self.settings.trust_domain, &self.peers)
+                .inspect_err(|refused| {
+                    if let Some((refusal, id)) = refused {
+                        self.exchange.refuse_peer(
+                            id,
+                            "mesh",
+                            &format!("from {}", from.ip()),
+                            refusal.code(),
+                        );
+                    }
+                })
+                .ok(),
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Bounds what the sidecars of one namespace can take of the nucleus. A tenant can make up any
+//! number of identities, so a limit for each would be none. Outside Kubernetes an agent has a quota
+//! of its own.
+
+use kgents_a2a::reply::RETRY_AFTER_FACT;
+use kgents_audit::Record;
+use kgents_exchange::exchange::bug;
+use kgents_exchange::principal::Principal;
+use kgents_exchange::resilience::RateLimiter;
+use kgents_reflex_host::reflexes::LimitSpec;
+use kgents_types::{Failure, FailureKind};
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// Requests that are worked on at once; an eighth of the blocking pool. Others wait.
+const REQUESTS_MAX: usize = 64;
+/// Embeddings a second and at once for one identity: about a tenth of a core.
+const EMBEDDINGS: (u32, u32) = (20, 100);
+/// A namespace gets as many embeddings as this many identities.
+const EMBEDDING_SHARES: u32 = 5;
+/// New sidecars a second and at once. Each costs a write to the disk.
+const STARTS: (u32, u32) = (20, 1024);
+/// Buckets of rate limits that are kept for its sidecars; a sixteenth of all.
+const BUCKETS_MAX: usize = 1024;
+/// Shipped intents without an outcome. The audit log keeps those in memory.
+const OPEN_INTENTS_MAX: usize = 16_384;
+const IDENTITIES_MAX: usize = 4096;
+
+/// By namespace, or by SPIFFE ID without one. Only the operator can add to these.
+#[derive(Default)]
+pub(crate) struct Quotas(Mutex<HashMap<String, Arc<Quota>>>);
+
+pub(crate) struct Quota {
+    began: Instant,
+    requests: Arc<Semaphore>,
+    starts: RateLimiter,
+    embeddings: RateLimiter,
+    embeddings_by_identity: Mutex<HashMap<String, RateLimiter>>,
+    hasher: RandomState,
+    /// Each bucket's hash, with the time until which it is kept.
+    buckets: Mutex<HashMap<u64, Duration>>,
+    open_intents: Mutex<HashSet<u64>>,
+}
+
+impl Quotas {
+    pub fn of(&self, who: &Principal) -> Arc<Quota> {
+        let owner = who.namespace().unwrap_or(who.svid());
+        Arc::clone(self.0.lock().entry(owner.to_owned()).or_default())
+    }
+}
+
+impl Default for Quota {
+    fn default() -> Self {
+        let (rate, burst) = EMBEDDINGS;
+        Self {
+            began: Instant::now(),
+            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            starts: RateLimiter::new(STARTS.0, SECOND, STARTS.1),
+            embeddings: RateLimiter::new(rate * EMBEDDING_SHARES, SECOND, burst * EMBEDDING_SHARES),
+            embeddings_by_identity: Mutex::default(),
+            hasher: RandomState::new(),
+            buckets: Mutex::default(),
+            open_intents: Mutex::default(),
+        }
+    }
+}
+
+impl Quota {
+    /// The time that the other methods take.
+    pub fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    /// Waits for a turn.
+    pub async fn enter(&self) -> Result<OwnedSemaphorePermit, Failure> {
+        let acquired = Arc::clone(&self.requests).acquire_owned().await;
+        acquired.map_err(|_| bug())
+    }
+
+    pub fn start_sidecar(&self, now: Duration) -> Result<(), Failure> {
+        self.starts.take(now).map_err(|_| exceeded("new sidecars"))
+    }
+
+    pub fn embed(&self, svid: &str, now: Duration) -> Result<(), Failure> {
+        let mut all = self.embeddings_by_identity.lock();
+        if all.len() >= IDENTITIES_MAX {
+            all.clear();
+        }
+        let own = all.entry(svid.to_owned());
+        let own = own.or_insert_with(|| RateLimiter::new(EMBEDDINGS.0, SECOND, EMBEDDINGS.1));
+        let taken = own.take(now).and_then(|()| self.embeddings.take(now));
+        taken.map_err(|_| exceeded("embeddings"))
+    }
+
+    /// Whether there is room for the bucket of this limit.
+    pub fn keep_bucket(&self, limit: &LimitSpec, now: Duration) -> bool {
+        let slot = (&limit.reflex, limit.place, &limit.agent, &limit.caller);
+        let (slot, mut buckets) = (self.hasher.hash_one(slot), self.buckets.lock());
+        if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(&slot) {
+            buckets.retain(|_, until| *until > now);
+            if buckets.len() >= BUCKETS_MAX {
+                return false;
+            }
+        }
+        buckets.insert(slot, now.saturating_add(limit.refill()));
+        true
+    }
+
+    /// Whether there is room for this record. There always is for an outcome.
+    pub fn keep_record(&self, record: &Record) -> bool {
+        let event = self.hasher.hash_one(record.event());
+        let mut open = self.open_intents.lock();
+        match record {
+            Record::Intent(_) if open.len() >= OPEN_INTENTS_MAX => return false,
+            Record::Intent(_) => open.insert(event),
+            Record::Outcome(_) => open.remove(&event),
+        };
+        true
+    }
+}
+
+fn exceeded(what: &str) -> Failure {
+    let message = format!("this identity or its namespace exceeds the rate limit for {what}");
+    Failure::new(FailureKind::RateLimited, message).fact(RETRY_AFTER_FACT, "1")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn embeddings_are_limited_for_an_identity_and_for_its_namespace_alone() {
+        let quotas = Quotas::default();
+        let granted = |name: &str, now| {
+            let id = format!("spiffe://mesh.local/agents/{name}");
+            let who = kgents_peer::identity::principal(&id, "mesh.local").unwrap();
+            let tries = (0..1000).map(|_| quotas.of(&who).embed(&id, now));
+            tries.filter(Result::is_ok).count()
+        };
+        let of_one_tenant: Vec<_> = (0..6).map(|n| granted(&format!("{n}.a"), SECOND)).collect();
+        assert_eq!(of_one_tenant, [100, 100, 100, 100, 100, 0]);
+        assert_eq!(granted("0.b", SECOND), 100);
+        assert_eq!(granted("0.a", 2 * SECOND), 20);
+    }
+
+    #[test]
+    fn buckets_are_limited_until_they_are_full_again() {
+        let rate = json!({ "rate": { "requests": 1, "per": SECOND, "burst": 1 } });
+        let limit = |place: usize| -> LimitSpec {
+            serde_json::from_value(json!({ "reflex": "r", "place": place, "allowance": rate }))
+                .unwrap()
+        };
+        let quota = Quota::default();
+        assert!((0..BUCKETS_MAX).all(|place| quota.keep_bucket(&limit(place), SECOND)));
+        assert!(!quota.keep_bucket(&limit(BUCKETS_MAX), SECOND));
+        assert!(quota.keep_bucket(&limit(0), SECOND));
+        assert!(quota.keep_bucket(&limit(BUCKETS_MAX), 2 * SECOND));
+    }
+}

@@ -1,0 +1,352 @@
+//! Answers the requests of sidecars.
+
+use crate::joins::unavailable;
+use crate::members::State;
+use crate::sidecars::Sidecars;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use kgents_a2a::card::{CARD_BYTES_MAX, Card};
+use kgents_audit::AgentAuditEvent;
+use kgents_directory::SIDECAR_SOURCE;
+use kgents_exchange::exchange::{Peer, blocking, bug};
+use kgents_exchange::ports::Effects;
+use kgents_exchange::principal::Principal;
+use kgents_identity::kubernetes::issued_ms;
+use kgents_listener::http_handler::peers::{Routes, connection, peer};
+use kgents_listener::http_handler::{Body, HttpHandler};
+use kgents_listener::tls::Connection;
+use kgents_peer::join::JoinGrant;
+use kgents_peer::messages::{self, Proof, Status, Stopping, SvidRequest, Trust};
+use kgents_peer::server::{json, read, respond};
+use kgents_peer::{call, identity};
+use kgents_registry::registry::Entry;
+use kgents_types::{Failure, FailureKind, Payload};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Requests other than cards, texts and audit records.
+const SMALL_BYTES_MAX: usize = 64 * 1024;
+const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Some thousands of rate limits.
+const PERMITS_BYTES_MAX: usize = 1024 * 1024;
+/// How long a request for changes waits for some, unless `max_age` is short.
+const HOLD: Duration = Duration::from_secs(2);
+
+/// A body that keeps a turn of its quota until it is sent, so that slow readers hold few.
+struct Sending {
+    body: Vec<u8>,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Sending {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+impl Routes for Sidecars {
+    fn answer<'a>(
+        self: Arc<Self>,
+        handler: &'a HttpHandler,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'a, Response<Body>> {
+        Box::pin(async move {
+            match (request.uri().path(), peer(request.extensions())) {
+                (call::CALL, Some(peer)) => call::serve(handler, peer, request).await,
+                (_, peer) => respond(self.route(handler, peer, request).await),
+            }
+        })
+    }
+}
+
+impl Sidecars {
+    async fn route(
+        self: Arc<Self>,
+        handler: &HttpHandler,
+        peer: Option<Peer>,
+        request: Request<Incoming>,
+    ) -> Result<Bytes, Failure> {
+        let (is_tls, granted_ms) = match connection(request.extensions()) {
+            Connection::Mutual { granted_ms, .. } => (true, *granted_ms),
+            other => (matches!(other, Connection::Tls), 0),
+        };
+        let (path, small) = (request.uri().path().to_owned(), SMALL_BYTES_MAX);
+        let who = match (path.as_str(), peer) {
+            (messages::TRUST, _) => {
+                return self.trust(&read::<String>(handler, request, small).await?);
+            }
+            (messages::SVID, _) if is_tls => {
+                return self.svid(read(handler, request, small).await?).await;
+            }
+            (messages::SYNC, Some(peer)) => {
+                let status = read(handler, request, small).await?;
+                return self.sync((peer, granted_ms), status).await;
+            }
+            (_, Some(peer)) => peer.who,
+            (_, None) => {
+                return Err(Failure::new(
+                    FailureKind::Unauthenticated,
+                    "this path needs an agent's X.509-SVID",
+                ));
+            }
+        };
+        let turn = self.quotas.of(&who).enter().await?;
+        match path.as_str() {
+            messages::CARD => {
+                self.register(&who, read(handler, request, CARD_BYTES_MAX).await?)
+                    .await
+            }
+            messages::STOP => self.stop(&who, &read(handler, request, small).await?).await,
+            messages::AUDIT => {
+                self.ingest((who, turn), read(handler, request, BATCH_BYTES_MAX).await?)
+                    .await
+            }
+            messages::LEASE => self.lease(who, read(handler, request, small).await?).await,
+            messages::PERMITS => {
+                let requests = read(handler, request, PERMITS_BYTES_MAX).await?;
+                self.permits((who, turn), requests).await
+            }
+            messages::OWNERS => {
+                self.owners((who, turn), read(handler, request, small).await?)
+                    .await
+            }
+            messages::EMBED => {
+                // JSON needs up to six bytes for one.
+                let text = read(handler, request, 6 * messages::EMBED_BYTES_MAX + 2).await?;
+                self.embed(&who, text).await
+            }
+            _ => Err(Failure::new(FailureKind::UnknownMethod, "no such route")),
+        }
+    }
+
+    fn trust(&self, nonce: &str) -> Result<Bytes, Failure> {
+        let trust = Trust {
+            trust_domain: self.settings().trust_domain.clone(),
+            bundle: self.certificates.bundle(),
+        };
+        self.signer
+            .sign(messages::trust_scope(nonce), &trust)
+            .map(Bytes::from)
+            .map_err(|_| bug())
+    }
+
+    async fn svid(self: Arc<Self>, asked: SvidRequest) -> Result<Bytes, Failure> {
+        let exchange = &self.nucleus.exchange;
+        let (id, granted_ms) = self.prove(asked.proof).await.inspect_err(|failure| {
+            if failure.kind == FailureKind::Unauthenticated {
+                exchange.refuse_peer("", "mesh", &failure.message, failure.kind.code());
+            }
+        })?;
+        let svid = self
+            .certificates
+            .issue(&asked.request, (&id, granted_ms), &[]);
+        let svid =
+            svid.map_err(|error| Failure::new(FailureKind::InvalidParams, error.to_string()))?;
+        Ok(json(&[svid]))
+    }
+
+    /// The SPIFFE ID that a proof stands for, and when its token was issued.
+    async fn prove(self: &Arc<Self>, proof: Proof) -> Result<(String, u64), Failure> {
+        let now_ms = self.nucleus.exchange.clock.now_ms();
+        let (secret, join) = match proof {
+            Proof::Secret { secret, join } => (secret, join),
+            Proof::ServiceAccount(token) => {
+                let pod = self
+                    .nucleus
+                    .service_accounts
+                    .verify(&token, now_ms)
+                    .unwrap_or_else(|| {
+                        let message =
+                            "the token is not a ServiceAccount token of the mesh's cluster";
+                        Err(Failure::new(FailureKind::Unauthenticated, message))
+                    });
+                return Ok((pod?.svid().to_owned(), issued_ms(&token)));
+            }
+        };
+        let (sidecars, now) = (Arc::clone(self), (self.mesh_key(), now_ms));
+        let (
+            JoinGrant {
+                agent, issued_ms, ..
+            },
+            is_new,
+        ) = blocking(move || sidecars.joins.lock().grant(&secret, join.as_deref(), now)).await?;
+        let id = format!("spiffe://{}/agents/{agent}", self.settings().trust_domain);
+        if is_new {
+            self.record(self.event("JOIN", (&id, &agent), "with a join token", None))
+                .await?;
+        }
+        Ok((id, issued_ms))
+    }
+
+    /// Notes a sidecar's status, and audits its start.
+    async fn report(
+        self: &Arc<Self>,
+        (who, granted_ms): (&Principal, u64),
+        status: &Status,
+    ) -> Result<(), Failure> {
+        let (quota, now_ms) = (self.quotas.of(who), self.nucleus.exchange.clock.now_ms());
+        if !self.members.lock().is_running(&status.id) {
+            quota.start_sidecar(quota.now())?;
+        }
+        let before = self
+            .members
+            .lock()
+            .report((who, granted_ms), status, now_ms)?;
+        if before != Some(State::Running) {
+            let (sidecars, turn) = (Arc::clone(self), quota.enter().await?);
+            blocking(move || {
+                let _turn = turn;
+                sidecars
+                    .members
+                    .lock()
+                    .save(now_ms)
+                    .map_err(|error| unavailable(&error))
+            })
+            .await?;
+            let what = match before {
+                Some(State::Lost | State::Revoked) => {
+                    "returned after it was lost; it ships the missing records"
+                }
+                _ => "started",
+            };
+            self.record(self.event("SIDECAR", (who.svid(), &status.id), what, None))
+                .await?;
+            self.wake.notify_one();
+        }
+        Ok(())
+    }
+
+    async fn sync(
+        self: Arc<Self>,
+        (peer, granted_ms): (Peer, u64),
+        status: Status,
+    ) -> Result<Bytes, Failure> {
+        let arrived = Instant::now();
+        self.report((&peer.who, granted_ms), &status).await?;
+        let until = arrived + HOLD.min(self.settings().age_max / 4);
+        let (view, quota) = (self.view(&peer.who), self.quotas.of(&peer.who));
+        let mut progress = self.progress.subscribe();
+        // The items must have been checked after the request came, or their age would be unknown.
+        let checked = progress.wait_for(|(_, at)| *at >= arrived).await.is_ok();
+        checked.then_some(()).ok_or_else(bug)?;
+        loop {
+            peer.revocation.check()?;
+            let (snapshot, at) = progress.borrow_and_update().clone();
+            let number = snapshot.number;
+            if view.lock().await.is_behind(&snapshot) {
+                let turn = quota.enter().await?;
+                let mut view = Arc::clone(&view).lock_owned().await;
+                blocking(move || {
+                    let _turn = turn;
+                    view.refresh(snapshot);
+                    Ok(())
+                })
+                .await?;
+            }
+            if view.lock().await.cursor() != status.cursor {
+                break;
+            }
+            self.members.lock().confirm(&status.id, number);
+            if at >= until {
+                break;
+            }
+            progress.changed().await.map_err(|_| bug())?;
+        }
+        let (_turn, view) = (quota.enter().await?, view.lock_owned().await);
+        blocking(move || {
+            let signing = (&self.signer, messages::sync_scope(&status.nonce));
+            let body = view.update(status.cursor, signing).map_err(|_| bug())?;
+            Ok(Bytes::from_owner(Sending { body, _turn }))
+        })
+        .await
+    }
+
+    /// Registers the card of a sidecar's agent. The join token was the permission.
+    async fn register(&self, who: &Principal, card: Payload) -> Result<Bytes, Failure> {
+        let (name, card) = (who.name().to_owned(), Card::parse(card)?);
+        let is_taken = self
+            .nucleus
+            .registry
+            .directory()
+            .agent(&name)
+            .is_some_and(|agent| !agent.origin.is_sidecar());
+        if is_taken || identity::agent_name(who) != name || !kgents_types::is_label(&name) {
+            let message = format!("the card of `{name}` is not its sidecar's to register");
+            return Err(Failure::new(FailureKind::Refused, message));
+        }
+        if card.original().is_none() {
+            let message = "the agent must serve an A2A card, not an AgentCard resource";
+            return Err(Failure::new(FailureKind::Refused, message));
+        }
+        self.nucleus.admin.services.cards.admit(&card).await?;
+        let mut event = self.event("REGISTER", (who.svid(), &name), "by its sidecar", None);
+        event.spec.action.target.clone_from(&name);
+        let nucleus = Arc::clone(&self.nucleus);
+        blocking(move || {
+            nucleus.register(vec![Entry {
+                name,
+                card,
+                source: SIDECAR_SOURCE.to_owned(),
+            }])
+        })
+        .await?;
+        self.find_endpoints();
+        self.record(event).await.map(|()| json(&()))
+    }
+
+    async fn stop(&self, who: &Principal, stopping: &Stopping) -> Result<Bytes, Failure> {
+        let Stopping { id, is_drained } = stopping;
+        {
+            let mut members = self.members.lock();
+            members.own(who, id)?;
+            members.set_state(
+                id,
+                if *is_drained {
+                    State::Stopped
+                } else {
+                    State::Draining
+                },
+            );
+        }
+        self.find_endpoints();
+        self.wake.notify_one();
+        if *is_drained {
+            let event = |_: &_| self.event("SIDECAR", (who.svid(), id), "stopped", None);
+            let place = self.nucleus.journal.forfeit_lease(id, event)?;
+            self.nucleus.exchange.audit.durable(place).await?;
+        }
+        Ok(json(&()))
+    }
+
+    async fn embed(&self, who: &Principal, text: String) -> Result<Bytes, Failure> {
+        if text.len() > messages::EMBED_BYTES_MAX {
+            return Err(kgents_a2a::ingress::too_large(messages::EMBED_BYTES_MAX));
+        }
+        let quota = self.quotas.of(who);
+        quota.embed(who.svid(), quota.now())?;
+        let catalog = Arc::clone(&self.nucleus.exchange.evidence);
+        let question = blocking(move || Ok(catalog.question(&text))).await?;
+        let missing = || {
+            Failure::new(
+                FailureKind::Unavailable,
+                question.degraded.unwrap_or("there is no encoder"),
+            )
+        };
+        Ok(question
+            .vector
+            .as_ref()
+            .ok_or_else(missing)?
+            .to_bytes()
+            .into())
+    }
+
+    async fn record(&self, event: AgentAuditEvent) -> Result<(), Failure> {
+        let audit = &self.nucleus.exchange.audit;
+        audit
+            .durable(audit.conclude(event, Effects::default())?)
+            .await
+    }
+}

@@ -1,0 +1,260 @@
+//! Assembles the parts, and runs their periodic work.
+
+use crate::certificates::Certificates;
+use crate::detour::ToSidecars;
+use crate::joins::Joins;
+use crate::keys::Keys;
+use crate::members::{Members, SidecarView, State};
+use crate::publish::{Published, Snapshot, Surroundings};
+use crate::quota::Quotas;
+use crate::settings::Settings;
+use crate::view::View;
+use kgents_audit::{AgentAuditEvent, DecisionOutcome, timestamp};
+use kgents_exchange::exchange::Notice;
+use kgents_exchange::principal::Principal;
+use kgents_listener::tls::Tls;
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_peer::items;
+use kgents_peer::receipt::ReceiptKey;
+use kgents_replication::signing::{PublicKey, Scope, Signer};
+use kgents_svid::Error;
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, watch};
+
+/// How often changes are looked for while a sidecar runs.
+const PUBLISH_EVERY: Duration = Duration::from_millis(100);
+const TEND_EVERY: Duration = Duration::from_secs(1);
+/// A silent sidecar has stopped spending after `max_age`; this much later it counts as lost.
+const LOST_MARGIN: Duration = Duration::from_secs(2);
+/// Receipts that are remembered, so that one call cannot be reported twice; about 4 MB.
+const RECEIPTS_MAX: usize = 65_536;
+/// The mesh key's signature for this purpose is secret, and the key of all receipts.
+const RECEIPTS: Scope<'static> = Scope {
+    purpose: "kgents receipts v1",
+    nonce: "",
+};
+
+pub(crate) type SharedView = Arc<tokio::sync::Mutex<View>>;
+
+/// The nucleus's service for sidecars.
+pub struct Sidecars {
+    pub(crate) nucleus: Arc<Nucleus>,
+    pub(crate) certificates: Arc<Certificates>,
+    pub(crate) signer: Signer,
+    pub(crate) joins: Mutex<Joins>,
+    pub(crate) members: Mutex<Members>,
+    published: Mutex<Published>,
+    /// The newest snapshot, and when it was last found to be current.
+    pub(crate) progress: watch::Sender<(Arc<Snapshot>, Instant)>,
+    /// By SPIFFE ID, for the identities with an active sidecar.
+    pub(crate) views: Mutex<HashMap<String, SharedView>>,
+    pub(crate) quotas: Quotas,
+    pub(crate) receipt_key: ReceiptKey,
+    /// The hash of each recent receipt, with that of the record that had it.
+    pub(crate) receipts: quick_cache::sync::Cache<u64, u64>,
+    /// Asks for a look at once.
+    pub(crate) wake: Notify,
+    detour: Arc<ToSidecars>,
+}
+
+impl Sidecars {
+    /// Opens the keys and the list of sidecars, and has the nucleus call agents through theirs.
+    ///
+    /// # Errors
+    /// When a file cannot be used.
+    pub fn open(
+        nucleus: Arc<Nucleus>,
+        data_dir: &Path,
+        settings: Settings,
+    ) -> Result<Arc<Self>, Error> {
+        let keys = Keys::in_data_folder(data_dir);
+        let certificates = Arc::new(Certificates::open(keys.clone(), settings, &nucleus)?);
+        let detour = Arc::new(ToSidecars::new(&certificates));
+        nucleus.upstream.divert(Arc::clone(&detour) as _);
+        let signer = keys.signer()?;
+        let secret = signer.sign(RECEIPTS, &());
+        let secret = secret.map_err(|error| Error::Svid(error.to_string()))?;
+        let sidecars = Self {
+            signer,
+            joins: Mutex::new(Joins::open(keys)?),
+            members: Mutex::new(Members::open(data_dir.join("sidecars.json"))?),
+            published: Mutex::default(),
+            progress: watch::Sender::new((Arc::default(), Instant::now())),
+            views: Mutex::default(),
+            quotas: Quotas::default(),
+            receipt_key: ReceiptKey::new(&secret),
+            receipts: quick_cache::sync::Cache::new(RECEIPTS_MAX),
+            wake: Notify::new(),
+            nucleus,
+            certificates,
+            detour,
+        };
+        sidecars.find_endpoints();
+        Ok(Arc::new(sidecars))
+    }
+
+    /// The TLS of the nucleus's listener.
+    pub fn tls(&self) -> Arc<dyn Tls> {
+        Arc::clone(&self.certificates) as _
+    }
+
+    /// The nucleus's current SVID.
+    pub fn credentials(&self) -> Option<Arc<kgents_svid::Credentials>> {
+        self.certificates.peers.credentials()
+    }
+
+    /// The key by which sidecars recognise this mesh.
+    pub fn mesh_key(&self) -> PublicKey {
+        self.signer.public_key()
+    }
+
+    /// The sidecars, by id.
+    pub fn list(&self) -> Vec<SidecarView> {
+        let now = (
+            self.progress.borrow().0.number,
+            self.nucleus.exchange.clock.now_ms(),
+        );
+        let members = self.members.lock().all.clone();
+        let account = |id| self.nucleus.journal.sidecar(id).unwrap_or_default();
+        members
+            .iter()
+            .map(|(id, member)| member.view(id, now, &account(id)))
+            .collect()
+    }
+
+    /// Runs for as long as the mesh does. May be dropped at any moment.
+    pub async fn tend(self: Arc<Self>) {
+        let run = |work: fn(&Self)| {
+            let sidecars = Arc::clone(&self);
+            tokio::task::spawn_blocking(move || work(&sidecars))
+        };
+        let publishing = async {
+            loop {
+                if self.members.lock().active() == 0 {
+                    self.wake.notified().await;
+                }
+                let _ = run(Self::publish).await;
+                let _ = tokio::time::timeout(PUBLISH_EVERY, self.wake.notified()).await;
+            }
+        };
+        let tending = async {
+            loop {
+                tokio::time::sleep(TEND_EVERY).await;
+                let _ = run(Self::maintain).await;
+            }
+        };
+        tokio::join!(publishing, tending);
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.certificates.settings
+    }
+
+    /// The view of an identity that has an active sidecar.
+    pub(crate) fn view(&self, who: &Principal) -> SharedView {
+        let new = || {
+            let mut epoch = [0; 8];
+            self.nucleus.exchange.random.fill(&mut epoch);
+            let key = self.receipt_key.derive(who.svid());
+            Arc::new(View::new(who.clone(), u64::from_le_bytes(epoch), key).into())
+        };
+        let mut views = self.views.lock();
+        Arc::clone(views.entry(who.svid().to_owned()).or_insert_with(new))
+    }
+
+    /// The event of something that a sidecar did, or failed to do if there is a `reason`.
+    pub(crate) fn event(
+        &self,
+        kind: &'static str,
+        (svid, id): (&str, &str),
+        operation: &str,
+        reason: Option<&str>,
+    ) -> AgentAuditEvent {
+        let outcome = reason.map_or(DecisionOutcome::Allowed, |_| DecisionOutcome::Failed);
+        let target = &format!("sidecar:{id}");
+        self.nucleus.exchange.event(Notice {
+            kind,
+            svid,
+            target,
+            operation,
+            outcome,
+            reason,
+        })
+    }
+
+    pub(crate) fn find_endpoints(&self) {
+        let (members, directory) = (self.members.lock(), self.nucleus.registry.directory());
+        let endpoints = members.endpoints(&directory, &self.settings().trust_domain);
+        self.detour.endpoints.store(Arc::new(endpoints));
+    }
+
+    fn publish(&self) {
+        let began = Instant::now();
+        // `maintain` logs a failure.
+        let _ = self.certificates.read_revoked();
+        self.find_endpoints();
+        let encoder = self.nucleus.registry.embedder().name().map(str::to_owned);
+        let around = Surroundings {
+            settings: items::Settings {
+                encoder,
+                ..self.settings().published.clone()
+            },
+            bundle: self.certificates.bundle(),
+            processes: self.members.lock().active() + 1,
+            revoked: &self.certificates.peers.revoked(),
+            endpoints: self.detour.endpoints.load_full(),
+        };
+        match self.published.lock().refresh(&self.nucleus, around) {
+            Ok(snapshot) => drop(self.progress.send_replace((snapshot, began))),
+            Err(error) => tracing::error!(%error, "cannot publish the policies to sidecars"),
+        }
+    }
+
+    fn maintain(&self) {
+        self.certificates.refresh();
+        let mut members = self.members.lock();
+        let limit = self.settings().age_max + LOST_MARGIN;
+        let revoked = self.certificates.peers.revoked();
+        let gone = members.all.iter().filter(|(_, member)| {
+            member.is_active() && (member.silence() > limit || member.is_revoked(&revoked))
+        });
+        for (id, member) in gone
+            .map(|(id, member)| (id.clone(), member.clone()))
+            .collect::<Vec<_>>()
+        {
+            let (state, reason) = match member.is_revoked(&revoked) {
+                true => (State::Revoked, "SIDECAR_REVOKED"),
+                false => (State::Lost, "SIDECAR_LOST"),
+            };
+            let written_off = self.nucleus.journal.forfeit_lease(&id, |account| {
+                let (shipped, held, seen) = (account.shipped, account.grant.held(), timestamp(member.seen_ms));
+                let known = member.records.saturating_sub(shipped);
+                let gap = format!(
+                    "records after the first {shipped} are missing, {known} or more; last heard {seen}; \
+                     {held} leased tokens count as spent"
+                );
+                tracing::warn!(sidecar = id, gap, reason, "a sidecar is lost");
+                self.event("GAP", (&member.svid, &id), &gap, Some(reason))
+            });
+            if written_off.is_ok() {
+                members.set_state(&id, state);
+                self.wake.notify_one();
+            }
+        }
+        if let Err(error) = members.save(self.nucleus.exchange.clock.now_ms()) {
+            tracing::error!(%error, "cannot store the list of sidecars");
+        }
+        self.nucleus
+            .journal
+            .retain_sidecars(|id| members.all.contains_key(id));
+        let active = members.all.values().filter(|member| member.is_active());
+        let active: HashSet<&String> = active.map(|member| &member.svid).collect();
+        self.views.lock().retain(|svid, _| active.contains(svid));
+        drop(members);
+        self.find_endpoints();
+    }
+}

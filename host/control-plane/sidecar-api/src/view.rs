@@ -1,0 +1,339 @@
+//! The items that the sidecars of one identity get: the agents that it may list and its own, and
+//! the policies, reflexes, limits and routing data that can apply to its calls.
+//!
+//! An agent is evaluated again only when its card changes, or a policy on what this identity may
+//! list in that agent's namespace. Views share the bytes of cards and reflexes.
+
+use crate::publish::{AgentEntry, PolicySet, ReflexEntry, Snapshot};
+use crate::statements::Audience;
+use bytes::Bytes;
+use kgents_authorization::{PolicySources, Scope};
+use kgents_exchange::ports::{Action, Policy as _, PolicyRequest, Resource};
+use kgents_exchange::principal::Principal;
+use kgents_peer::server::json;
+use kgents_peer::{identity, items};
+use kgents_reflex_host::reflexes::LimitSpec;
+use kgents_replication::signing::{self, Signer};
+use kgents_replication::{Cursor, Publisher};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Agents that the policies are asked about at once, within their time limit.
+const POLICY_BATCH: usize = 1000;
+/// Agents whose policies could not be evaluated are hidden, and tried again after this.
+const RETRY_AFTER: Duration = Duration::from_secs(3);
+
+pub(crate) struct View {
+    who: Principal,
+    snapshot: Arc<Snapshot>,
+    publisher: Publisher,
+    visible: HashSet<Arc<str>>,
+    undecided: (HashSet<Arc<str>>, Instant),
+    /// The agents that the identity was seen to be allowed to call. Its records about them are
+    /// accepted after a policy has changed, too.
+    pub called: HashSet<String>,
+}
+
+impl View {
+    /// An empty view. `epoch` must differ from that of earlier ones.
+    pub fn new(who: Principal, epoch: u64, receipt_key: Vec<u8>) -> Self {
+        let mut publisher = Publisher::new(epoch);
+        publisher.set(items::RECEIPT_KEY, Some(receipt_key.into()));
+        Self {
+            who,
+            snapshot: Arc::default(),
+            publisher,
+            visible: HashSet::new(),
+            undecided: (HashSet::new(), Instant::now()),
+            called: HashSet::new(),
+        }
+    }
+
+    pub const fn cursor(&self) -> Cursor {
+        self.publisher.cursor()
+    }
+
+    pub fn is_behind(&self, snapshot: &Snapshot) -> bool {
+        self.snapshot.number < snapshot.number || self.is_retry_due()
+    }
+
+    /// The signed update for a sidecar at `cursor`.
+    pub fn update(
+        &self,
+        cursor: Cursor,
+        (signer, scope): (&Signer, signing::Scope<'_>),
+    ) -> Result<Vec<u8>, signing::Error> {
+        let model;
+        let mut update = self.publisher.since(cursor);
+        if let Some((_, value @ Some(_))) = update.items.iter_mut().find(|it| it.0 == items::MODEL)
+        {
+            let whole = self.snapshot.model.as_ref();
+            model = whole.and_then(|it| it.item(&it.routes_of(|name| self.has_agent(name))));
+            *value = model.as_deref();
+        }
+        signer.sign(scope, &update)
+    }
+
+    /// Whether one of its sidecars can be enforcing this rate limit.
+    pub fn has_limit(&self, limit: &LimitSpec) -> bool {
+        match self.snapshot.reflexes.get(&limit.reflex) {
+            Some(reflex) if !self.runs(reflex) => false,
+            Some(reflex) if reflex.to.is_some() => {
+                limit.agent.is_none() || limit.agent == reflex.to
+            }
+            Some(_) => self.is_outbound(limit),
+            None => self.is_outbound(limit) && self.snapshot.limits.contains(limit),
+        }
+    }
+
+    /// Follows a snapshot, unless it has a newer one. Blocks.
+    pub fn refresh(&mut self, snapshot: Arc<Snapshot>) {
+        let before = Arc::clone(&self.snapshot);
+        if before.number < snapshot.number {
+            self.snapshot = snapshot;
+        }
+        let now = Arc::clone(&self.snapshot);
+        let is_new = self.refresh_agents(&before) || before.number == 0;
+        for (key, value) in &now.common {
+            self.publisher.set(key, Some(value.clone()));
+        }
+        let settings = now.settings.clone().map(|mut settings| {
+            settings.fallback.take_if(|name| !self.has_agent(name));
+            json(&settings)
+        });
+        self.publisher.set(items::SETTINGS, settings);
+        if !Arc::ptr_eq(&before.agents, &now.agents) {
+            self.publisher.set(items::WHITENING, now.whitening.clone());
+        }
+        if is_new || !Arc::ptr_eq(&before.endpoints, &now.endpoints) {
+            let endpoints = now.endpoints.iter().filter(|it| self.has_agent(it.0));
+            let endpoints = endpoints.map(|(name, item)| (name.as_str(), json(item)));
+            self.replace(items::ENDPOINT, endpoints.collect());
+        }
+        if is_new || !Arc::ptr_eq(&before.ailing, &now.ailing) {
+            let ailing = now.ailing.iter().filter(|it| self.has_agent(it.0));
+            let ailing = json(&ailing.collect::<BTreeMap<_, _>>());
+            self.publisher.set(items::HEALTH, Some(ailing));
+        }
+        if is_new || !Arc::ptr_eq(&before.limits, &now.limits) {
+            let limits = now.limits.iter().filter(|limit| self.is_outbound(limit));
+            let limits = json(&limits.collect::<Vec<_>>());
+            self.publisher.set(items::LIMITS, Some(limits));
+        }
+        let has_new_reflexes = is_new || !Arc::ptr_eq(&before.reflexes, &now.reflexes);
+        if has_new_reflexes {
+            let reflexes = now.reflexes.iter().filter(|it| self.needs(it.1));
+            let reflexes = reflexes.filter_map(|(name, it)| Some((&**name, it.item.clone()?)));
+            self.replace(items::REFLEX, reflexes.collect());
+        }
+        if has_new_reflexes || !Arc::ptr_eq(&before.policies, &now.policies) {
+            self.refresh_policies((!has_new_reflexes).then_some(&before));
+        }
+        self.refresh_routing((!is_new).then_some(&before));
+    }
+
+    /// Returns whether an agent has appeared, disappeared or changed its origin.
+    fn refresh_agents(&mut self, before: &Snapshot) -> bool {
+        let (now, mut is_new) = (Arc::clone(&self.snapshot), false);
+        let changed = self.changed_scopes(before);
+        let retried = match self.is_retry_due() {
+            true => std::mem::take(&mut self.undecided.0),
+            false => HashSet::new(),
+        };
+        if Arc::ptr_eq(&before.agents, &now.agents) && changed.is_empty() && retried.is_empty() {
+            return false;
+        }
+        for name in before.agents.keys() {
+            if !now.agents.contains_key(name) {
+                is_new |= self.show(name, None);
+            }
+        }
+        // By namespace, so that policies that fail to evaluate hide only their own agents.
+        let mut due = BTreeMap::<_, Vec<_>>::new();
+        for (name, entry) in now.agents.iter() {
+            let (namespace, known) = (entry.agent.origin.namespace(), before.agents.get(name));
+            if !known.is_some_and(|known| Arc::ptr_eq(known, entry))
+                || changed.contains(&None)
+                || changed.iter().any(|scope| scope.as_deref() == namespace)
+                || retried.contains(name)
+            {
+                is_new |= known.is_some_and(|known| known.agent.origin != entry.agent.origin);
+                due.entry(namespace).or_default().push((name, &**entry));
+            }
+        }
+        for batch in due.values().flat_map(|all| all.chunks(POLICY_BATCH)) {
+            let asks = batch.iter().map(|(_, entry)| Resource::Agent(&entry.agent));
+            let asks: Vec<_> = asks
+                .map(|it| PolicyRequest::new(Action::List, it))
+                .collect();
+            let store = now.store.as_ref();
+            let answers = store.and_then(|store| store.judge(&self.who, &asks).ok());
+            if answers.is_none() {
+                let names = batch.iter().map(|(name, _)| Arc::clone(name));
+                self.undecided.0.extend(names);
+                self.undecided.1 = Instant::now() + RETRY_AFTER;
+            }
+            let mut answers = answers.into_iter().flatten();
+            for (name, entry) in batch {
+                let is_listed = answers.next().is_some_and(|answer| answer.allowed);
+                let is_shown = is_listed || identity::serves(&self.who, &entry.agent);
+                is_new |= self.show(name, is_shown.then(|| entry.item.clone()));
+            }
+        }
+        is_new
+    }
+
+    /// The tenants whose policies on what the identity may list have changed; `None` for the mesh.
+    fn changed_scopes(&self, before: &Snapshot) -> BTreeSet<Option<String>> {
+        let (old, new) = (&before.policies, &self.snapshot.policies);
+        let mut changed = BTreeSet::new();
+        for (name, set) in old.iter().chain(new.iter()) {
+            let sets = [old.get(name), new.get(name)];
+            if matches!(sets, [Some(old), Some(new)] if Arc::ptr_eq(old, new)) {
+                continue;
+            }
+            let [old, new] = sets.map(|set| {
+                let statements = set.into_iter().flat_map(|set| &set.statements);
+                statements.filter(|one| one.decides_listing(&self.who))
+            });
+            if old.ne(new) {
+                changed.insert(tenant(set).map(str::to_owned));
+            }
+        }
+        changed
+    }
+
+    /// Sets or removes a card. Returns whether that agent has appeared or disappeared.
+    fn show(&mut self, name: &Arc<str>, item: Option<Bytes>) -> bool {
+        let is_new = match item {
+            Some(_) => self.visible.insert(Arc::clone(name)),
+            None => self.visible.remove(name),
+        };
+        self.publisher.set(&format!("{}{name}", items::AGENT), item);
+        is_new
+    }
+
+    /// With `before`, only the sets that have changed since.
+    fn refresh_policies(&mut self, before: Option<&Snapshot>) {
+        let now = Arc::clone(&self.snapshot);
+        let agents = self.visible.iter().filter_map(|name| now.agents.get(name));
+        let namespaces: HashSet<_> = agents.map(|it| it.agent.origin.namespace()).collect();
+        let reflexes = now.reflexes.iter().filter(|it| self.runs(it.1));
+        let reflexes: Vec<&str> = reflexes.map(|(name, _)| name.as_str()).collect();
+        let served = self.served_in(&now);
+        for (name, set) in now.policies.iter() {
+            let known = before.and_then(|before| before.policies.get(name));
+            if known.is_some_and(|known| Arc::ptr_eq(known, set)) {
+                continue;
+            }
+            let governs = |entry: &AgentEntry| {
+                tenant(set).is_none() || tenant(set) == entry.agent.origin.namespace()
+            };
+            let audience = Audience {
+                who: &self.who,
+                served: served.filter(|it| governs(it)).map(|it| &*it.agent.name),
+                has_agent: &|name| {
+                    self.has_agent(name) && now.agents.get(name).is_some_and(|it| governs(it))
+                },
+                reflexes: &reflexes,
+            };
+            let is_relevant = tenant(set).is_none() || namespaces.contains(&tenant(set));
+            let statements = is_relevant.then_some(&set.statements).into_iter().flatten();
+            let applying = statements.filter(|one| one.applies(&audience));
+            let some = PolicySources {
+                namespace: set.whole.namespace.clone(),
+                sources: applying.map(|one| one.source.clone()).collect(),
+            };
+            // A sidecar keeps the mesh folder's set until it gets another.
+            let item = (some.namespace.is_none() || !some.sources.is_empty()).then(|| json(&some));
+            self.publisher
+                .set(&format!("{}{name}", items::POLICIES), item);
+        }
+        self.publisher
+            .retain(items::POLICIES, |name| now.policies.contains_key(name));
+    }
+
+    /// With `before`, only the parts that have changed since.
+    fn refresh_routing(&mut self, before: Option<&Snapshot>) {
+        let now = Arc::clone(&self.snapshot);
+        if before.is_none_or(|before| !Arc::ptr_eq(&before.overrides, &now.overrides)) {
+            let has_agent = |name: &str| self.has_agent(name);
+            let some = crate::model::overrides(&now.overrides, self.who.svid(), has_agent);
+            self.publisher.set(items::OVERRIDES, Some(json(&some)));
+        }
+        let number = |snapshot: &Snapshot| snapshot.model.as_ref().map(|it| it.trained.number);
+        if before.is_some_and(|before| number(before) == number(&now)) {
+            return;
+        }
+        let model = now.model.as_ref();
+        let model = model.map(|it| (it, it.routes_of(|name| self.has_agent(name))));
+        let model = model.filter(|(_, routes)| routes.contains(&true));
+        // A fingerprint stands for the tables until `update` sends them.
+        let fingerprint = model.as_ref().map(|(model, routes)| {
+            let mut hasher = DefaultHasher::new();
+            (model.trained.number, routes).hash(&mut hasher);
+            json(&hasher.finish())
+        });
+        self.publisher.set(items::MODEL, fingerprint);
+        let embeddings = model.and_then(|(model, _)| model.embeddings.clone());
+        self.publisher.set(items::MODEL_EMBEDDINGS, embeddings);
+    }
+
+    /// Makes these the only items below a prefix.
+    fn replace(&mut self, prefix: &str, all: BTreeMap<&str, Bytes>) {
+        self.publisher.retain(prefix, |name| all.contains_key(name));
+        for (name, item) in all {
+            self.publisher.set(&format!("{prefix}{name}"), Some(item));
+        }
+    }
+
+    fn is_retry_due(&self) -> bool {
+        !self.undecided.0.is_empty() && self.undecided.1 <= Instant::now()
+    }
+
+    fn has_agent(&self, name: &str) -> bool {
+        self.visible.contains(name)
+    }
+
+    fn served(&self) -> Option<&str> {
+        Some(&self.served_in(&self.snapshot)?.agent.name)
+    }
+
+    fn served_in<'a>(&self, snapshot: &'a Snapshot) -> Option<&'a AgentEntry> {
+        let entry = snapshot.agents.get(identity::agent_name(&self.who))?;
+        identity::serves(&self.who, &entry.agent).then_some(entry)
+    }
+
+    fn is_caller(&self, name: Option<&String>) -> bool {
+        name.is_none_or(|name| name == self.who.entity())
+    }
+
+    fn is_outbound(&self, limit: &LimitSpec) -> bool {
+        self.is_caller(limit.caller.as_ref())
+            && limit.agent.as_ref().is_none_or(|name| self.has_agent(name))
+    }
+
+    fn runs(&self, reflex: &ReflexEntry) -> bool {
+        reflex.runs_in_sidecars && self.needs(reflex)
+    }
+
+    /// A sidecar must also know which of its calls only the nucleus can screen.
+    fn needs(&self, reflex: &ReflexEntry) -> bool {
+        let is_caller = self.is_caller(reflex.from.as_ref());
+        match reflex.to.as_deref() {
+            None => is_caller,
+            Some(to) if Some(to) == self.served() => true,
+            Some(to) => is_caller && !reflex.runs_in_sidecars && self.has_agent(to),
+        }
+    }
+}
+
+/// The tenant whose agents alone a set governs.
+fn tenant(set: &PolicySet) -> Option<&str> {
+    match &set.whole.namespace {
+        Some((Scope::Tenant(name), _)) => Some(name),
+        Some((Scope::Mesh, _)) | None => None,
+    }
+}

@@ -1,0 +1,221 @@
+//! Rotates the mesh's signing keys for one purpose. One key signs. The previous and next keys
+//! are also published, so existing signatures and cached key sets stay valid across a rotation.
+
+use arc_swap::ArcSwap;
+use kgents_card_signing::{PrivateKey, jwks};
+use kgents_types::Payload;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+/// How old the newest key gets before another is made.
+const RENEWED_AFTER_MS: u64 = 90 * DAY_MS;
+/// How long a key is published before it signs: key sets are kept for hours.
+const ANNOUNCED_MS: u64 = DAY_MS;
+/// How long a key stays published once another signs: so long a card may be kept.
+const KEPT_MS: u64 = 30 * DAY_MS;
+/// How their files end, after the purpose and when they were made, in milliseconds.
+const ENDING: &str = ".p8";
+
+/// The mesh's own keys cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use `{path}`, the key that signs {purpose}: {why}")]
+pub struct Error {
+    /// What it signs: `cards` or `notifications`.
+    pub purpose: &'static str,
+    /// The file, or its folder.
+    pub path: PathBuf,
+    /// What is wrong with it.
+    pub why: String,
+}
+
+/// The keys of one purpose in the data folder.
+pub struct Keyring {
+    dir: PathBuf,
+    purpose: &'static str,
+    current: ArcSwap<ActiveKeys>,
+}
+
+struct ActiveKeys {
+    signing: Arc<PrivateKey>,
+    published: Payload,
+}
+
+/// What is to be done with keys that were made then.
+#[derive(Debug, PartialEq)]
+struct RotationPlan {
+    /// Whether another is due.
+    make: bool,
+    /// Which one signs.
+    signing: Option<u64>,
+    /// Which ones nobody needs any more.
+    drop: Vec<u64>,
+}
+
+/// `made` in ascending order. Source: our decision; RFC 7517 leaves it to us.
+fn plan(made: &[u64], now_ms: u64) -> RotationPlan {
+    let signs_from = |made: u64| made.saturating_add(ANNOUNCED_MS);
+    let ready = made.iter().rev().find(|made| signs_from(**made) <= now_ms);
+    let followed = made.iter().zip(made.iter().skip(1));
+    let is_over = |next: u64| signs_from(next).saturating_add(KEPT_MS) <= now_ms;
+    RotationPlan {
+        make: made
+            .last()
+            .is_none_or(|newest| newest.saturating_add(RENEWED_AFTER_MS) <= now_ms),
+        // The very first key has nobody who knew another one.
+        signing: ready.or(made.first()).copied(),
+        drop: followed
+            .filter(|(_, next)| is_over(**next))
+            .map(|(made, _)| *made)
+            .collect(),
+    }
+}
+
+impl Keyring {
+    /// Opens the files `PURPOSE-*.p8` in `dir`, making one (mode 0600) on first use.
+    pub fn open(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<Self, Error> {
+        let current = load(dir, purpose, now_ms)?;
+        Ok(Self {
+            dir: dir.to_owned(),
+            purpose,
+            current: ArcSwap::from_pointee(current),
+        })
+    }
+
+    /// Makes, changes and drops keys as it is time to.
+    pub fn renew(&self, now_ms: u64) -> Result<(), Error> {
+        let current = load(&self.dir, self.purpose, now_ms)?;
+        self.current.store(Arc::new(current));
+        Ok(())
+    }
+
+    /// The key that signs now.
+    pub fn signing(&self) -> Arc<PrivateKey> {
+        Arc::clone(&self.current.load().signing)
+    }
+
+    /// The JWKS of all keys that verify.
+    pub fn published(&self) -> Payload {
+        self.current.load().published.clone()
+    }
+}
+
+fn load(dir: &Path, purpose: &'static str, now_ms: u64) -> Result<ActiveKeys, Error> {
+    let prefix = format!("{purpose}-");
+    let fail = |path: &Path, why: String| Error {
+        purpose,
+        path: path.to_owned(),
+        why,
+    };
+    let io = |path: &Path| {
+        let path = path.to_owned();
+        move |error: std::io::Error| fail(&path, error.to_string())
+    };
+    std::fs::create_dir_all(dir).map_err(io(dir))?;
+    let mut made = Vec::new();
+    for entry in std::fs::read_dir(dir).map_err(io(dir))? {
+        let name = entry.map_err(io(dir))?.file_name();
+        let name = name.to_str().and_then(|name| name.strip_prefix(&prefix));
+        let time = name.and_then(|name| name.strip_suffix(ENDING));
+        made.extend(time.and_then(|time| time.parse::<u64>().ok()));
+    }
+    made.sort_unstable();
+    let file = |made: u64| dir.join(format!("{prefix}{made}{ENDING}"));
+    if plan(&made, now_ms).make {
+        let key = PrivateKey::generate().map_err(|error| fail(dir, error.to_string()))?;
+        write(&file(now_ms), &key).map_err(io(&file(now_ms)))?;
+        made.push(now_ms);
+    }
+    let plan = plan(&made, now_ms);
+    for old in &plan.drop {
+        std::fs::remove_file(file(*old)).map_err(io(&file(*old)))?;
+    }
+    made.retain(|made| !plan.drop.contains(made));
+    let mut keys = Vec::new();
+    for made in made {
+        let path = file(made);
+        let der = std::fs::read(&path).map_err(io(&path))?;
+        let key = PrivateKey::of_pkcs8(&der);
+        let key = key.map_err(|error| {
+            fail(
+                &path,
+                format!("{error}; move it away to generate a new one"),
+            )
+        })?;
+        keys.push((made, Arc::new(key)));
+    }
+    let published = jwks(keys.iter().map(|(_, key)| &**key));
+    let signing = keys.iter().find(|(made, _)| Some(*made) == plan.signing);
+    let signing = signing.map(|(_, key)| Arc::clone(key));
+    Ok(ActiveKeys {
+        signing: signing.ok_or_else(|| fail(dir, "no signing key found".to_owned()))?,
+        published: Payload::parse(published.into())
+            .map_err(|error| fail(dir, error.to_string()))?,
+    })
+}
+
+fn write(path: &Path, key: &[u8]) -> std::io::Result<()> {
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.open(path)?;
+    file.write_all(key)?;
+    file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_overlap_before_and_after_they_sign() {
+        let day = |days: u64| days * DAY_MS;
+        let check = |made: &[u64], now, make, signing, drop: &[u64]| {
+            let made: Vec<u64> = made.iter().map(|made| day(*made)).collect();
+            let expected = RotationPlan {
+                make,
+                signing: Option::<u64>::map(signing, day),
+                drop: drop.iter().map(|made| day(*made)).collect(),
+            };
+            assert_eq!(plan(&made, day(now)), expected, "{made:?} on day {now}");
+        };
+        check(&[], 0, true, None, &[]);
+        check(&[10], 10, false, Some(10), &[]);
+        check(&[10], 99, false, Some(10), &[]);
+        check(&[10], 100, true, Some(10), &[]);
+        check(&[10, 100], 100, false, Some(10), &[]);
+        check(&[10, 100], 101, false, Some(100), &[]);
+        check(&[10, 100], 130, false, Some(100), &[]);
+        check(&[10, 100], 131, false, Some(100), &[10]);
+        // A clock that was put back, and a mesh that slept for a year.
+        check(&[10, 100], 5, false, Some(10), &[]);
+        check(&[10, 100], 500, true, Some(100), &[10]);
+    }
+
+    #[test]
+    fn keys_outlive_the_process_and_are_the_owners_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = Keyring::open(dir.path(), "cards", DAY_MS).unwrap();
+        let again = Keyring::open(dir.path(), "cards", 2 * DAY_MS).unwrap();
+        assert_eq!(first.signing().id, again.signing().id);
+        let file = dir.path().join(format!("cards-{DAY_MS}{ENDING}"));
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::PermissionsExt as _;
+            let mode = file.metadata().unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o600);
+        }
+        let (id, later) = (again.signing().id.clone(), 200 * DAY_MS);
+        again.renew(later).unwrap();
+        let published = String::from_utf8(again.published().as_bytes().to_vec()).unwrap();
+        assert_eq!(published.matches("\"kid\"").count(), 2, "{published}");
+        assert_eq!(again.signing().id, id, "the new one is only announced");
+        again.renew(later + ANNOUNCED_MS).unwrap();
+        assert_ne!(again.signing().id, id);
+        std::fs::write(&file, "no key").unwrap();
+        let error = again.renew(later).unwrap_err().to_string();
+        assert!(error.contains("move it away"), "{error}");
+    }
+}

@@ -1,0 +1,13 @@
+//! The listener of a mesh process. [`serve`] accepts HTTP/1.1 and HTTP/2 connections, and
+//! [`http_handler`] decodes A2A, gRPC, MCP and REST requests, runs them through the exchange and
+//! encodes the responses. It makes no decision of its own.
+//!
+//! Design:
+//! - It uses hyper directly, for gRPC too. The codecs already own the routes, and a second
+//!   server would need its own port.
+
+pub mod console;
+mod heartbeat;
+pub mod http_handler;
+pub mod serve;
+pub mod tls;

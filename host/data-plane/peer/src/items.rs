@@ -1,0 +1,225 @@
+//! The state that sidecars replicate, by key. Values are JSON, where fields may be added. Large
+//! ones are postcard, and need a new key to change.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kgents_a2a::{Card, Interface};
+use kgents_card_signing::{Algorithm, Form, Verified};
+use kgents_classifier::Tables;
+use kgents_directory::{Agent, Origin, SignatureStatus};
+use kgents_engine::reflexes::Precompiled;
+use kgents_types::{Failure, Payload};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// [`Settings`].
+pub const SETTINGS: &str = "settings";
+/// The trusted CAs in DER; postcard.
+pub const BUNDLE: &str = "bundle";
+/// The `Revocations`.
+pub const REVOKED: &str = "revoked";
+/// The bytes of the sidecar's `ReceiptKey`.
+pub const RECEIPT_KEY: &str = "receipt-key";
+/// The number of processes that share a rate limit.
+pub const PROCESSES: &str = "processes";
+/// Before a namespace, or nothing for the mesh folder: its `PolicySources`.
+pub const POLICIES: &str = "policies/";
+/// Before an agent's name: its [`AgentItem`].
+pub const AGENT: &str = "agent/";
+/// Before the name of an agent that has a sidecar: its [`EndpointItem`].
+pub const ENDPOINT: &str = "endpoint/";
+/// The names of the agents that are `failed` or `degraded`, with that word.
+pub const HEALTH: &str = "health";
+/// The bytes of the encoder's whitening, if it has one.
+pub const WHITENING: &str = "whitening";
+/// [`ModelItem`]; postcard.
+pub const MODEL: &str = "model/tables";
+/// The model's fine-tuned embeddings, which change less often; postcard.
+pub const MODEL_EMBEDDINGS: &str = "model/embeddings";
+/// [`ModelState`].
+pub const MODEL_STATE: &str = "model/state";
+/// The routing overrides, with digests for texts.
+pub const OVERRIDES: &str = "overrides";
+/// Before the name of a request reflex: its [`ReflexItem`] and then its owner; postcard.
+pub const REFLEX: &str = "reflex/";
+/// The rate limits that other reflexes have set, as a list of `LimitSpec`.
+pub const LIMITS: &str = "limits";
+
+/// Stands for every URL in a replicated card, since the real ones may hold secrets.
+pub const NOWHERE: &str = "http://agent.invalid";
+
+/// The settings of mesh.yaml that sidecars follow.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Settings {
+    /// `cluster`.
+    pub cluster: String,
+    /// `thresholds.accept`.
+    pub accept: f32,
+    /// `region`, and the thresholds for other clusters.
+    #[serde(default)]
+    pub locality: kgents_routing::routing::Locality,
+    /// `fallback`.
+    pub fallback: Option<String>,
+    /// `audit.strict`.
+    pub strict: bool,
+    /// `limits.body`.
+    pub body_bytes_max: usize,
+    /// `limits.claim_tokens`; absent from a nucleus that has no such limit.
+    #[serde(default)]
+    pub claim_tokens_max: Option<u64>,
+    /// `upstreams.timeout`.
+    pub timeout_ms: u64,
+    /// `sidecars.max_age`.
+    pub age_ms_max: u64,
+    /// The name of the nucleus's encoder, if it has one.
+    pub encoder: Option<String>,
+}
+
+/// An agent, without its credentials, program or addresses.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AgentItem {
+    card: Payload,
+    interfaces: Vec<Interface>,
+    labels: BTreeMap<String, String>,
+    /// `None` for a built-in agent.
+    source: Option<String>,
+    /// Its cluster and region, if that is another.
+    #[serde(default)]
+    remote: Option<(String, Option<String>)>,
+    signature: Option<(String, Form, Algorithm, String)>,
+    /// The revision of its card at the nucleus.
+    pub revision: u64,
+    /// In base64, the vector of each of `kgents_directory::all_texts`: empty if it will have
+    /// none, and `None` if it has none yet.
+    vectors: Vec<Option<String>>,
+    /// What it offers, if it is an MCP server.
+    pub offer: Option<Payload>,
+}
+
+impl AgentItem {
+    /// The item of an agent, with the stored form of its vectors.
+    pub fn of(
+        agent: &Agent,
+        vectors: impl Iterator<Item = Option<Vec<u8>>>,
+        offer: Option<Payload>,
+    ) -> Self {
+        let nowhere = |interface: &Interface| Interface {
+            url: NOWHERE.to_owned(),
+            ..interface.clone()
+        };
+        let source = match &agent.origin {
+            Origin::Own => None,
+            Origin::Registered { source } if agent.origin.is_sidecar() || agent.is_remote() => {
+                Some(source.clone())
+            }
+            origin => Some(
+                origin
+                    .namespace()
+                    .map_or_else(|| "api".to_owned(), Origin::source_in),
+            ),
+        };
+        let signature = match &agent.standing {
+            SignatureStatus::Verified(it) => Some((
+                it.signer.to_string(),
+                it.form,
+                it.algorithm,
+                it.key_id.clone(),
+            )),
+            _ => None,
+        };
+        Self {
+            card: agent.card.rewrite(NOWHERE),
+            interfaces: agent.card.interfaces.iter().map(nowhere).collect(),
+            labels: agent.card.labels.clone(),
+            source,
+            remote: agent
+                .is_remote()
+                .then(|| (agent.cluster.to_string(), agent.region.clone())),
+            signature,
+            revision: agent.revision,
+            vectors: vectors.map(|one| Some(STANDARD.encode(one?))).collect(),
+            offer,
+        }
+    }
+
+    /// The stored form of its vectors.
+    pub fn vectors(&self) -> impl Iterator<Item = Option<Vec<u8>>> {
+        self.vectors
+            .iter()
+            .map(|one| STANDARD.decode(one.as_ref()?).ok())
+    }
+
+    /// The agent, at a revision of the replica.
+    ///
+    /// # Errors
+    /// When this version cannot read its card.
+    pub fn agent(&self, name: &str, revision: u64, cluster: &Arc<str>) -> Result<Agent, Failure> {
+        let mut card = Card::parse_stored(self.card.clone())?;
+        card.interfaces.clone_from(&self.interfaces);
+        card.labels.clone_from(&self.labels);
+        let standing = match self.signature.clone() {
+            Some((signer, form, algorithm, key_id)) => SignatureStatus::Verified(Verified {
+                signer: signer.into(),
+                form,
+                algorithm,
+                key_id,
+                not_covered: Vec::new(),
+            }),
+            None => SignatureStatus::Unsigned,
+        };
+        let origin = match self.source.clone() {
+            Some(source) => (Origin::Registered { source }, standing),
+            None => (Origin::Own, SignatureStatus::Own),
+        };
+        let mut agent = Agent::new(name.to_owned(), card, origin, revision, cluster);
+        if let Some((cluster, region)) = self.remote.clone() {
+            (agent.cluster, agent.region) = (cluster.into(), region);
+        }
+        Ok(agent)
+    }
+}
+
+/// Where an agent's sidecars listen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndpointItem {
+    /// Their identity and addresses.
+    pub endpoint: crate::Endpoint,
+    /// The path of each of the card's interfaces, for those sidecars.
+    pub paths: Vec<String>,
+}
+
+/// The routing model, without its embeddings.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ModelItem {
+    /// Its weights.
+    pub tables: Tables,
+    /// Its training report, in JSON.
+    pub report: String,
+    /// Its sequence number.
+    pub number: u64,
+    /// The version of its last full training.
+    pub base: String,
+}
+
+/// What changes about the model without training.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ModelState {
+    /// The newest card revision that it knows.
+    pub revision: u64,
+    /// Whether it reflects every change.
+    pub is_settled: bool,
+    /// The digest of feedback and example files.
+    pub says: [u8; 32],
+}
+
+/// A reflex that requests trigger.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReflexItem {
+    /// The agent that it guards.
+    pub to: Option<String>,
+    /// The caller that it watches.
+    pub from: Option<String>,
+    /// `None` if only the nucleus can run it.
+    pub code: Option<Precompiled>,
+}

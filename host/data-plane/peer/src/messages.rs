@@ -1,0 +1,162 @@
+//! A sidecar's requests to the nucleus. Each is a POST of JSON; fields may be added.
+
+use kgents_audit::Record;
+use kgents_budget::lease::Report;
+use kgents_exchange::ownership::TaskOwner;
+use kgents_replication::Cursor;
+use kgents_replication::signing::Scope;
+use serde::{Deserialize, Serialize};
+
+/// A nonce, answered by a signed [`Trust`]. The only request in plaintext.
+pub const TRUST: &str = kgents_listener::http_handler::peers::TRUST_PATH;
+/// An [`SvidRequest`], answered by a [`Chain`]. It needs no client certificate.
+pub const SVID: &str = "/v1/sidecar/svid";
+/// A [`Status`], answered by a signed `kgents_replication::Update` when there is news or after seconds.
+pub const SYNC: &str = "/v1/sidecar/sync";
+/// The card of the sidecar's agent.
+pub const CARD: &str = "/v1/sidecar/card";
+/// A [`Stopping`].
+pub const STOP: &str = "/v1/sidecar/stop";
+/// A [`Batch`], answered by the number of the sidecar's records that are in the trail.
+pub const AUDIT: &str = "/v1/sidecar/audit";
+/// A [`LeaseRequest`], answered by a [`LeaseAnswer`].
+pub const LEASE: &str = "/v1/sidecar/lease";
+/// A list of `PermitRequest`, answered by a [`PermitsAnswer`].
+pub const PERMITS: &str = "/v1/sidecar/permits";
+/// A text, answered by the bytes of its embedding.
+pub const EMBED: &str = "/v1/sidecar/embed";
+/// The longest text of [`EMBED`]. Encoders read only the start of a text.
+pub const EMBED_BYTES_MAX: usize = 16 * 1024;
+/// An [`OwnersRequest`], answered by a list of `TaskOwner`.
+pub const OWNERS: &str = "/v1/sidecar/owners";
+
+/// What the signature of a [`Trust`] is for.
+pub const fn trust_scope(nonce: &str) -> Scope<'_> {
+    Scope {
+        purpose: "kgents trust v1",
+        nonce,
+    }
+}
+
+/// What the signature of an update is for.
+pub const fn sync_scope(nonce: &str) -> Scope<'_> {
+    Scope {
+        purpose: "kgents sync v1",
+        nonce,
+    }
+}
+
+/// What a sidecar needs to verify the nucleus. In postcard, so it cannot change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trust {
+    /// The trust domain.
+    pub trust_domain: String,
+    /// The trusted CAs, in DER.
+    pub bundle: Vec<Vec<u8>>,
+}
+
+/// Asks for an SVID.
+#[derive(Serialize, Deserialize)]
+pub struct SvidRequest {
+    /// A certificate signing request, in DER.
+    pub request: Vec<u8>,
+    /// Who asks.
+    pub proof: Proof,
+}
+
+/// How a sidecar proves its identity.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Proof {
+    /// A projected token with the audience `kgents`.
+    ServiceAccount(String),
+    /// A secret that the sidecar made up. A join token binds it to an agent, once.
+    Secret {
+        /// The secret.
+        secret: String,
+        /// The join token; ignored once the secret is known.
+        join: Option<String>,
+    },
+}
+
+/// An SVID and its intermediates, in DER.
+pub type Chain = Vec<Vec<u8>>;
+
+/// A sidecar's state, and its request for changes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Status {
+    /// Names the sidecar and its audit log.
+    pub id: String,
+    /// Its version.
+    pub version: String,
+    /// `HOST:PORT` of its mTLS listener; `None` if it takes no calls.
+    pub address: Option<String>,
+    /// How far its replica is.
+    pub cursor: Cursor,
+    /// The number of records in its log.
+    pub records: u64,
+    /// To be signed with the answer.
+    pub nonce: String,
+    /// Whether its calls carry a receipt. Those of earlier versions do not.
+    #[serde(default)]
+    pub sends_receipts: bool,
+}
+
+/// A sidecar stops.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Stopping {
+    /// Its id.
+    pub id: String,
+    /// Whether its log is shipped and its lease returned. Before that it only takes no new calls.
+    pub is_drained: bool,
+}
+
+/// Records of a sidecar's log.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Batch {
+    /// Its id.
+    pub id: String,
+    /// How many of its records precede these.
+    pub from: u64,
+    /// The records with their indices. An intent is left out if its outcome is here.
+    pub records: Vec<(u64, Record)>,
+}
+
+/// What a sidecar's outcome records carry: the tasks and conversations that began at its agent.
+pub type Carried = Vec<TaskOwner>;
+
+/// Renews a budget lease.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LeaseRequest {
+    /// The sidecar's id.
+    pub id: String,
+    /// Its totals.
+    pub report: Report,
+}
+
+/// The state of a budget lease.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LeaseAnswer {
+    /// The ledger's answer.
+    pub answer: kgents_budget::lease::Answer,
+    /// The account that pays.
+    pub account: String,
+    /// When a call that the lease does not cover should be tried again.
+    pub retry_after_seconds: u64,
+}
+
+/// The permits of rate limits.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PermitsAnswer {
+    /// One for each request; `None` where the nucleus has no such limit.
+    pub lent: Vec<Option<kgents_reflex_host::reflexes::Lent>>,
+}
+
+/// Asks who owns tasks or conversations.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OwnersRequest {
+    /// As in `TaskOwner`.
+    pub caller: String,
+    /// One task; `None` for all of the caller's.
+    pub task: Option<String>,
+}

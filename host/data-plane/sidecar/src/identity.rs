@@ -1,0 +1,310 @@
+//! Obtains the sidecar's SVID and keeps it current.
+
+use crate::args::{Args, address};
+use crate::folder::{Folder, random_hex};
+use crate::link::{Trouble, parse};
+use anyhow::{Context as _, anyhow};
+use futures_util::StreamExt as _;
+use kgents_exchange::clock::{Clock as _, SystemClock};
+use kgents_peer::messages::{self, Chain, Proof, SvidRequest, Trust};
+use kgents_peer::server::json;
+use kgents_peer::{Peers, read_body};
+use kgents_replication::signing::PublicKey;
+use kgents_svid::{Credentials, KeyRequest, nucleus_id};
+use kgents_types::{Failure, FailureKind};
+use kgents_upstream::dial::MtlsClient;
+use parking_lot::Mutex;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(500);
+
+enum Source {
+    Nucleus(Proof),
+    TokenFile(PathBuf),
+    WorkloadApi(String),
+}
+
+#[derive(Default)]
+struct Parts {
+    trust: Option<Trust>,
+    /// The chain and key.
+    svid: Option<(Chain, Vec<u8>)>,
+    /// The CAs from a Workload API.
+    foreign: Vec<Vec<u8>>,
+}
+
+pub struct Identity {
+    pub peers: Arc<Peers>,
+    pub current: watch::Sender<Option<Arc<Credentials>>>,
+    server: String,
+    mesh_key: PublicKey,
+    source: Source,
+    parts: Mutex<Parts>,
+    /// A CA was added or removed.
+    rotated: Notify,
+    /// Set when the nucleus has refused the SVID as revoked.
+    revoked: watch::Sender<Option<Failure>>,
+}
+
+/// A failure that waiting does not mend.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Refused(String);
+
+/// The refusal of a revoked credential.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Revoked(String);
+
+fn described(failure: &Failure) -> String {
+    let hint = failure.hint.as_deref().unwrap_or_default();
+    format!("{}; {hint}", failure.message)
+}
+
+impl Identity {
+    /// Waits for the first SVID, and renews it from then on. A new token replaces a revoked secret.
+    pub async fn obtain(args: &Args, folder: &mut Folder) -> anyhow::Result<Arc<Self>> {
+        loop {
+            let identity = Arc::new(Self::new(args, folder));
+            let (renewing, mut current) = (Arc::clone(&identity), identity.current.subscribe());
+            let renewing = tokio::spawn(async move { renewing.keep_current().await });
+            let refused = tokio::select! {
+                _ = current.wait_for(Option::is_some) => return Ok(identity),
+                refused = renewing => refused?,
+            };
+            if !refused.is::<Revoked>() || args.join.is_none() {
+                return Err(refused);
+            }
+            folder.replace_secret()?;
+        }
+    }
+
+    /// Takes note of the nucleus's refusal of a request.
+    pub fn note_refusal(&self, failure: &Failure) {
+        if kgents_peer::identity::is_revoked(failure) {
+            self.revoked.send_replace(Some(failure.clone()));
+        }
+    }
+
+    /// Resolves when the identity is revoked, with the reason to stop.
+    pub async fn revoked(&self) -> anyhow::Error {
+        let _ = self.revoked.subscribe().wait_for(Option::is_some).await;
+        let why = self.revoked.borrow().as_ref().map(described);
+        Revoked(why.unwrap_or_default()).into()
+    }
+
+    fn new(args: &Args, folder: &Folder) -> Self {
+        let source = match (&args.token_file, &args.spiffe_socket) {
+            (Some(file), _) => Source::TokenFile(file.clone()),
+            (_, Some(socket)) => Source::WorkloadApi(socket.clone()),
+            _ => Source::Nucleus(Proof::Secret {
+                secret: folder.secret().to_owned(),
+                join: args.join.clone(),
+            }),
+        };
+        Self {
+            peers: Arc::default(),
+            current: watch::Sender::default(),
+            server: address(&args.server),
+            mesh_key: folder.mesh_key,
+            source,
+            parts: Mutex::default(),
+            rotated: Notify::new(),
+            revoked: watch::Sender::default(),
+        }
+    }
+
+    pub fn trust_domain(&self) -> String {
+        let parts = self.parts.lock();
+        parts
+            .trust
+            .as_ref()
+            .map(|trust| trust.trust_domain.clone())
+            .unwrap_or_default()
+    }
+
+    /// Renews the SVID for ever. Fails only if the first one is refused.
+    async fn keep_current(&self) -> anyhow::Error {
+        let mut trouble = Trouble::default();
+        loop {
+            let renewed = self.renew().await;
+            let is_final = |error: &anyhow::Error| error.is::<Refused>() || error.is::<Revoked>();
+            if self.peers.credentials().is_some() || !renewed.as_ref().is_err_and(is_final) {
+                trouble.note("get an SVID", &renewed);
+            } else if let Err(refused) = renewed {
+                return refused;
+            }
+            // The old CA goes after the current `svid_ttl`, which may be less than this SVID's.
+            let _ = tokio::time::timeout(renewed.unwrap_or(RETRY), self.rotated.notified()).await;
+        }
+    }
+
+    /// Trusts these CAs from now on.
+    pub fn set_bundle(&self, bundle: Vec<Vec<u8>>) -> anyhow::Result<()> {
+        self.update(|parts| {
+            if let Some(trust) = &mut parts.trust {
+                if trust.bundle != bundle {
+                    self.rotated.notify_one();
+                }
+                trust.bundle = bundle;
+            }
+        })
+    }
+
+    /// Fetches the signed bundle, which also recovers from a rotation that was missed.
+    pub async fn fetch_trust(&self) -> anyhow::Result<Trust> {
+        let nonce = random_hex::<16>()?;
+        let client = MtlsClient::new(Credentials::anonymous_client(&[], "")?)?;
+        let signed = self
+            .post(&client, ("http", messages::TRUST), json(&nonce))
+            .await?;
+        let trust: Trust = self
+            .mesh_key
+            .verify(messages::trust_scope(&nonce), &signed)
+            .map_err(|error| {
+                Refused(format!(
+                    "the server at {} is not the mesh of this token or key: {error}",
+                    self.server
+                ))
+            })?;
+        self.update(|parts| parts.trust = Some(trust.clone()))?;
+        Ok(trust)
+    }
+
+    /// Returns the time until the next renewal: half of the SVID's lifetime.
+    async fn renew(&self) -> anyhow::Result<Duration> {
+        let trust = self.fetch_trust().await?;
+        let proof = match &self.source {
+            Source::WorkloadApi(socket) => return self.follow(socket, &trust.trust_domain).await,
+            Source::Nucleus(proof) => proof.clone(),
+            Source::TokenFile(file) => {
+                let token = kgents_upstream::dial::secret_file(file);
+                Proof::ServiceAccount(token.map_err(|error| {
+                    Refused(format!("cannot read `{}`: {error}", file.display()))
+                })?)
+            }
+        };
+        let client = MtlsClient::new(Credentials::anonymous_client(
+            &trust.bundle,
+            &nucleus_id(&trust.trust_domain),
+        )?)?;
+        let KeyRequest { key, request } = KeyRequest::generate()?;
+        let answer = self
+            .post(
+                &client,
+                ("https", messages::SVID),
+                json(&SvidRequest { request, proof }),
+            )
+            .await?;
+        let chain = parse(&answer)?;
+        self.update(|parts| parts.svid = Some((chain, key)))?;
+        let expires_ms = self
+            .peers
+            .credentials()
+            .map_or(0, |current| current.certificate.expires_ms);
+        Ok(
+            Duration::from_millis(expires_ms.saturating_sub(SystemClock.now_ms() + 1000) / 2)
+                .max(RETRY),
+        )
+    }
+
+    /// Takes SVIDs from a Workload API until its stream ends.
+    async fn follow(&self, socket: &str, trust_domain: &str) -> anyhow::Result<Duration> {
+        let endpoint = spiffe::transport::Endpoint::parse(socket)
+            .map_err(|error| Refused(format!("`--spiffe-socket`: {error}")))?;
+        let client = spiffe::WorkloadApiClient::connect(endpoint)
+            .await
+            .with_context(|| format!("cannot connect to `{socket}`"))?;
+        let mut contexts = std::pin::pin!(client.stream_x509_contexts().await?);
+        while let Some(context) = contexts.next().await {
+            let context = context?;
+            let is_agent = |svid: &&Arc<spiffe::X509Svid>| {
+                kgents_peer::identity::principal(&svid.spiffe_id().to_string(), trust_domain)
+                    .is_some()
+            };
+            let svid = context.svids().iter().find(is_agent);
+            let svid = svid.ok_or_else(|| {
+                Refused(format!(
+                    "`{socket}` has no SVID like spiffe://{trust_domain}/agents/NAME"
+                ))
+            })?;
+            let der = |all: &[spiffe::cert::Certificate]| {
+                all.iter()
+                    .map(|one| one.as_bytes().to_vec())
+                    .collect::<Vec<_>>()
+            };
+            let bundle = context.bundle_set().get(svid.spiffe_id().trust_domain());
+            self.update(|parts| {
+                parts.svid = Some((
+                    der(svid.cert_chain()),
+                    svid.private_key().as_bytes().to_vec(),
+                ));
+                parts.foreign = bundle
+                    .map(|bundle| der(bundle.authorities()))
+                    .unwrap_or_default();
+            })?;
+        }
+        Ok(RETRY)
+    }
+
+    async fn post(
+        &self,
+        client: &MtlsClient,
+        (scheme, path): (&str, &str),
+        body: bytes::Bytes,
+    ) -> anyhow::Result<bytes::Bytes> {
+        let asking = async {
+            let response = client
+                .post(format!("{scheme}://{}{path}", self.server), body)
+                .await;
+            let response =
+                response.with_context(|| format!("cannot reach the nucleus at {}", self.server))?;
+            read_body(response)
+                .await
+                .map_err(|failure| match failure.kind {
+                    _ if kgents_peer::identity::is_revoked(&failure) => {
+                        Revoked(described(&failure)).into()
+                    }
+                    FailureKind::Unauthenticated => Refused(described(&failure)).into(),
+                    _ => anyhow!("{} at {}", failure.message, self.server),
+                })
+        };
+        tokio::time::timeout(TIMEOUT, asking)
+            .await
+            .context("timed out waiting for the nucleus")?
+    }
+
+    /// Applies a change, and installs new credentials if it makes a difference.
+    fn update(&self, change: impl FnOnce(&mut Parts)) -> anyhow::Result<()> {
+        let mut parts = self.parts.lock();
+        change(&mut parts);
+        let (Some(trust), Some((chain, key))) = (&parts.trust, &parts.svid) else {
+            return Ok(());
+        };
+        let foreign = parts
+            .foreign
+            .iter()
+            .filter(|one| !trust.bundle.contains(one));
+        let bundle: Vec<Vec<u8>> = trust.bundle.iter().chain(foreign).cloned().collect();
+        let before = self.peers.credentials();
+        if before
+            .as_ref()
+            .is_some_and(|before| (&before.chain, &before.bundle) == (chain, &bundle))
+        {
+            return Ok(());
+        }
+        let credentials = Arc::new(Credentials::new(chain.clone(), key.clone(), bundle)?);
+        let id = &credentials.certificate.id;
+        anyhow::ensure!(
+            before.is_none_or(|before| before.certificate.id == *id),
+            "the new SVID is for another identity, `{id}`"
+        );
+        self.peers.install(Arc::clone(&credentials));
+        self.current.send_replace(Some(credentials));
+        Ok(())
+    }
+}

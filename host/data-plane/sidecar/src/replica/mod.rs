@@ -1,0 +1,263 @@
+//! The sidecar's copy of the nucleus's state, and its age.
+
+mod agents;
+mod model;
+mod reflexes;
+
+pub use agents::Agents;
+pub use reflexes::Rules;
+
+use crate::deciders::Deciders;
+use anyhow::Context as _;
+use arc_swap::ArcSwapOption;
+use kgents_authorization::{PolicySources, PolicyStore, Scope};
+use kgents_exchange::ports::{Policy, PolicyDecision, PolicyRequest};
+use kgents_exchange::principal::Principal;
+use kgents_peer::items::{self, Settings};
+use kgents_peer::receipt::ReceiptKey;
+use kgents_reflex_host::metrics::ReflexMetrics;
+use kgents_replication::Update;
+use kgents_types::{Failure, FailureKind};
+use model::Model;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// The items of an update, with `None` for those that are gone.
+pub struct Changes<'a>(BTreeMap<String, Option<&'a [u8]>>);
+
+impl<'a> Changes<'a> {
+    /// `None` if the item did not change.
+    fn bytes(&self, key: &str) -> Option<Option<&'a [u8]>> {
+        self.0.get(key).copied()
+    }
+
+    /// The new value of a JSON item.
+    fn json<T: DeserializeOwned>(&self, key: &str) -> anyhow::Result<Option<T>> {
+        let value = self
+            .bytes(key)
+            .flatten()
+            .map(serde_json::from_slice)
+            .transpose();
+        value.with_context(|| format!("cannot read `{key}`"))
+    }
+
+    /// The items below a prefix, by the rest of their key.
+    fn below(&self, prefix: &'static str) -> impl Iterator<Item = (&str, Option<&'a [u8]>)> {
+        let from = self.0.range(prefix.to_owned()..);
+        from.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, *value)))
+    }
+}
+
+/// The policies, which allow nothing once the replica is too old.
+pub struct Policies {
+    pub store: Arc<PolicyStore>,
+    began: Instant,
+    /// Milliseconds since `began`: when the replica was last known to be current.
+    confirmed_ms: AtomicU64,
+    /// The same for when it expires.
+    expires_ms: AtomicU64,
+}
+
+impl Policies {
+    pub fn is_fresh(&self) -> bool {
+        millis(self.began.elapsed()) < self.expires_ms.load(Ordering::Acquire)
+    }
+
+    pub fn age(&self) -> Duration {
+        self.began.elapsed().saturating_sub(Duration::from_millis(
+            self.confirmed_ms.load(Ordering::Relaxed),
+        ))
+    }
+}
+
+impl Policy for Policies {
+    fn judge(
+        &self,
+        who: &Principal,
+        asks: &[PolicyRequest<'_>],
+    ) -> Result<Vec<PolicyDecision>, Failure> {
+        if self.is_fresh() {
+            return self.store.judge(who, asks);
+        }
+        let message = format!(
+            "the sidecar's policies are {} s old, so it allows nothing",
+            self.age().as_secs()
+        );
+        Err(Failure::new(FailureKind::Unavailable, message)
+            .hint("it must reach the nucleus at least once in `sidecars.max_age`; see its log")
+            .fact(kgents_a2a::reply::RETRY_AFTER_FACT, "1"))
+    }
+
+    /// Also changes on expiry, so that open subscriptions are authorized again.
+    fn generation(&self) -> u64 {
+        self.store.generation() * 2 + u64::from(self.is_fresh())
+    }
+
+    fn digest(&self) -> [u8; 32] {
+        self.store.digest()
+    }
+}
+
+pub struct Replica {
+    pub settings: ArcSwapOption<Settings>,
+    pub receipt_key: ArcSwapOption<ReceiptKey>,
+    pub policies: Arc<Policies>,
+    pub agents: Arc<Agents>,
+    pub model: Arc<Model>,
+    pub rules: Arc<Rules>,
+    /// How many processes share a rate limit.
+    pub processes: AtomicU32,
+    cluster: String,
+    /// The keys of all items, and the scope of each namespace with policies.
+    held: Mutex<(BTreeSet<String>, HashMap<String, Scope>)>,
+}
+
+impl Replica {
+    /// An empty replica, for the mesh that `first` is a snapshot of. It was asked for at `began`.
+    pub fn new(
+        (first, began): (&Update<'_>, Instant),
+        deciders: &Deciders,
+        (who, upstream): (&Principal, Option<http::Uri>),
+        metrics: ReflexMetrics,
+    ) -> anyhow::Result<Self> {
+        let changes = Changes(
+            first
+                .items
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), *value))
+                .collect(),
+        );
+        let Settings {
+            cluster, locality, ..
+        } = changes
+            .json(items::SETTINGS)?
+            .context("the nucleus sent no settings")?;
+        let store = Arc::new(
+            PolicyStore::open(deciders.policy.clone(), &[], &cluster, who.trust_domain())?
+                .in_region(locality.region),
+        );
+        let policies = Arc::new(Policies {
+            store,
+            began,
+            confirmed_ms: 0.into(),
+            expires_ms: 0.into(),
+        });
+        let agents = Arc::new(Agents::new(&cluster, who, upstream));
+        Ok(Self {
+            settings: ArcSwapOption::empty(),
+            receipt_key: ArcSwapOption::empty(),
+            model: Arc::new(Model::new(deciders.router.clone())),
+            rules: Arc::new(Rules::new(who, &policies, &agents, &metrics)?),
+            policies,
+            agents,
+            processes: 1.into(),
+            cluster,
+            held: Mutex::default(),
+        })
+    }
+
+    /// Applies an update that was asked for at `asked`. Blocks. After a failure the replica allows
+    /// nothing until a snapshot is applied.
+    pub fn apply(&self, update: &Update<'_>, asked: Instant) -> anyhow::Result<()> {
+        let applied = self.apply_items(update);
+        let asked_ms = millis(asked.saturating_duration_since(self.policies.began));
+        let settings = self.settings.load();
+        let settings = settings.as_ref().filter(|_| applied.is_ok());
+        let expires_ms =
+            settings.map_or(0, |settings| asked_ms.saturating_add(settings.age_ms_max));
+        self.policies
+            .expires_ms
+            .store(expires_ms, Ordering::Release);
+        applied.inspect(|()| {
+            self.policies
+                .confirmed_ms
+                .store(asked_ms, Ordering::Relaxed)
+        })
+    }
+
+    fn apply_items(&self, update: &Update<'_>) -> anyhow::Result<()> {
+        if update.items.is_empty() {
+            return Ok(());
+        }
+        let (keys, scopes) = &mut *self.held.lock();
+        let removed = update
+            .removed(keys.iter().map(String::as_str))
+            .into_iter()
+            .map(|key| (key, None));
+        let changes = Changes(
+            removed
+                .chain(
+                    update
+                        .items
+                        .iter()
+                        .map(|(key, value)| ((*key).to_owned(), *value)),
+                )
+                .collect(),
+        );
+        keys.extend(changes.0.keys().cloned());
+        if let Some(settings) = changes.json::<Settings>(items::SETTINGS)? {
+            anyhow::ensure!(
+                settings.cluster == self.cluster,
+                "the mesh's `cluster` has changed; restart the sidecar"
+            );
+            self.settings.store(Some(Arc::new(settings)));
+        }
+        if let Some(processes) = changes.json(items::PROCESSES)? {
+            self.processes.store(processes, Ordering::Relaxed);
+        }
+        if let Some(key) = changes.bytes(items::RECEIPT_KEY) {
+            self.receipt_key
+                .store(key.map(|key| Arc::new(ReceiptKey::new(key))));
+        }
+        // What restricts an agent comes before the agent, and goes after it.
+        let is_removal =
+            |(key, value): &(String, Option<_>)| value.is_none() && key.starts_with(items::AGENT);
+        let (removals, others) = changes.0.clone().into_iter().partition(is_removal);
+        self.agents.apply(&Changes(removals))?;
+        self.apply_policies(&changes, scopes)?;
+        self.rules.apply(&changes)?;
+        self.agents.apply(&Changes(others))?;
+        for (name, _) in changes
+            .below(items::POLICIES)
+            .filter(|(_, value)| value.is_none())
+        {
+            if let Some(scope) = scopes.remove(name) {
+                self.policies.store.install(scope, None);
+            }
+        }
+        self.model.apply(&changes, &self.agents)?;
+        keys.retain(|key| changes.bytes(key) != Some(None));
+        Ok(())
+    }
+
+    fn apply_policies(
+        &self,
+        changes: &Changes<'_>,
+        scopes: &mut HashMap<String, Scope>,
+    ) -> anyhow::Result<()> {
+        let store = &self.policies.store;
+        for value in changes
+            .below(items::POLICIES)
+            .filter_map(|(_, value)| value)
+        {
+            let PolicySources { namespace, sources } =
+                serde_json::from_slice(value).context("cannot read policies")?;
+            match namespace {
+                None => store.reload(&sources)?,
+                Some((scope, name)) => {
+                    store.install(scope.clone(), Some(store.load_namespace(&name, &sources)?));
+                    scopes.insert(name, scope);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

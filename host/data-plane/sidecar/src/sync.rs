@@ -1,0 +1,77 @@
+//! Keeps the replica current, by long polling.
+
+use crate::folder::random_hex;
+use crate::identity::Identity;
+use crate::link::{Link, Trouble};
+use kgents_audit::Log;
+use kgents_peer::items;
+use kgents_peer::messages::{self, Status};
+use kgents_replication::signing::PublicKey;
+use kgents_replication::{Cursor, Update};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const RETRY: Duration = Duration::from_millis(500);
+
+pub struct Follower {
+    pub link: Arc<Link>,
+    pub identity: Arc<Identity>,
+    pub mesh_key: PublicKey,
+    pub log: Log,
+    pub address: Option<String>,
+    pub cursor: Cursor,
+    pub trouble: Trouble,
+}
+
+impl Follower {
+    /// Retries until `apply` accepts an update. It gets the time at which that was asked for, and
+    /// may block.
+    pub async fn next<T>(
+        &mut self,
+        mut apply: impl FnMut(&Update<'_>, Instant) -> anyhow::Result<T>,
+    ) -> T {
+        loop {
+            let result = self.attempt(&mut apply).await;
+            self.trouble.note("sync with the nucleus", &result);
+            if let Ok(applied) = result {
+                return applied;
+            }
+            tokio::time::sleep(RETRY).await;
+            // The nucleus may have a CA that was announced meanwhile.
+            let _ = self.identity.fetch_trust().await;
+        }
+    }
+
+    async fn attempt<T>(
+        &mut self,
+        apply: &mut impl FnMut(&Update<'_>, Instant) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let status = Status {
+            id: self.link.id.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            address: self.address.clone(),
+            cursor: self.cursor,
+            records: self.log.records(),
+            nonce: random_hex::<16>()?,
+            sends_receipts: true,
+        };
+        let asked = Instant::now();
+        let signed = self.link.post(messages::SYNC, &status).await;
+        let signed = signed.inspect_err(|failure| self.identity.note_refusal(failure))?;
+        let update: Update<'_> = self
+            .mesh_key
+            .verify(messages::sync_scope(&status.nonce), &signed)?;
+        // An update that is half applied can only be mended by a snapshot.
+        self.cursor = Cursor::default();
+        if let Some((_, Some(bundle))) = update.items.iter().find(|(key, _)| *key == items::BUNDLE)
+        {
+            self.identity.set_bundle(postcard::from_bytes(bundle)?)?;
+        }
+        if let Some((_, Some(list))) = update.items.iter().find(|(key, _)| *key == items::REVOKED) {
+            self.link.peers.set_revoked(serde_json::from_slice(list)?);
+        }
+        let applied = tokio::task::block_in_place(|| apply(&update, asked))?;
+        self.cursor = update.cursor;
+        Ok(applied)
+    }
+}

@@ -1,0 +1,86 @@
+//! Builds the command that starts an MCP server, and keeps what explains a failed start.
+
+use super::variables::from_environment;
+use kgents_types::resources::{EnvValue, Program};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::process::Stdio;
+use tokio::process::Command;
+
+/// Variables of the mesh's own that a process needs to find programs and its place.
+const INHERITED: [&str; 6] = ["PATH", "HOME", "LANG", "TMPDIR", "SYSTEMROOT", "TZ"];
+/// Lines of standard error that are kept: enough for the message above a Node.js stack trace.
+const LINES_MAX: usize = 20;
+/// Shorter values are settings such as `true`, and masking them would garble the output.
+const SECRET_BYTES_MIN: usize = 6;
+
+/// The command, and the values of its configured variables, which may be secrets.
+///
+/// # Errors
+/// Why it cannot be started, without any secret.
+pub(super) fn command(program: &Program) -> Result<(Command, Vec<String>), String> {
+    let (name, arguments) = program
+        .command
+        .split_first()
+        .ok_or("no command is configured")?;
+    let mut command = Command::new(name);
+    command.args(arguments).env_clear();
+    let inherited = INHERITED.iter();
+    command.envs(inherited.filter_map(|name| Some((*name, std::env::var_os(name)?))));
+    let mut values = Vec::new();
+    for (name, value) in &program.env {
+        let value = resolve(value).map_err(|why| format!("`env.{name}`: {why}"))?;
+        command.env(name, &value);
+        values.extend(value.lines().map(str::to_owned));
+    }
+    if let Some(cwd) = &program.cwd {
+        if !std::path::Path::new(cwd).is_dir() {
+            return Err(format!("`cwd`: `{cwd}` is not a directory"));
+        }
+        command.current_dir(cwd);
+    }
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    Ok((command, values))
+}
+
+fn resolve(value: &EnvValue) -> Result<String, String> {
+    match value {
+        EnvValue::Text(text) => from_environment(text),
+        EnvValue::Env { env } => from_environment(&format!("${{{env}}}")),
+        EnvValue::File { file } => super::credentials::secret_file(file)
+            .map_err(|error| format!("cannot read `{file}`: {error}")),
+    }
+}
+
+/// `line` with each of `secrets` replaced by `***`.
+pub(super) fn masked(line: &str, secrets: &[String]) -> String {
+    let secrets = secrets.iter().filter(|one| one.len() >= SECRET_BYTES_MIN);
+    secrets.fold(line.trim_end().to_owned(), |line, secret| {
+        line.replace(secret, "***")
+    })
+}
+
+/// Why a program could not be started, or what it last wrote to standard error.
+#[derive(Debug, Default)]
+pub(super) struct LastOutput(Mutex<VecDeque<String>>);
+
+impl LastOutput {
+    /// Adds a line. The first of a process replaces those of the process before it.
+    pub fn push(&self, line: String, is_first: bool) {
+        let mut lines = self.0.lock();
+        if is_first {
+            lines.clear();
+        } else if lines.len() == LINES_MAX {
+            lines.pop_front();
+        }
+        lines.push_back(line);
+    }
+
+    /// The lines, oldest first.
+    pub fn lines(&self) -> Vec<String> {
+        self.0.lock().iter().cloned().collect()
+    }
+}

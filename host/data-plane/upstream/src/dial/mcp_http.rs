@@ -1,0 +1,98 @@
+//! Sends HTTP requests to a remote MCP server, with the credentials configured for it.
+
+use super::credentials::{Callee, CredentialProvider};
+use super::pool::{Error, Outgoing, Pool};
+use super::redirect;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, StreamExt};
+use http::{HeaderMap, Method, StatusCode};
+use kgents_exchange::clock::Clock;
+use kgents_mcp::remote::{Http, Sending};
+use kgents_mcp::{Fault, fault};
+use kgents_types::resources::Credentials;
+use std::sync::Arc;
+
+/// An HTTP client for one server.
+#[derive(Clone)]
+pub(super) struct ServerClient {
+    pub pool: Arc<Pool>,
+    pub secrets: Arc<CredentialProvider>,
+    pub clock: Arc<dyn Clock>,
+    /// The server's name in the mesh.
+    pub name: String,
+    /// Its registered URL.
+    pub url: String,
+    pub credentials: Vec<Credentials>,
+}
+
+impl ServerClient {
+    /// Sends a request to `url`, which is within the server's origin.
+    pub async fn send_to(&self, url: String, mut outgoing: Outgoing) -> Result<Sending, Fault> {
+        let callee = Callee {
+            name: &self.name,
+            credentials: &self.credentials,
+            server: Some(&self.url),
+        };
+        let now_ms = self.clock.now_ms();
+        let added = self
+            .secrets
+            .add(&mut outgoing.headers, callee, now_ms)
+            .await;
+        added.map_err(|failure| unreachable(&failure))?;
+        let asking = self
+            .secrets
+            .ask(&self.pool, (callee, now_ms), url, outgoing);
+        let reply = asking.await.map_err(|error| match error {
+            Error::Egress(reason) => unreachable(&reason),
+            error => unreachable(&error),
+        })?;
+        let (status, headers) = (reply.status, reply.headers.clone());
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            return Err(unreachable(&match self.credentials.is_empty() {
+                true => {
+                    "it requires credentials (--bearer-file, --bearer-env or --header of \
+                     `kgents agents add`)"
+                }
+                false => "it rejected the mesh's credentials",
+            }));
+        }
+        if let Some(to) = redirect::target(&reply) {
+            return Err(unreachable(&format!(
+                "it redirects to `{to}`; register that URL"
+            )));
+        }
+        let body = stream::unfold(reply, |mut reply| async move {
+            let piece = reply.data().await?;
+            Some((piece.map_err(|error| unreachable(&error)), reply))
+        });
+        let body = body.boxed();
+        Ok(Sending {
+            status,
+            headers,
+            body,
+        })
+    }
+}
+
+impl Http for ServerClient {
+    fn send(
+        &self,
+        method: Method,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> BoxFuture<'static, Result<Sending, Fault>> {
+        let client = self.clone();
+        let outgoing = Outgoing {
+            method,
+            headers,
+            body,
+        };
+        Box::pin(async move { client.send_to(client.url.clone(), outgoing).await })
+    }
+}
+
+pub(super) fn unreachable(why: &dyn std::fmt::Display) -> Fault {
+    let message = format!("the server cannot be reached: {why}");
+    Fault::new(fault::INTERNAL, message).status(StatusCode::BAD_GATEWAY)
+}

@@ -1,0 +1,171 @@
+//! What the controller keeps of the cluster's objects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use kgents_client::sync::{Key, Kind};
+use kgents_kubernetes_api::kinds;
+use kube::api::DynamicObject;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+/// A namespace and a name.
+pub(crate) type Name = (String, String);
+
+/// The label of AgentCards that the controller made from a Service.
+pub(crate) const DISCOVERED: &str = "kgents.io/discovered";
+
+/// The objects of one kind.
+pub(crate) struct Watched<T> {
+    pub items: BTreeMap<Name, Arc<T>>,
+    /// Whether the watch is running and its first list is complete.
+    pub is_current: bool,
+}
+
+impl<T> Default for Watched<T> {
+    fn default() -> Self {
+        Self {
+            items: BTreeMap::new(),
+            is_current: false,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Cache {
+    pub kinds: BTreeMap<Kind, Watched<Item>>,
+    pub services: Watched<ServiceItem>,
+}
+
+impl Cache {
+    /// The objects of a kind, if they are current.
+    pub fn current(&self, kind: Kind) -> Option<&BTreeMap<Name, Arc<Item>>> {
+        let watched = self.kinds.get(&kind).filter(|one| one.is_current)?;
+        Some(&watched.items)
+    }
+}
+
+/// A resource of kgents.
+#[derive(Clone, Debug)]
+pub(crate) struct Item {
+    pub key: Key,
+    pub uid: String,
+    pub generation: i64,
+    pub created_ms: u64,
+    /// The resource as a mesh folder would have it.
+    pub document: Value,
+    /// Of its uid and document.
+    pub digest: String,
+    pub status: Status,
+}
+
+/// The `status` of every kind.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Status {
+    pub observed_generation: i64,
+    pub conditions: Vec<Condition>,
+    #[serde(flatten)]
+    pub details: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Condition {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub status: String,
+    pub reason: String,
+    pub message: String,
+    pub observed_generation: i64,
+    pub last_transition_time: String,
+}
+
+impl Item {
+    pub fn of(kind: Kind, object: DynamicObject) -> Self {
+        let (metadata, resource) = (object.metadata, kinds::resource(kind));
+        let key = Key {
+            kind,
+            namespace: metadata.namespace.unwrap_or_default(),
+            name: metadata.name.unwrap_or_default(),
+        };
+        let document = json!({
+            "apiVersion": resource.api_version,
+            "kind": resource.kind,
+            "metadata": { "name": key.name, "labels": metadata.labels.unwrap_or_default() },
+            "spec": object.data.get("spec"),
+        });
+        let uid = metadata.uid.unwrap_or_default();
+        let created = metadata.creation_timestamp.map(|at| at.0.as_millisecond());
+        let status = object.data.get("status").map(Status::deserialize);
+        Self {
+            digest: digest(&format!("{uid}{document}")),
+            key,
+            uid,
+            generation: metadata.generation.unwrap_or_default(),
+            created_ms: created.and_then(|ms| ms.try_into().ok()).unwrap_or(0),
+            document,
+            // One that cannot be read is overwritten.
+            status: status.and_then(Result::ok).unwrap_or_default(),
+        }
+    }
+
+    pub fn name(&self) -> Name {
+        (self.key.namespace.clone(), self.key.name.clone())
+    }
+
+    pub fn spec(&self, field: &str) -> Option<&Value> {
+        self.document.get("spec")?.get(field)
+    }
+
+    pub fn is_discovered(&self) -> bool {
+        let labels = self.document.pointer("/metadata/labels");
+        labels.is_some_and(|labels| labels.get(DISCOVERED).is_some())
+    }
+}
+
+/// A Service.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ServiceItem {
+    pub uid: String,
+    /// Names and numbers; empty for an ExternalName, which may lead anywhere.
+    pub ports: Vec<(String, i32)>,
+    /// Whether a selector confines it to pods of its own namespace.
+    pub has_selector: bool,
+    /// Those that start with `kgents.io/`, without that.
+    pub annotations: BTreeMap<String, String>,
+    /// Its labels, if it is annotated.
+    pub labels: BTreeMap<String, String>,
+}
+
+impl ServiceItem {
+    pub fn of(service: Service) -> Self {
+        let spec = service.spec.filter(|spec| spec.external_name.is_none());
+        let selector = spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        let has_selector = selector.is_some_and(|labels| !labels.is_empty());
+        let ports = spec.and_then(|spec| spec.ports).unwrap_or_default();
+        let ours = |(key, value): (String, String)| {
+            Some((key.strip_prefix("kgents.io/")?.to_owned(), value))
+        };
+        let annotations = service.metadata.annotations.into_iter().flatten();
+        let annotations: BTreeMap<String, String> = annotations.filter_map(ours).collect();
+        let labels = service.metadata.labels.filter(|_| !annotations.is_empty());
+        Self {
+            uid: service.metadata.uid.unwrap_or_default(),
+            ports: ports
+                .into_iter()
+                .map(|port| (port.name.unwrap_or_default(), port.port))
+                .collect(),
+            has_selector,
+            labels: labels.unwrap_or_default(),
+            annotations,
+        }
+    }
+}
+
+/// 128 bits of the SHA-256, in hexadecimal.
+pub(crate) fn digest(text: &str) -> String {
+    hex::encode(Sha256::digest(text).get(..16).unwrap_or_default())
+}

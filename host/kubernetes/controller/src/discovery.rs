@@ -1,0 +1,225 @@
+//! Makes an AgentCard for each Service with the annotation `kgents.io/agent: a2a` or `mcp`.
+//! The Service owns it. An AgentCard that somebody else wrote is left alone.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt as _;
+use kgents_a2a::Card;
+use kgents_client::sync::Kind;
+use kgents_kubernetes_api::events::{Report, reference};
+use kgents_kubernetes_api::kinds;
+use kgents_types::{Binding, Payload};
+use serde_json::{Value, json};
+use url::Url;
+
+use crate::cache::{DISCOVERED, Name, ServiceItem};
+use crate::endpoint;
+use crate::pace::Backoff;
+use crate::shared::{Shared, paced};
+
+const REFRESH_EVERY: Duration = Duration::from_secs(60);
+/// Long enough for the watch to deliver what was just written.
+const SETTLE: Duration = Duration::from_secs(2);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+const CARD_BYTES_MAX: usize = 1 << 20;
+const AT_ONCE: usize = 16;
+const ACTION: &str = "discover";
+
+/// The last attempt for a Service.
+struct Attempt {
+    service: Arc<ServiceItem>,
+    at: Instant,
+    /// After a failure: its cause, and how long to wait.
+    failure: Option<(String, Duration)>,
+    backoff: Backoff,
+}
+
+pub(crate) async fn run(shared: &Shared) {
+    let (mut changes, mut backoff) = (shared.changes(), Backoff::default());
+    let mut attempts: BTreeMap<Name, Attempt> = BTreeMap::new();
+    let cards = kinds::resource(Kind::AgentCard);
+    loop {
+        changes.wait(SETTLE).await;
+        let (due, orphans) = paced(|| work(shared, &mut attempts))
+            .await
+            .unwrap_or_default();
+        let results = futures_util::stream::iter(due).map(|(name, service)| async move {
+            let result = discover(shared, &name, &service).await;
+            (name, service, result)
+        });
+        for (name, service, result) in results.buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
+            let attempt = conclude(shared, &name, service, result, attempts.remove(&name));
+            attempts.insert(name, attempt);
+        }
+        for (namespace, name) in orphans {
+            match shared.delete(&cards, &namespace, &name).await {
+                Ok(()) => backoff.reset(),
+                Err(error) => {
+                    shared.problems.report(ACTION, &error);
+                    backoff.wait().await;
+                    break;
+                }
+            }
+        }
+    }
+}
+
+type Due = Vec<(Name, Arc<ServiceItem>)>;
+
+/// The Services to read now, and the discovered AgentCards that no Service asks for.
+fn work(shared: &Shared, attempts: &mut BTreeMap<Name, Attempt>) -> Option<(Due, Vec<Name>)> {
+    let cache = shared.cache.lock();
+    let cards = cache
+        .current(Kind::AgentCard)
+        .filter(|_| cache.services.is_current)?;
+    let services = &cache.services.items;
+    let is_annotated = |name: &Name| {
+        let value = services
+            .get(name)
+            .and_then(|one| one.annotations.get("agent"));
+        value.is_some_and(|value| value != "false")
+    };
+    attempts.retain(|name, _| is_annotated(name));
+    let is_due = |(name, service): &(&Name, &Arc<ServiceItem>)| {
+        let card = cards.get(*name);
+        let has_waited = |last: &Attempt| {
+            let wait = last.failure.as_ref().map(|(_, wait)| *wait);
+            let wait = wait.unwrap_or(if card.is_some() {
+                REFRESH_EVERY
+            } else {
+                SETTLE
+            });
+            last.service != **service || last.at.elapsed() >= wait
+        };
+        is_annotated(name)
+            && card.is_none_or(|card| card.is_discovered())
+            && attempts.get(*name).is_none_or(has_waited)
+    };
+    let due = services.iter().filter(is_due);
+    let due = due.map(|(name, service)| (name.clone(), Arc::clone(service)));
+    let orphans = cards
+        .iter()
+        .filter(|(name, card)| card.is_discovered() && !is_annotated(name));
+    Some((
+        due.collect(),
+        orphans.map(|(name, _)| name.clone()).collect(),
+    ))
+}
+
+/// Records an Event on the Service for each new kind of failure.
+fn conclude(
+    shared: &Shared,
+    (namespace, name): &Name,
+    service: Arc<ServiceItem>,
+    result: Result<(), String>,
+    before: Option<Attempt>,
+) -> Attempt {
+    let before = before.and_then(|one| Some((one.failure?.0, one.backoff)));
+    let (known, mut backoff) = before.unwrap_or_default();
+    if let Some(message) = result.as_ref().err().filter(|message| **message != known) {
+        let services = kinds::named("", "v1", "Service", "services");
+        let report = Report {
+            about: reference(&services, namespace, name, Some(service.uid.clone())),
+            is_warning: true,
+            reason: "DiscoveryFailed".to_owned(),
+            message: message.clone(),
+        };
+        shared.problems.record(ACTION, report);
+    }
+    Attempt {
+        service,
+        at: Instant::now(),
+        failure: result.err().map(|message| (message, backoff.next())),
+        backoff,
+    }
+}
+
+async fn discover(shared: &Shared, key: &Name, service: &ServiceItem) -> Result<(), String> {
+    let (namespace, name) = key;
+    let is_mcp = match service.annotations.get("agent").map(String::as_str) {
+        Some("a2a" | "true") => false,
+        Some("mcp") => true,
+        _ => return Err("`kgents.io/agent` must be `a2a` or `mcp`".to_owned()),
+    };
+    shared.settings.mesh().check_service(key, service)?;
+    let url = endpoint::service_url(key, service, is_mcp, &shared.settings.domain)?;
+    let spec = match is_mcp {
+        // The nucleus asks an MCP server for its tools.
+        true => json!({
+            "description": format!("The MCP server {name}"),
+            "interfaces": endpoint::interfaces(&url, true),
+        }),
+        false => spec(&fetch(&url).await?, &url)?,
+    };
+    let mut labels = service.labels.clone();
+    labels.insert(DISCOVERED.to_owned(), "true".to_owned());
+    let cards = kinds::resource(Kind::AgentCard);
+    let owner = json!({ "apiVersion": "v1", "kind": "Service", "name": name, "uid": service.uid });
+    let card = json!({
+        "apiVersion": cards.api_version,
+        "kind": cards.kind,
+        "metadata": { "name": name, "labels": labels, "ownerReferences": [owner] },
+        "spec": spec,
+    });
+    let applied = shared.apply(&cards, namespace, &card).await;
+    applied.map(drop).map_err(|error| error.message)
+}
+
+/// Reads the A2A card below a Service's URL. Redirects are not followed.
+async fn fetch(base: &str) -> Result<Card, String> {
+    let failed = |error: &dyn std::error::Error| {
+        format!(
+            "cannot read the agent card at {base}: {}",
+            kgents_client::chain(error)
+        )
+    };
+    let tls = kgents_http_client::client_config(kgents_http_client::Roots::Empty)
+        .map_err(|e| failed(&e))?;
+    let http = reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none())
+        .timeout(FETCH_TIMEOUT);
+    let http = http.build().map_err(|error| failed(&error))?;
+    for url in kgents_upstream::endpoint::card_urls(base).iter().skip(1) {
+        let mut response = http.get(url).send().await.map_err(|error| failed(&error))?;
+        if !response.status().is_success() {
+            continue;
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| failed(&error))? {
+            body.extend(chunk);
+            if body.len() > CARD_BYTES_MAX {
+                return Err(format!(
+                    "the agent card at {url} exceeds {CARD_BYTES_MAX} bytes"
+                ));
+            }
+        }
+        let raw = Payload::parse(body.into()).map_err(|error| failed(&error))?;
+        let raw = kgents_upstream::endpoint::resolve(raw, Some(url), None);
+        return Card::parse(raw).map_err(|failure| format!("{url}: {}", failure.message));
+    }
+    Err(format!(
+        "found no `.well-known/agent-card.json` below {base}; set `kgents.io/port` or `kgents.io/path`"
+    ))
+}
+
+/// An agent rarely knows its Service's name, so only the path of its endpoint is taken.
+fn spec(card: &Card, service_url: &str) -> Result<Value, String> {
+    let mut interfaces = card.interfaces.iter();
+    let interface = interfaces.find(|one| one.binding != Binding::Grpc);
+    let interface = interface.ok_or("the card has only gRPC interfaces; write an AgentCard")?;
+    let parse = |url| Url::parse(url).map_err(|error| format!("`{url}`: {error}"));
+    let mut url = parse(service_url)?;
+    url.set_path(parse(&interface.url)?.path());
+    Ok(json!({
+        "name": card.name,
+        "description": card.description,
+        "version": card.version,
+        "streaming": card.streaming,
+        "skills": card.skills,
+        "interfaces": [{ "url": url.as_str(), "binding": interface.binding, "version": interface.version }],
+    }))
+}

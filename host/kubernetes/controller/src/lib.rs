@@ -1,0 +1,68 @@
+//! The Kubernetes controller. It watches the resources of kgents, sends them to the nucleus,
+//! and writes what the nucleus makes of them into their status.
+//!
+//! Invariants:
+//! - It is level-triggered and keeps no state of its own: each loop compares what should be
+//!   with what is. A restart at any point converges.
+//! - It acts on a kind only while its watch is current, so lost access never reads as deletion.
+//! - It writes only what differs, and backs off after every failure.
+//! - It is not on the request path.
+//!
+//! Reading order: `cache` (the cluster's state), `endpoint` and `plan` (pure), then the loops
+//! `sync`, `status`, `build`, `discovery` and `spinkube`. `leader` runs them; [`crds`] generates
+//! the CRDs.
+
+mod build;
+mod cache;
+pub mod crds;
+mod discovery;
+mod endpoint;
+mod leader;
+mod pace;
+mod plan;
+mod problems;
+mod settings;
+mod shared;
+mod spinkube;
+mod status;
+mod sync;
+mod tenancy;
+mod watch;
+
+pub use settings::Settings;
+
+use std::sync::Arc;
+
+use kgents_kubernetes_api::{Client, Error};
+
+use problems::Problems;
+use shared::Shared;
+
+/// Runs until `stop` resolves: stands by, and reconciles while it is the leader.
+///
+/// # Errors
+/// When an HTTP client cannot be set up.
+pub async fn run(
+    client: Client,
+    settings: Settings,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Error> {
+    let problems = Arc::new(Problems::new(client.clone(), &settings.namespace));
+    let (client, settings, problems) = (&client, &settings, &problems);
+    let lead = || async move {
+        let shared = Shared::new(client.clone(), settings.clone(), Arc::clone(problems))?;
+        tokio::join!(
+            watch::run(&shared),
+            sync::run(&shared),
+            status::run(&shared),
+            build::run(&shared),
+            discovery::run(&shared),
+            spinkube::run(&shared),
+        );
+        Ok(())
+    };
+    tokio::select! {
+        ended = leader::run(client, settings, problems, lead, stop) => ended,
+        () = problems.deliver() => Ok(()),
+    }
+}

@@ -1,0 +1,152 @@
+//! The state that the controller's loops share during one term as the leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kgents_client::sync::{Desired, Key, Observed};
+use kgents_kubernetes_api::{CONTROLLER, Client, Error, request};
+use kube::Api;
+use kube::api::{ApiResource, DynamicObject, Patch, PatchParams};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::cache::Cache;
+use crate::problems::Problems;
+use crate::settings::Settings;
+
+/// Changes that come together, like those of one `kubectl apply`, are handled together.
+const DEBOUNCE: Duration = Duration::from_millis(20);
+
+/// The nucleus's side.
+#[derive(Clone, Default)]
+pub(crate) struct Mesh {
+    /// `None` until the nucleus has answered.
+    pub resources: Option<Arc<BTreeMap<Key, Observed>>>,
+    pub key_id: String,
+    /// Why the last request failed.
+    pub failure: Option<String>,
+}
+
+pub(crate) struct Shared {
+    pub client: Client,
+    pub settings: Settings,
+    pub problems: Arc<Problems>,
+    pub cache: Mutex<Cache>,
+    pub mesh: Mutex<Mesh>,
+    /// Reflexes that are compiled, or failed to, and that the nucleus may not have yet.
+    pub built: Mutex<BTreeMap<Key, Desired>>,
+    nucleus: kgents_client::Client,
+    changed: watch::Sender<()>,
+}
+
+/// Wakes one loop.
+pub(crate) struct Changes(watch::Receiver<()>);
+
+impl Changes {
+    /// Waits for a change of the shared state, or at most this long.
+    pub async fn wait(&mut self, longest: Duration) {
+        if tokio::time::timeout(longest, self.0.changed())
+            .await
+            .is_ok()
+        {
+            tokio::time::sleep(DEBOUNCE).await;
+            self.0.mark_unchanged();
+        }
+    }
+}
+
+/// Runs a pass over all objects, then rests for twice its time, so that a stream of changes to
+/// thousands of them does not keep a core busy.
+pub(crate) async fn paced<T>(pass: impl FnOnce() -> T) -> T {
+    let began = Instant::now();
+    let result = pass();
+    tokio::time::sleep(began.elapsed() * 2).await;
+    result
+}
+
+impl Shared {
+    pub fn new(client: Client, settings: Settings, problems: Arc<Problems>) -> Result<Self, Error> {
+        Ok(Self {
+            nucleus: kgents_client::Client::new(&settings.nucleus).map_err(|e| unavailable(&e))?,
+            client,
+            settings,
+            problems,
+            cache: Mutex::default(),
+            mesh: Mutex::default(),
+            built: Mutex::default(),
+            changed: watch::Sender::new(()),
+        })
+    }
+
+    pub fn changes(&self) -> Changes {
+        Changes(self.changed.subscribe())
+    }
+
+    pub fn notify(&self) {
+        self.changed.send_replace(());
+    }
+
+    /// A client of the nucleus with the current token.
+    pub fn nucleus(&self) -> Result<kgents_client::Client, Error> {
+        let file = &self.settings.token_file;
+        let token = std::fs::read_to_string(file).map_err(|error| Error {
+            reason: MESH_UNAVAILABLE,
+            message: format!("cannot read the token `{}`: {error}", file.display()),
+        })?;
+        Ok(self
+            .nucleus
+            .clone()
+            .with_token(Some(token.trim().to_owned())))
+    }
+
+    pub fn api(&self, resource: &ApiResource, namespace: &str) -> Api<DynamicObject> {
+        Api::namespaced_with(self.client.clone(), namespace, resource)
+    }
+
+    /// Creates or updates an object by server-side apply.
+    pub async fn apply(
+        &self,
+        resource: &ApiResource,
+        namespace: &str,
+        object: &Value,
+    ) -> Result<DynamicObject, Error> {
+        let name = object.pointer("/metadata/name").and_then(Value::as_str);
+        let name = name.unwrap_or_default();
+        let what = format!("apply the {} {namespace}/{name}", resource.kind);
+        let (api, parameters) = (
+            self.api(resource, namespace),
+            PatchParams::apply(CONTROLLER),
+        );
+        request(
+            &what,
+            api.patch(name, &parameters.force(), &Patch::Apply(object)),
+        )
+        .await
+    }
+
+    /// Deletes an object, if it exists.
+    pub async fn delete(
+        &self,
+        resource: &ApiResource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<(), Error> {
+        let what = format!("delete the {} {namespace}/{name}", resource.kind);
+        let (api, parameters) = (self.api(resource, namespace), Default::default());
+        request(&what, api.delete_opt(name, &parameters))
+            .await
+            .map(drop)
+    }
+}
+
+pub(crate) const MESH_UNAVAILABLE: &str = "MeshUnavailable";
+
+/// A failed request to the nucleus.
+pub(crate) fn unavailable(error: &kgents_client::Error) -> Error {
+    Error {
+        reason: MESH_UNAVAILABLE,
+        message: format!("the nucleus failed: {}", kgents_client::chain(error)),
+    }
+}

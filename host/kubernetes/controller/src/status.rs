@@ -1,0 +1,218 @@
+//! Writes each resource's state in the nucleus into its `status`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use kgents_client::sync::{Observed, Problem};
+use kgents_kubernetes_api::events::{Report, reference};
+use kgents_kubernetes_api::{CONTROLLER, Error, kinds, request};
+use kube::api::{Patch, PatchParams};
+use serde_json::json;
+
+use crate::cache::{Condition, Item, Status};
+use crate::pace::Backoff;
+use crate::plan;
+use crate::shared::{MESH_UNAVAILABLE, Shared, paced};
+
+const BATCH: usize = 400;
+const AT_ONCE: usize = 8;
+const RECHECK_EVERY: Duration = Duration::from_secs(30);
+/// A condition's message is cut here; the CRDs allow no more than Kubernetes' own conditions.
+const MESSAGE_BYTES_MAX: usize = 4096;
+const IN_FORCE: &str = "InForce";
+
+pub(crate) async fn run(shared: &Shared) {
+    let (mut changes, mut backoff) = (shared.changes(), Backoff::default());
+    loop {
+        let due = paced(|| due(shared)).await;
+        let is_full = due.len() == BATCH;
+        let writes =
+            futures_util::stream::iter(due).map(|(item, status)| write(shared, item, status));
+        let mut writes = writes.buffer_unordered(AT_ONCE);
+        let mut failure = None;
+        while failure.is_none()
+            && let Some(written) = writes.next().await
+        {
+            failure = written.err();
+        }
+        drop(writes);
+        if let Some(error) = failure {
+            shared.problems.report("write status", &error);
+            backoff.wait().await;
+            continue;
+        }
+        backoff.reset();
+        if !is_full {
+            changes.wait(RECHECK_EVERY).await;
+        }
+    }
+}
+
+/// The resources whose status is out of date, with the new one.
+fn due(shared: &Shared) -> Vec<(Arc<Item>, Status)> {
+    let (mesh, cache) = (shared.mesh.lock().clone(), shared.cache.lock());
+    let now = jiff::Timestamp::now()
+        .strftime("%Y-%m-%dT%H:%M:%SZ")
+        .to_string();
+    let items = kinds::ALL
+        .into_iter()
+        .filter_map(|kind| cache.current(kind));
+    let fresh = |item: &Arc<Item>| {
+        let observed = mesh.resources.as_ref().and_then(|all| all.get(&item.key));
+        let wanted = plan::wanted(item, observed, &cache, shared.settings.mesh())?;
+        let status = match observed.filter(|one| one.digest.starts_with(&*wanted.digest)) {
+            Some(observed) => of_observed(item, observed, &now),
+            // What was reported for this generation is still the best that is known.
+            None if item.status.observed_generation == item.generation => return None,
+            None => of_outage(item, mesh.failure.as_ref()?, &now),
+        };
+        (status != item.status).then(|| (Arc::clone(item), status))
+    };
+    let items = items.flat_map(|items| items.values());
+    items.filter_map(fresh).take(BATCH).collect()
+}
+
+fn of_observed(item: &Item, observed: &Observed, now: &str) -> Status {
+    let mut valid = ("True", "Valid", String::new());
+    let mut in_force = ("True", IN_FORCE, String::new());
+    if let Some(Problem { reason, message }) = &observed.problem {
+        let end = message.floor_char_boundary(MESSAGE_BYTES_MAX);
+        let mut message = message.get(..end).unwrap_or_default().to_owned();
+        if reason == Problem::INVALID {
+            valid = ("False", reason, message.clone());
+        }
+        if observed.is_active {
+            message.push_str("; the last good version stays in force");
+        }
+        in_force = ("False", reason, message);
+    }
+    Status {
+        observed_generation: item.generation,
+        conditions: vec![
+            condition(item, "Valid", valid, now),
+            condition(item, IN_FORCE, in_force, now),
+        ],
+        details: observed.details.clone(),
+    }
+}
+
+fn of_outage(item: &Item, failure: &str, now: &str) -> Status {
+    let unknown = |kind| {
+        condition(
+            item,
+            kind,
+            ("Unknown", MESH_UNAVAILABLE, failure.to_owned()),
+            now,
+        )
+    };
+    Status {
+        observed_generation: item.generation,
+        conditions: vec![unknown("Valid"), unknown(IN_FORCE)],
+        details: item.status.details.clone(),
+    }
+}
+
+fn condition(
+    item: &Item,
+    kind: &str,
+    (status, reason, message): (&str, &str, String),
+    now: &str,
+) -> Condition {
+    let mut before = item.status.conditions.iter();
+    let before = before.find(|one| one.kind == kind && one.status == status);
+    Condition {
+        kind: kind.to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message,
+        observed_generation: item.generation,
+        last_transition_time: before
+            .map_or(now, |one| &one.last_transition_time)
+            .to_owned(),
+    }
+}
+
+async fn write(shared: &Shared, item: Arc<Item>, status: Status) -> Result<(), Error> {
+    let (key, resource) = (&item.key, kinds::resource(item.key.kind));
+    let patch = Patch::Apply(json!({
+        "apiVersion": resource.api_version,
+        "kind": resource.kind,
+        // The uid keeps this off an object that has been recreated.
+        "metadata": { "name": key.name, "uid": item.uid },
+        "status": status,
+    }));
+    let (api, parameters) = (
+        shared.api(&resource, &key.namespace),
+        PatchParams::apply(CONTROLLER).force(),
+    );
+    let what = format!("write the status of {key}");
+    match request(&what, api.patch_status(&key.name, &parameters, &patch)).await {
+        Ok(_) => warn(shared, &item, &status),
+        // It is gone, and the watch is about to say so.
+        Err(error) if error.reason == Error::NOT_FOUND || error.message.contains(&item.uid) => {}
+        Err(error) => return Err(error),
+    }
+    // The watch may be slower than the next pass.
+    let mut cache = shared.cache.lock();
+    let items = cache.kinds.get_mut(&key.kind);
+    if let Some(cached) = items.and_then(|watched| watched.items.get_mut(&item.name()))
+        && Arc::ptr_eq(cached, &item)
+    {
+        Arc::make_mut(cached).status = status;
+    }
+    Ok(())
+}
+
+/// Records an Event if the resource is newly out of force.
+fn warn(shared: &Shared, item: &Item, status: &Status) {
+    let is_news = |one: &&Condition| !item.status.conditions.contains(one);
+    let mut conditions = status.conditions.iter().filter(is_news);
+    let Some(failed) = conditions.find(|one| one.kind == IN_FORCE && one.status == "False") else {
+        return;
+    };
+    let (key, uid) = (&item.key, Some(item.uid.clone()));
+    let report = Report {
+        about: reference(&kinds::resource(key.kind), &key.namespace, &key.name, uid),
+        is_warning: true,
+        reason: failed.reason.clone(),
+        message: failed.message.clone(),
+    };
+    let action = format!("apply generation {}", item.generation);
+    shared.problems.record(&action, report);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kgents_client::sync::Kind;
+
+    #[test]
+    fn an_unchanged_state_gives_an_unchanged_status() {
+        let object = json!({"metadata": {"name": "p", "generation": 2}, "spec": {}});
+        let mut item = Item::of(Kind::Policy, serde_json::from_value(object).unwrap());
+        let mut observed = Observed {
+            is_active: true,
+            ..Observed::default()
+        };
+        item.status = of_observed(&item, &observed, "then");
+        assert_eq!(of_observed(&item, &observed, "now"), item.status);
+
+        observed.problem = Some(Problem::new("NameConflict", "taken"));
+        let [valid, in_force] = &of_observed(&item, &observed, "now").conditions[..] else {
+            panic!("expected two conditions");
+        };
+        assert_eq!(
+            (&*valid.status, &*valid.last_transition_time),
+            ("True", "then")
+        );
+        assert_eq!(
+            (&*in_force.status, &*in_force.last_transition_time),
+            ("False", "now")
+        );
+        assert_eq!(
+            in_force.message,
+            "taken; the last good version stays in force"
+        );
+    }
+}

@@ -1,0 +1,80 @@
+//! Sends changes to the nucleus, and reads back what it has.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kgents_client::sync::{Changes, Inventory, RESOURCES_PATH};
+use kgents_kubernetes_api::Error;
+use serde_json::Value;
+
+use crate::pace::Backoff;
+use crate::plan;
+use crate::shared::{Mesh, Shared, paced, unavailable};
+
+/// How soon a change of health, or a nucleus that lost its data, is noticed.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// A pod that restarts is away for a few attempts; that is not worth a report.
+const FAILURES_TOLERATED: u32 = 3;
+/// The longest wait for the nucleus, which is ours to ask.
+const RETRY_MAX: Duration = Duration::from_secs(3);
+
+pub(crate) async fn run(shared: &Shared) {
+    let (mut changes, mut backoff) = (shared.changes(), Backoff::default());
+    let (mut version, mut failures) = (String::new(), 0);
+    loop {
+        match step(shared, &mut version).await {
+            Ok(has_sent) => {
+                backoff.reset();
+                failures = 0;
+                if !has_sent {
+                    changes.wait(POLL_EVERY).await;
+                }
+            }
+            Err(error) => {
+                version.clear();
+                failures += 1;
+                if failures > FAILURES_TOLERATED {
+                    shared.problems.report("reach the nucleus", &error);
+                    shared.mesh.lock().failure = Some(error.message);
+                    shared.notify();
+                }
+                tokio::time::sleep(backoff.next().min(RETRY_MAX)).await;
+            }
+        }
+    }
+}
+
+/// Reads the inventory and sends one batch; false if there was nothing to send.
+async fn step(shared: &Shared, version: &mut String) -> Result<bool, Error> {
+    let nucleus = shared.nucleus()?;
+    let inventory = nucleus
+        .get(&format!("{RESOURCES_PATH}?since={version}"))
+        .await;
+    let inventory: Inventory = inventory.map_err(|error| unavailable(&error))?;
+    *version = inventory.version;
+    if let Some(resources) = inventory.resources {
+        let mut mesh = shared.mesh.lock();
+        *mesh = Mesh {
+            resources: Some(Arc::new(resources.into_iter().collect())),
+            key_id: inventory.key_id,
+            failure: mesh.failure.take(),
+        };
+        shared.notify();
+    }
+    let observed = shared.mesh.lock().resources.clone().unwrap_or_default();
+    let batch = paced(|| {
+        let (cache, built) = (shared.cache.lock(), shared.built.lock());
+        plan::next(&cache, &built, &observed, shared.settings.mesh())
+    })
+    .await;
+    let has_changes = batch != Changes::default();
+    if has_changes {
+        let (apply, delete) = (batch.apply.len(), batch.delete.len());
+        tracing::info!(apply, delete, "sending changes to the nucleus");
+        let body = serde_json::to_vec(&batch).unwrap_or_default();
+        let sent = nucleus.post::<Value>(RESOURCES_PATH, body).await;
+        sent.map_err(|error| unavailable(&error))?;
+    }
+    shared.mesh.lock().failure = None;
+    Ok(has_changes)
+}

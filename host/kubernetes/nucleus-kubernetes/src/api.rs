@@ -1,0 +1,248 @@
+//! The `/v1/` routes of the admin listener: resources and gateway tokens for the controller,
+//! and logins for Kubernetes users.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Method, Request, Response};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use kgents_client::sync::{self, Inventory, Login, LoginRequest, Token};
+use kgents_config::kubernetes::Kubernetes;
+use kgents_exchange::exchange::blocking;
+use kgents_exchange::principal::PrincipalKind;
+use kgents_identity::Grant;
+use kgents_identity::kubernetes::{PREFIX, user_path};
+use kgents_kubernetes_api::{Client, injection, login};
+use kgents_listener::http_handler::{self, Body};
+use kgents_nucleus::nucleus::Nucleus;
+use kgents_types::{Failure, FailureKind};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use crate::actions::Actions;
+use crate::keys::Keys;
+use crate::resources::{Folder, Resources};
+
+/// A user keeps access for this long after losing it in Kubernetes.
+const LOGIN_TTL: Duration = Duration::from_secs(3600);
+/// Logins need no token and each calls the API server, so few run at once.
+const LOGINS_AT_ONCE: usize = 4;
+const LOGIN_BYTES_MAX: usize = 1024;
+const BODY_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often SpinApps are probed, and the state of reflexes is reported.
+const PROBE_EVERY: Duration = Duration::from_secs(5);
+/// How often the mesh key is written to its ConfigMap, which a deployment tool may replace.
+const PUBLISH_EVERY: Duration = Duration::from_secs(60);
+
+/// The nucleus's connection to its cluster.
+pub struct Cluster {
+    resources: Arc<Mutex<Resources>>,
+    nucleus: Arc<Nucleus>,
+    client: Client,
+    settings: Kubernetes,
+    keys: Keys,
+    gateway_only: bool,
+    logins: Semaphore,
+    started_ms: u64,
+}
+
+impl Cluster {
+    /// Starts to accept the cluster's identities and to act in it. An API server that is away
+    /// is no error.
+    ///
+    /// # Errors
+    /// When the process has no credentials for a cluster.
+    pub async fn connect(
+        nucleus: Arc<Nucleus>,
+        resources: Resources,
+        settings: Kubernetes,
+        data_dir: &Path,
+        gateway_only: bool,
+    ) -> Result<Self, kgents_kubernetes_api::Error> {
+        let client = kgents_kubernetes_api::connect(None).await?;
+        let keys = Keys {
+            file: data_dir.join("identity/kubernetes-keys.json"),
+        };
+        keys.restore(&nucleus);
+        if !keys.file.exists()
+            && let Err(why) = keys.refresh(&client, &nucleus).await
+        {
+            tracing::warn!(why, "pods cannot authenticate yet");
+        }
+        let actions = Box::new(Actions::new(client.clone()));
+        let _ = nucleus.admin.services.cluster.set(actions);
+        Ok(Self {
+            resources: Arc::new(Mutex::new(resources)),
+            started_ms: nucleus.exchange.clock.now_ms(),
+            nucleus,
+            client,
+            settings,
+            keys,
+            gateway_only,
+            logins: Semaphore::new(LOGINS_AT_ONCE),
+        })
+    }
+
+    /// Changes what the mesh folder contributes. Blocks.
+    pub fn update_folder(&self, update: impl FnOnce(&mut Folder)) {
+        self.resources.lock().update_folder(update);
+    }
+
+    /// Keeps keys current and probes SpinApps; may be dropped at any moment.
+    pub async fn tend(&self, mesh_key: &str) {
+        let probe = async {
+            loop {
+                let resources = Arc::clone(&self.resources);
+                let _ = tokio::task::spawn_blocking(move || {
+                    let offloaded = resources.lock().offloaded();
+                    offloaded.iter().for_each(|one| one.probe());
+                })
+                .await;
+                tokio::time::sleep(PROBE_EVERY).await;
+            }
+        };
+        let publish = async {
+            loop {
+                let published =
+                    injection::publish_key(&self.client, self.settings.namespace.get(), mesh_key)
+                        .await;
+                if let Err(error) = &published {
+                    tracing::warn!(error.message, "sidecars cannot be injected");
+                }
+                tokio::time::sleep(if published.is_ok() {
+                    PUBLISH_EVERY
+                } else {
+                    PROBE_EVERY
+                })
+                .await;
+            }
+        };
+        tokio::join!(
+            self.keys.keep_current(&self.client, &self.nucleus),
+            probe,
+            publish
+        );
+    }
+
+    /// Answers a request for a path below `/v1/`.
+    pub async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+        match self.route(request).await {
+            Ok(value) => http_handler::json(&value),
+            Err(failure) => http_handler::refused(&failure),
+        }
+    }
+
+    async fn route(&self, request: Request<Incoming>) -> Result<Value, Failure> {
+        let (head, body) = request.into_parts();
+        if (&head.method, head.uri.path()) == (&Method::POST, sync::LOGIN_PATH) {
+            return Ok(json!(self.login(read(body, LOGIN_BYTES_MAX).await?).await?));
+        }
+        self.admit_controller(&head.headers)?;
+        let resources = Arc::clone(&self.resources);
+        match (&head.method, head.uri.path()) {
+            (&Method::GET, sync::RESOURCES_PATH) => {
+                let since = head.uri.query().and_then(|all| all.strip_prefix("since="));
+                let since = since.map(str::to_owned);
+                let key_id = self.nucleus.authority.key_id().to_owned();
+                let period = self.now_ms() / 1000 / PROBE_EVERY.as_secs();
+                let started_ms = self.started_ms;
+                blocking(move || {
+                    let mut resources = resources.lock();
+                    let version = format!("{started_ms}-{}-{period}", resources.version());
+                    let is_known = since.as_ref() == Some(&version);
+                    Ok(json!(Inventory {
+                        resources: (!is_known).then(|| resources.observe()),
+                        version,
+                        key_id,
+                    }))
+                })
+                .await
+            }
+            (&Method::POST, sync::RESOURCES_PATH) => {
+                let changes = read(body, sync::BODY_BYTES_MAX).await?;
+                blocking(move || match resources.lock().apply(changes) {
+                    Ok(()) => Ok(json!({})),
+                    Err(error) => Err(Failure::new(FailureKind::Unavailable, error.to_string())),
+                })
+                .await
+            }
+            (&Method::POST, sync::GATEWAY_TOKEN_PATH) => {
+                let ttl = kgents_identity::TTL_MAX;
+                Ok(json!(self.issue("/gateways/spinkube", Vec::new(), ttl)?))
+            }
+            _ => Err(Failure::new(FailureKind::UnknownMethod, "no such route")),
+        }
+    }
+
+    fn admit_controller(&self, headers: &http::HeaderMap) -> Result<(), Failure> {
+        let token = kgents_a2a::ingress::bearer(headers);
+        let identity = &self.nucleus.exchange.identity;
+        let who = identity.identify(token.as_deref(), self.now_ms())?;
+        let controller = format!("{}.{}", self.settings.controller, self.settings.namespace);
+        if who.kind() == PrincipalKind::Agent && who.entity() == controller {
+            return Ok(());
+        }
+        let message = format!("`{}` is not the controller, `{controller}`", who.name());
+        Err(Failure::new(FailureKind::Denied, message))
+    }
+
+    async fn login(&self, request: LoginRequest) -> Result<Login, Failure> {
+        let _permit = self.logins.acquire().await;
+        let namespace = self.settings.namespace.get();
+        let user = login::finish(&self.client, &request.secret, namespace, self.now_ms()).await;
+        let user = user.map_err(|error| Failure::new(FailureKind::Unavailable, error.message))?;
+        let user = user.ok_or_else(|| {
+            let message = "the login request does not exist, was used, or is too old";
+            Failure::new(FailureKind::Unauthenticated, message)
+        })?;
+        tracing::info!(user = user.name, user.is_admin, "login");
+        let groups = user.groups.iter().map(|group| format!("{PREFIX}{group}"));
+        let groups = groups.chain(user.is_admin.then(|| login::ADMINS.to_owned()));
+        let gateway = self
+            .gateway_only
+            .then(|| self.issue("/gateways/cli", Vec::new(), LOGIN_TTL));
+        Ok(Login {
+            user: self.issue(&user_path(&user.name), groups.collect(), LOGIN_TTL)?,
+            gateway: gateway.transpose()?.map(|issued| issued.token),
+            trust_domain: self.nucleus.authority.trust_domain().to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        })
+    }
+
+    fn issue(&self, path: &str, groups: Vec<String>, ttl: Duration) -> Result<Token, Failure> {
+        let authority = &self.nucleus.authority;
+        let grant = Grant {
+            path: path.to_owned(),
+            audience: authority.trust_domain().to_owned(),
+            ttl,
+        };
+        let now_ms = self.now_ms();
+        let token = authority.issue_in_groups(&grant, groups, now_ms);
+        Ok(Token {
+            token: token.map_err(|error| Failure::new(FailureKind::Refused, error.to_string()))?,
+            subject: format!("spiffe://{}{path}", grant.audience),
+            expires_ms: now_ms.saturating_add(ttl.as_secs().saturating_mul(1000)),
+        })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.nucleus.exchange.clock.now_ms()
+    }
+}
+
+async fn read<T: DeserializeOwned>(body: Incoming, bytes_max: usize) -> Result<T, Failure> {
+    let malformed = |why: &dyn std::fmt::Display| {
+        Failure::new(
+            FailureKind::Malformed,
+            format!("invalid request body: {why}"),
+        )
+    };
+    let body = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await;
+    let body = body.map_err(|error| malformed(&error))?;
+    let body = body.map_err(|error| malformed(&error))?;
+    serde_json::from_slice(&body.to_bytes()).map_err(|error| malformed(&error))
+}

@@ -1,0 +1,165 @@
+//! Validates an AgentCard resource and converts it to a card.
+
+use kgents_types::json::clip;
+use kgents_types::resources::{AgentCard, Capability, Spec, SpecSkill};
+use kgents_types::{Binding, Failure, Payload, is_label};
+
+use crate::card::builtin::{self, CardTemplate, InterfaceTemplate};
+use crate::card::credentials;
+use crate::card::fields::{LINES, ONE_LINE, check_text, refused};
+use crate::card::interface::{NO_ENDPOINT, STDIO_SCHEME};
+use crate::card::{Card, DESCRIPTION_CHARS_MAX, NAME_CHARS_MAX, SKILLS_MAX, Skill};
+
+/// The version that stands for a server of tools which the mesh starts; what it speaks it is
+/// asked then.
+const MCP_VERSION: &str = "2026-07-28";
+
+/// Labels of one agent, at most.
+pub const LABELS_MAX: usize = 64;
+
+/// Reads the resource form into a card.
+pub(crate) fn parse(raw: Payload) -> Result<Card, Failure> {
+    let mut source = serde_json::Deserializer::from_slice(raw.as_bytes());
+    let resource: AgentCard = serde_path_to_error::deserialize(&mut source).map_err(|error| {
+        let field = match error.path().to_string().as_str() {
+            "." => "the resource".to_owned(),
+            path => format!("`{}`", clip(path, 128)),
+        };
+        refused(
+            &field,
+            &format!("is invalid: {}", clip(&error.inner().to_string(), 200)),
+        )
+    })?;
+    check(&resource)?;
+    let interfaces = resource
+        .spec
+        .interfaces
+        .iter()
+        .map(|interface| InterfaceTemplate {
+            url: &interface.url,
+            binding: interface.binding,
+            version: &interface.version,
+        });
+    let started = format!("{STDIO_SCHEME}{}", resource.metadata.name);
+    let program = resource.spec.program.as_ref().map(|_| InterfaceTemplate {
+        url: &started,
+        binding: Binding::Mcp,
+        version: MCP_VERSION,
+    });
+    let card = builtin::write(&CardTemplate {
+        name: &resource.metadata.name,
+        description: &resource.spec.description,
+        version: &resource.spec.version,
+        interfaces: interfaces.chain(program).collect(),
+        skills: &skills(&resource.spec),
+        streaming: resource.spec.streaming,
+    });
+    let card = Card::parse(card).map_err(in_spec)?;
+    Ok(card.with_resource(raw, resource))
+}
+
+/// The written card has A2A's names for what the resource calls otherwise.
+fn in_spec(mut failure: Failure) -> Failure {
+    for (theirs, ours) in [
+        ("`supportedInterfaces", "`spec.interfaces"),
+        ("`skills", "`spec.skills"),
+        ("`description", "`spec.description"),
+        ("`version", "`spec.version"),
+        ("`name", "`metadata.name"),
+        ("protocolVersion", "version"),
+        ("protocolBinding", "binding"),
+    ] {
+        failure.message = failure.message.replace(theirs, ours);
+        for (_, value) in &mut failure.metadata {
+            *value = value.replace(theirs.trim_start_matches('`'), ours.trim_start_matches('`'));
+        }
+    }
+    failure
+}
+
+/// `spec.skills`, then the capabilities that are not among them.
+fn skills(spec: &Spec) -> Vec<Skill> {
+    let is_new = |one: &&Capability| spec.skills.iter().all(|skill| skill.id != one.name);
+    let short = spec.capabilities.iter().filter(is_new).map(|one| Skill {
+        id: one.name.clone(),
+        name: one.name.replace('_', " "),
+        description: one.description.clone(),
+        ..Skill::default()
+    });
+    spec.skills.iter().map(skill).chain(short).collect()
+}
+
+fn skill(skill: &SpecSkill) -> Skill {
+    let SpecSkill {
+        id,
+        name,
+        description,
+        tags,
+        examples,
+    } = skill.clone();
+    let name = if name.is_empty() { id.clone() } else { name };
+    Skill {
+        id,
+        name,
+        description,
+        tags,
+        examples,
+    }
+}
+
+fn check(resource: &AgentCard) -> Result<(), Failure> {
+    let AgentCard { metadata, spec, .. } = resource;
+    if !is_label(&metadata.name) {
+        let what = format!("is not an RFC 1123 label: `{}`", clip(&metadata.name, 64));
+        return Err(
+            refused("`metadata.name`", &what).hint("1 to 63 lower-case letters, digits and `-`")
+        );
+    }
+    match &spec.program {
+        None if spec.interfaces.is_empty() => {
+            return Err(refused("`spec.interfaces`", "is missing or empty").hint(NO_ENDPOINT));
+        }
+        Some(program) if program.command.first().is_none_or(String::is_empty) => {
+            return Err(refused("`spec.program.command`", "must name a program"));
+        }
+        Some(_) if !spec.interfaces.is_empty() => {
+            return Err(refused(
+                "`spec.program`",
+                "cannot be combined with `spec.interfaces`",
+            ));
+        }
+        _ => {}
+    }
+    if spec.skills.len() > SKILLS_MAX {
+        return Err(refused(
+            "`spec.skills`",
+            &format!("has more than {SKILLS_MAX} elements"),
+        ));
+    }
+    if spec.labels.len() > LABELS_MAX {
+        return Err(refused(
+            "`spec.labels`",
+            &format!("has more than {LABELS_MAX} labels"),
+        ));
+    }
+    for (name, value) in &spec.labels {
+        if name.is_empty() {
+            return Err(refused("`spec.labels`", "has a label without a name"));
+        }
+        check_text("`spec.labels`", name, NAME_CHARS_MAX, ONE_LINE)?;
+        check_text(
+            &format!("`spec.labels.{}`", clip(name, 64)),
+            value,
+            NAME_CHARS_MAX,
+            ONE_LINE,
+        )?;
+    }
+    check_text(
+        "`spec.description`",
+        &spec.description,
+        DESCRIPTION_CHARS_MAX,
+        LINES,
+    )?;
+    let all = spec.credentials.as_ref();
+    all.map_or(Ok(()), |all| credentials::check_all(all.as_slice()))
+}

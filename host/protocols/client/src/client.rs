@@ -1,0 +1,268 @@
+//! The connection to a mesh, and its REST endpoints.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, StatusCode, header};
+use kgents_a2a::passthrough;
+use kgents_http_client::Roots;
+use reqwest::{RequestBuilder, Response, Url, redirect};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::error::{Error, Refusal};
+use crate::message::A2A_VERSION;
+
+/// The mesh is on this machine or in this cluster, so a slower connection has failed.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// For requests that call no agent.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const JSON: &str = "application/json";
+
+/// A client of one listener of a mesh. Clones share their connections.
+#[derive(Clone)]
+pub struct Client {
+    /// Without a trailing slash.
+    url: String,
+    token: Option<String>,
+    timeout: Duration,
+    gateway_token: Option<String>,
+    data_class: Option<String>,
+    http: reqwest::Client,
+}
+
+impl Client {
+    /// A client without a token for the listener at `url`. Does not connect.
+    ///
+    /// # Errors
+    /// When the URL is `https` and the system has no root certificates.
+    pub fn new(url: &str) -> Result<Self, Error> {
+        let roots = match url.starts_with("https:") {
+            true => Roots::System,
+            false => Roots::Empty,
+        };
+        let tls =
+            kgents_http_client::client_config(roots).map_err(|e| Error::unreachable(url, e))?;
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT)
+            .build()
+            .map_err(|error| Error::unreachable(url, error))?;
+        Ok(Self {
+            url: url.trim_end_matches('/').to_owned(),
+            timeout: REQUEST_TIMEOUT,
+            token: None,
+            gateway_token: None,
+            data_class: None,
+            http,
+        })
+    }
+
+    /// The same client for requests with data of this class.
+    #[must_use]
+    pub fn with_data_class(self, class: Option<&str>) -> Self {
+        Self {
+            data_class: class.map(str::to_owned),
+            ..self
+        }
+    }
+
+    /// The same client with this bearer token, or with none.
+    #[must_use]
+    pub fn with_token(self, token: Option<String>) -> Self {
+        Self { token, ..self }
+    }
+
+    /// The same with another limit for a whole response.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// The same client, acting as its own gateway: for a mesh that serves only gateways.
+    #[must_use]
+    pub fn with_gateway_token(self, gateway_token: Option<String>) -> Self {
+        Self {
+            gateway_token,
+            ..self
+        }
+    }
+
+    /// Gets a resource.
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        self.rest(Method::GET, path, Vec::new()).await
+    }
+
+    /// Posts a JSON body.
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub async fn post<T: DeserializeOwned>(&self, path: &str, body: Vec<u8>) -> Result<T, Error> {
+        self.rest(Method::POST, path, body).await
+    }
+
+    /// Deletes a resource.
+    ///
+    /// # Errors
+    /// Any [`Error`].
+    pub async fn delete(&self, path: &str) -> Result<Value, Error> {
+        self.rest(Method::DELETE, path, Vec::new()).await
+    }
+
+    /// Gets the status and body of a page; no status is an error.
+    ///
+    /// # Errors
+    /// When the mesh is unreachable or times out.
+    pub async fn probe(&self, path: &str) -> Result<(StatusCode, Bytes), Error> {
+        self.fetch(self.json_request(Method::GET, path, Vec::new(), JSON)?)
+            .await
+    }
+
+    /// Gets a page as text, such as `/metrics` of the admin listener.
+    ///
+    /// # Errors
+    /// When the mesh is unreachable, times out or returns an error status.
+    pub async fn text(&self, path: &str) -> Result<String, Error> {
+        let (status, body) = self.fetch(self.request(Method::GET, path)?).await?;
+        if !status.is_success() {
+            return Err(Error::Refused(Refusal::bare(status)));
+        }
+        Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    async fn rest<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<T, Error> {
+        let request = self.json_request(method, path, body, JSON)?;
+        let (status, body) = self.fetch(request).await?;
+        if !status.is_success() {
+            let refusal = Refusal::read(status, &body).unwrap_or_else(|| Refusal::bare(status));
+            return Err(Error::Refused(refusal));
+        }
+        // DELETE may succeed without a body.
+        let body: &[u8] = if body.is_empty() { b"null" } else { &body };
+        serde_json::from_slice(body).map_err(|error| Error::Malformed(error.to_string()))
+    }
+
+    /// Sends a request and reads its whole response within the timeout.
+    async fn fetch(&self, request: RequestBuilder) -> Result<(StatusCode, Bytes), Error> {
+        let failed = |error: reqwest::Error| match error.is_timeout() && !error.is_connect() {
+            true => Error::Timeout {
+                url: self.url.clone(),
+                seconds: self.timeout.as_secs(),
+            },
+            false => self.unreachable(error),
+        };
+        let response = request.timeout(self.timeout).send().await;
+        let response = response.map_err(failed)?;
+        Ok((response.status(), response.bytes().await.map_err(failed)?))
+    }
+
+    /// Sends a request without a timeout, and returns when the response headers arrive.
+    pub(crate) async fn start(&self, request: RequestBuilder) -> Result<Response, Error> {
+        request.send().await.map_err(|e| self.unreachable(e))
+    }
+
+    pub(crate) fn json_request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        accept: &str,
+    ) -> Result<RequestBuilder, Error> {
+        let request = self
+            .request(method, path)?
+            .header(header::ACCEPT, accept)
+            .header("A2A-Version", A2A_VERSION);
+        Ok(match body.is_empty() {
+            true => request,
+            false => request.header(header::CONTENT_TYPE, JSON).body(body),
+        })
+    }
+
+    pub(crate) fn request(&self, method: Method, path: &str) -> Result<RequestBuilder, Error> {
+        let url = Url::parse(&format!("{}{path}", self.url));
+        let url = url.map_err(|error| Error::unreachable(&self.url, error))?;
+        // Parsing resolves `..`, so a name in the path could address another resource.
+        let written = path.split_once('?').map_or(path, |(path, _)| path);
+        if !url.path().ends_with(written) {
+            let cause = format!("invalid request path `{path}`");
+            return Err(Error::unreachable(&self.url, cause));
+        }
+        let host = url.authority().to_owned();
+        let mut request = self.http.request(method, url);
+        if let Some(token) = &self.gateway_token {
+            request = request
+                .header(passthrough::GATEWAY, format!("Bearer {token}"))
+                .header(passthrough::CALLED, host);
+        }
+        if let Some(class) = &self.data_class {
+            request = request.header(kgents_types::DATA_CLASS_HEADER, class);
+        }
+        Ok(match &self.token {
+            Some(token) => request.bearer_auth(token),
+            None => request,
+        })
+    }
+
+    pub(crate) fn unreachable(&self, error: reqwest::Error) -> Error {
+        Error::unreachable(&self.url, error.without_url())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+    use std::sync::mpsc::{Receiver, channel};
+
+    /// A client of a server that sends one response, and the request head that it read.
+    fn serve(response: &'static str) -> (Client, Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::new(&format!("http://{}/", listener.local_addr().unwrap()));
+        let (sender, request) = channel();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let _ = sender.send(head.join("\n"));
+            stream.write_all(response.as_bytes()).unwrap();
+        });
+        (client.unwrap(), request)
+    }
+
+    #[tokio::test]
+    async fn the_token_is_sent_and_an_empty_body_is_null() {
+        let (client, request) = serve("HTTP/1.1 204 No Content\r\n\r\n");
+        let client = client.with_token(Some("t".to_owned()));
+        assert_eq!(client.delete("/v1/a?b=c").await.unwrap(), Value::Null);
+        let request = request.try_recv().unwrap();
+        assert!(request.starts_with("DELETE /v1/a?b=c "), "{request}");
+        assert!(request.contains("authorization: Bearer t"), "{request}");
+    }
+
+    #[tokio::test]
+    async fn a_redirect_is_not_followed() {
+        let (client, _) = serve("HTTP/1.1 302 Found\r\nlocation: /b\r\ncontent-length: 0\r\n\r\n");
+        let error = client.get::<Value>("/a").await.unwrap_err();
+        assert!(matches!(error, Error::Refused(Refusal { status: 302, .. })));
+    }
+
+    #[test]
+    fn a_path_that_resolves_to_another_resource_is_refused() {
+        let client = Client::new("http://mesh.example/base").unwrap();
+        assert!(client.request(Method::GET, "/v1/agents/a?x=..").is_ok());
+        for path in ["/v1/agents/..", "/v1/agents/../b", "/v1/agents/%2e%2e/b"] {
+            assert!(client.request(Method::GET, path).is_err(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! The types that pass between the codecs and the exchange: the request ([`Call`]), and its
+//! result ([`Payload`] or [`Failure`], with a [`ReplyHead`]). They are independent of the binding
+//! that a caller used. No I/O, no clock, no randomness; builds for WebAssembly.
+//!
+//! Invariants: a [`Payload`] is valid JSON, and keeps the bytes it was received as. The serialised
+//! form of a [`Call`] is the wire format between a gateway and its nucleus. No input causes a panic.
+
+mod admin;
+mod call;
+pub mod error_codes;
+mod failure;
+mod feedback;
+mod forwarding;
+mod inference;
+pub mod json;
+mod mcp;
+mod payload;
+mod protocol;
+pub mod push;
+pub mod resources;
+pub mod result_metadata;
+pub mod slug;
+mod task;
+pub mod validate;
+
+pub use admin::{AdminCall, AdminOperation, AdminRoute};
+pub use call::{
+    Call, DATA_CLASS_HEADER, Message, Operation, PheromoneDraft, Registration, ReplyHead,
+    RouteCall, SUBJECT_HEADER, SenseFilter, Target,
+};
+pub use failure::{AgentError, Failure, FailureKind};
+pub use feedback::{FeedbackDraft, Verdict};
+pub use inference::{InferenceApi, InferenceCall};
+pub use mcp::McpCall;
+pub use payload::{Dialect, Payload};
+pub use protocol::{A2A_VERSION, A2A_VERSION_OLD, Binding};
+pub use push::{PushNotification, PushTarget};
+pub use result_metadata::ResultMetadata;
+pub use slug::{is_label, slug};
+pub use task::{PushCall, PushVerb, TASKS_MAX, TaskCall, TaskList, TaskState};

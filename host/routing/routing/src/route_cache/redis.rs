@@ -1,0 +1,369 @@
+//! The shared route cache on a Redis or Valkey server. Reads time out within milliseconds. A
+//! background thread connects (which may need DNS) and writes. A circuit breaker skips an
+//! unresponsive server for a few seconds.
+
+use super::shared::{PREFIX, Shared, SharedCounts, VALUE_BYTES_MAX};
+use kgents_exchange::resilience::CircuitBreaker;
+use parking_lot::Mutex;
+use redis::{Client, Connection, FromRedisValue, IntoConnectionInfo, RedisError, cmd};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+/// How long connecting may take, and each answer to what follows it (the password).
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
+/// How long an answer may take; deciding anew takes a few milliseconds.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(20);
+/// For each step of clearing the cache, which no request waits for.
+const CLEAR_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a server is left alone that did not answer.
+const COOLDOWN: Duration = Duration::from_secs(5);
+/// How long a decision is kept by the server.
+const TTL: Duration = Duration::from_secs(24 * 60 * 60);
+/// Decisions that wait to be written; some kilobytes each.
+const WAITING_MAX: usize = 1_024;
+/// Connections that are kept for the next reader.
+const IDLE_MAX: usize = 8;
+
+/// `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`, or `rediss://` over TLS. Shown
+/// without user and password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct RedisUrl(String);
+
+impl RedisUrl {
+    /// The address with its password. Not to be logged.
+    pub fn secret(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for RedisUrl {
+    type Err = String;
+
+    /// Says what is right, and nothing of the text: a password may be in it.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let right = "write `redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]`";
+        let has_scheme = text.starts_with("redis://") || text.starts_with("rediss://");
+        if !has_scheme {
+            return Err(format!("is not a valid Redis URL; {right}"));
+        }
+        let info = text.into_connection_info();
+        // What is written for one place must not be taken for another.
+        if info.is_err() || text.contains(['#', '?']) || text.chars().any(char::is_whitespace) {
+            return Err(format!("is not a valid Redis URL; {right}"));
+        }
+        Ok(Self(text.to_owned()))
+    }
+}
+
+impl std::fmt::Display for RedisUrl {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (scheme, rest) = self.0.split_once("://").unwrap_or(("redis", ""));
+        let place = rest.rsplit_once('@').map_or(rest, |(_, place)| place);
+        write!(formatter, "{scheme}://{place}")
+    }
+}
+
+impl std::fmt::Debug for RedisUrl {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "RedisUrl({self})")
+    }
+}
+
+/// A server cannot be used as it is written.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The address; it is not repeated.
+    #[error("invalid Redis URL")]
+    Address,
+    /// No thread for writing.
+    #[error("cannot start the Redis writer thread")]
+    Thread(#[source] std::io::Error),
+}
+
+impl Error {
+    /// Stable name of the failure.
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::Address => "decisions-address",
+            Self::Thread(_) => "decisions-thread",
+        }
+    }
+}
+
+/// A server.
+pub struct Redis {
+    server: Arc<Server>,
+    jobs: SyncSender<Job>,
+}
+
+/// What the thread of its own does.
+enum Job {
+    /// Have a connection ready for the next reader.
+    Connect,
+    /// Keep a value under a name.
+    Write(String, Vec<u8>),
+    /// Delete all decisions, and report the result.
+    Clear(SyncSender<Result<(), &'static str>>),
+}
+
+struct Server {
+    client: Client,
+    idle: Mutex<Vec<Connection>>,
+    /// Whether a connection is asked for already.
+    is_connecting: AtomicBool,
+    breaker: Mutex<CircuitBreaker>,
+    /// Whether it refused a request, which is said once.
+    has_refused: AtomicBool,
+    failures: AtomicU64,
+    dropped: AtomicU64,
+}
+
+impl Redis {
+    /// Nothing is connected yet, so a server may come later.
+    ///
+    /// # Errors
+    /// When the address is none or no thread can be started.
+    pub fn new(url: &RedisUrl) -> Result<Self, Error> {
+        Self::with_cooldown(url, COOLDOWN)
+    }
+
+    /// With another time of rest, for tests.
+    pub(super) fn with_cooldown(url: &RedisUrl, rest: Duration) -> Result<Self, Error> {
+        let client = Client::open(url.secret()).map_err(|_| Error::Address)?;
+        let server = Arc::new(Server {
+            client,
+            idle: Mutex::default(),
+            is_connecting: AtomicBool::new(false),
+            breaker: Mutex::new(CircuitBreaker::new(1, rest)),
+            has_refused: AtomicBool::new(false),
+            failures: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
+        });
+        let (jobs, waiting) = sync_channel(WAITING_MAX);
+        let worker = Arc::clone(&server);
+        std::thread::Builder::new()
+            .name("kgents-decided".to_owned())
+            .spawn(move || worker.work(&waiting))
+            .map_err(Error::Thread)?;
+        let redis = Self { server, jobs };
+        redis.want_connection();
+        Ok(redis)
+    }
+
+    /// Asks the server once, as a mesh does, over a connection of its own.
+    ///
+    /// # Errors
+    /// What is wrong, without anything that may be secret.
+    pub fn check(&self) -> Result<(), &'static str> {
+        let mut connection = self.server.connect().map_err(|error| kind(&error))?;
+        // A user without the right to `INFO` learns of a cluster from the first redirect.
+        let info = cmd("INFO").arg("cluster").query::<String>(&mut connection);
+        if info.is_ok_and(|info| info.contains("cluster_enabled:1")) {
+            return Err(CLUSTER);
+        }
+        let mut get = cmd("GETRANGE");
+        get.arg(format!("{PREFIX}check")).arg(0).arg(0);
+        let asked = get.query::<Vec<u8>>(&mut connection);
+        asked.map(drop).map_err(|error| kind(&error))
+    }
+
+    fn want_connection(&self) {
+        let is_asked_for = self.server.is_connecting.swap(true, Ordering::AcqRel);
+        if !is_asked_for && self.jobs.try_send(Job::Connect).is_err() {
+            self.server.is_connecting.store(false, Ordering::Release);
+        }
+    }
+}
+
+impl Shared for Redis {
+    fn get(&self, name: &str) -> Option<Vec<u8>> {
+        if !self.server.may_be_asked() {
+            return None;
+        }
+        let idle = self.server.idle.lock().pop();
+        let Some(connection) = idle else {
+            self.want_connection();
+            return None;
+        };
+        // One byte more than a value has: what is larger is seen to be, and never read whole.
+        let mut get = cmd("GETRANGE");
+        get.arg(name).arg(0).arg(VALUE_BYTES_MAX);
+        let value: Vec<u8> = self.server.ask(connection, &get)?;
+        (!value.is_empty()).then_some(value)
+    }
+
+    fn put(&self, name: String, value: Vec<u8>) {
+        if self.jobs.try_send(Job::Write(name, value)).is_err() {
+            self.server.dropped.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn clear(&self) -> Result<(), &'static str> {
+        let (done, result) = sync_channel(1);
+        // A job that is not taken drops its sender.
+        let _ = self.jobs.send(Job::Clear(done));
+        result.recv().unwrap_or(Err("the writer thread has ended"))
+    }
+
+    fn counts(&self) -> SharedCounts {
+        SharedCounts {
+            failures: self.server.failures.load(Ordering::Relaxed),
+            dropped: self.server.dropped.load(Ordering::Relaxed),
+        }
+    }
+}
+
+impl Server {
+    /// Until nobody can send any more.
+    fn work(&self, waiting: &Receiver<Job>) {
+        while let Ok(job) = waiting.recv() {
+            match job {
+                Job::Connect => {
+                    if let Some(connection) = self.connection() {
+                        self.keep(connection);
+                    }
+                    self.is_connecting.store(false, Ordering::Release);
+                }
+                Job::Clear(done) => {
+                    let _ = done.send(self.clear().map_err(|error| kind(&error)));
+                }
+                Job::Write(name, value) => {
+                    let mut set = cmd("SET");
+                    set.arg(name).arg(value).arg("EX").arg(TTL.as_secs());
+                    // Not in one expression: connecting takes this lock as well.
+                    let idle = self.idle.lock().pop();
+                    let connection = idle.or_else(|| self.connection());
+                    let written = connection.and_then(|it| self.ask::<()>(it, &set));
+                    if written.is_none() {
+                        self.dropped.fetch_add(1, Ordering::Relaxed);
+                    }
+                }
+            }
+        }
+    }
+
+    fn clear(&self) -> Result<(), RedisError> {
+        let mut connection = self.client.get_connection_with_timeout(CLEAR_TIMEOUT)?;
+        connection.set_read_timeout(Some(CLEAR_TIMEOUT))?;
+        connection.set_write_timeout(Some(CLEAR_TIMEOUT))?;
+        let mut cursor = 0;
+        loop {
+            let mut scan = cmd("SCAN");
+            scan.arg(cursor).arg("MATCH").arg(format!("{PREFIX}*"));
+            let (next, names): (u64, Vec<Vec<u8>>) =
+                scan.arg("COUNT").arg(1000).query(&mut connection)?;
+            if !names.is_empty() {
+                cmd("DEL").arg(names).query::<()>(&mut connection)?;
+            }
+            if next == 0 {
+                return Ok(());
+            }
+            cursor = next;
+        }
+    }
+
+    fn may_be_asked(&self) -> bool {
+        self.breaker.lock().is_closed(Instant::now())
+    }
+
+    /// A new connection; `None` also while the server is left alone.
+    fn connection(&self) -> Option<Connection> {
+        if !self.may_be_asked() {
+            return None;
+        }
+        self.connect().map_err(|error| self.failed(&error)).ok()
+    }
+
+    /// One question; `None` for no answer, and for a refusal. A connection that failed is
+    /// not kept: an answer may still be on its way.
+    fn ask<T: FromRedisValue>(
+        &self,
+        mut connection: Connection,
+        command: &redis::Cmd,
+    ) -> Option<T> {
+        if !self.may_be_asked() {
+            return None;
+        }
+        match command.query(&mut connection) {
+            Ok(answer) => {
+                self.succeeded();
+                self.keep(connection);
+                Some(answer)
+            }
+            Err(error) => {
+                match error.code() {
+                    // It answers: what is wrong is this one name, or this user's rights to it.
+                    Some(code @ ("WRONGTYPE" | "NOPERM")) => {
+                        self.refused(code);
+                        self.keep(connection);
+                    }
+                    // As after a failover: another connection may lead to a better one.
+                    _ => self.failed(&error),
+                }
+                None
+            }
+        }
+    }
+
+    fn refused(&self, code: &str) {
+        self.failures.fetch_add(1, Ordering::Relaxed);
+        if !self.has_refused.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                code,
+                "Redis rejected a command; further rejections are not logged"
+            );
+        }
+    }
+
+    fn keep(&self, connection: Connection) {
+        let mut idle = self.idle.lock();
+        if idle.len() < IDLE_MAX {
+            idle.push(connection);
+        }
+    }
+
+    fn connect(&self) -> Result<Connection, RedisError> {
+        let connection = self.client.get_connection_with_timeout(CONNECT_TIMEOUT)?;
+        connection.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        connection.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
+        Ok(connection)
+    }
+
+    /// A call that was in flight when another one failed does not close the breaker.
+    fn succeeded(&self) {
+        let mut breaker = self.breaker.lock();
+        if breaker.is_closed(Instant::now()) && breaker.succeeded() {
+            tracing::info!("Redis is available again; resuming the shared route cache");
+        }
+    }
+
+    fn failed(&self, error: &RedisError) {
+        self.failures.fetch_add(1, Ordering::Relaxed);
+        // The others lead to the same server.
+        self.idle.lock().clear();
+        let is_news = self.breaker.lock().failed(Instant::now());
+        if is_news {
+            let kind = kind(error);
+            tracing::warn!(kind, "Redis is unavailable; pausing the shared route cache");
+        }
+    }
+}
+
+const CLUSTER: &str = "Redis Cluster is not supported; use a single server";
+
+/// What is wrong. Not the error's own text: it may repeat what the server was sent.
+fn kind(error: &RedisError) -> &'static str {
+    match error {
+        error if error.is_timeout() => "request timed out",
+        error if error.is_io_error() => "connection failed",
+        error if matches!(error.code(), Some("MOVED" | "ASK" | "CLUSTERDOWN")) => CLUSTER,
+        _ => "request rejected by the server",
+    }
+}
+
+#[cfg(test)]
+#[path = "redis_tests.rs"]
+mod tests;

@@ -1,0 +1,253 @@
+//! Builds and runs specifications with the real rustc and engine. `semantics` tests what
+//! expressions evaluate to.
+
+use std::path::Path;
+
+use kgents_engine::reflexes::{Reflex, ReflexConfig, ReflexEngine};
+
+use super::*;
+use crate::examples::prove;
+use crate::semantics::folder;
+
+/// Compiles a specification, whose examples must hold.
+fn check(specification: &str) -> (Reflex, Built) {
+    let text = format!("apiVersion: reflex.kgents.io/v1\nkind: Reflex\n{specification}");
+    let checked = crate::check(&text).unwrap_or_else(|mistakes| panic!("{mistakes:#?}"));
+    let builder = Builder::new(folder().join("reflexes"));
+    let built = builder.build(&checked.program, &checked.manifest);
+    let built = built.unwrap_or_else(|error| panic!("{error:?}"));
+    let engine = ReflexEngine::new(ReflexConfig::default()).unwrap();
+    let reflex = engine.load(&built.component, None).unwrap();
+    // With a note before its module it is nobody's that the engine knows, and entered as
+    // any component is.
+    let (preamble, sections) = built.component.split_at(8);
+    let foreign = [preamble, &[0, 2, 1, b'n'], sections].concat();
+    assert!(shell::module(&built.component).is_some() && shell::module(&foreign).is_none());
+    let foreign = engine.load(&foreign, None).unwrap();
+    for reflex in [&reflex, &foreign] {
+        let unmet = prove(reflex, &checked.examples);
+        assert!(unmet.is_empty(), "{unmet:#?}\n{}", built.rust);
+    }
+    assert!(!checked.examples.is_empty());
+    (reflex, built)
+}
+
+/// Every record of `wit/reflex` passes through: each member in, and out again.
+#[test]
+fn what_goes_in_and_comes_out_is_where_the_wit_package_says() {
+    check(
+        "
+metadata: { name: all-of-a-request }
+spec:
+  io_pattern: mesh-only
+  trigger: { request: {} }
+  memory: { n: { type: uint }, since: { type: timestamp }, was: { type: string } }
+  then:
+    - call: { agent: \"${request.target}\", text: \"${request.method} of ${request.caller}: ${request.text}\" }
+    - log: { level: warn, text: \"${request.skill}, ${request.headers['x-b']}${request.headers['x-a']}\" }
+    - count: { name: seen, by: \"${memory.n + 2u}\" }
+    - limit: { caller: \"${request.caller}\", rate: { requests: \"${uint(size(request.text))}\", per: 2s, burst: 9 }, for: 90s }
+    - emit:
+        type: STATE
+        target: \"${request.caller}\"
+        intensity: \"${double(size(request.headers)) / 4.0}\"
+        half_life: 1m
+        ttl: \"${now - memory.since}\"
+        payload: { text: \"${request.text}\", n: \"${memory.n}\", half: 0.5, yes: true, at: \"${now}\" }
+    - remember: { n: \"${memory.n + 1u}\", was: \"${memory.was + '!'}\" }
+    - deny: { reason: \"${memory.was}\" }
+  examples:
+    - name: all of it
+      given:
+        now: \"2026-01-01T00:00:07.25Z\"
+        memory: { n: 5, since: \"2026-01-01T00:00:00Z\", was: sad }
+        request: { method: SendMessage, caller: ann, target: l-gent, skill: find, text: 'a \"b\" ☃', headers: { x-a: one, x-b: two } }
+      expect:
+        - call: { agent: l-gent, text: 'SendMessage of ann: a \"b\" ☃' }
+        - log: { level: warn, text: 'find, twoone' }
+        - count: { name: seen, by: 7 }
+        - emit: { type: STATE, target: ann, intensity: 0.5, half_life: 1m, ttl: 7.25s, payload: { text: 'a \"b\" ☃', n: 5, half: 0.5, yes: true, at: \"2026-01-01T00:00:07.25Z\" } }
+        - remember: { n: 6, since: \"2026-01-01T00:00:00Z\", was: 'sad!' }
+        - deny: { reason: sad }
+",
+    );
+    check(
+        "
+metadata: { name: all-of-a-change }
+spec:
+  trigger: { health: {} }
+  then:
+    - mark: { agent: \"${health.agent}\", status: \"${health.was}\", for: 1m, reason: \"${health.status}: ${health.reason}\" }
+  examples:
+    - name: all of it
+      given: { health: { agent: l-gent, was: degraded, status: failed, reason: gone } }
+      expect: [ { mark: { agent: l-gent, status: degraded, for: 1m, reason: 'failed: gone' } } ]
+",
+    );
+}
+
+#[test]
+fn a_number_that_is_not_finite_is_not_remembered() {
+    let specification = "
+metadata: { name: shares }
+spec:
+  trigger: { request: {} }
+  memory: { share: { type: double }, least: { type: double } }
+  then: [ { remember: { share: \"${1.0 / double(size(request.text))}\", least: -0.5 } } ]
+  examples:
+    - name: half
+      given: { request: { text: ab } }
+      expect: [ { remember: { share: 0.5, least: -0.5 } } ]
+";
+    let (reflex, _) = check(specification);
+    let text = format!("apiVersion: reflex.kgents.io/v1\nkind: Reflex\n{specification}");
+    let program = crate::check(&text).unwrap().program;
+    let (empty, _) = crate::examples::situation("{ request: {} }", &program).unwrap();
+    let fault = reflex.react(&empty, &[]).unwrap().unwrap_err();
+    assert_eq!(
+        (fault.place.as_str(), fault.reason.as_str()),
+        ("then[0].remember.share", "not a finite number")
+    );
+}
+
+#[test]
+fn names_and_literals_mean_in_rust_what_they_mean_in_the_rule() {
+    check(
+        "
+metadata: { name: alike }
+spec:
+  trigger: { request: {} }
+  memory: { type: { type: int }, type_: { type: int } }
+  when: >-
+    ['a'].exists(PATTERN, PATTERN.matches('a')) &&
+    (request.text == 'a' ? [b'a'] : [b'b']).size() == 1
+  then: [ { remember: { type: \"${size(request.text)}\", type_: \"${size(request.method)}\" } } ]
+  examples:
+    - name: each has its own
+      given: { request: { text: a, method: SendMessage } }
+      expect: [ { remember: { type: 1, type_: 11 } } ]
+",
+    );
+}
+
+#[test]
+fn the_same_rule_is_compiled_once_and_then_needs_no_rustc() {
+    let specification = "
+metadata: { name: rings }
+spec:
+  trigger: { sense: { type: WARNING, every: 1s } }
+  when: sensed.exists(p, p.intensity > 0.5)
+  then: [ { log: { text: loud } } ]
+  examples:
+    - name: loud
+      given: { sensed: [ { intensity: 0.6 } ] }
+      expect: [ { log: { text: loud } } ]
+    - name: silent
+      given: { sensed: [ { intensity: 0.5 } ] }
+      expect: nothing
+";
+    let (_, first) = check(specification);
+    let (_, again) = check(specification);
+    assert!(again.from_cache);
+    assert_eq!((first.rust, first.component), (again.rust, again.component));
+}
+
+#[test]
+fn a_rule_that_uses_up_its_memory_is_told_where_and_lives_on() {
+    let (reflex, _) = check(
+        "
+metadata: { name: greedy }
+spec:
+  trigger: { request: {} }
+  then:
+    - log: { text: \"${[1,2,3,4,5,6,7,8].map(a, [1,2,3,4,5,6,7,8].map(b, request.text + request.text)).size()}\" }
+  examples:
+    - name: a few words do no harm
+      given: { request: { text: few } }
+      expect: [ { log: { text: '8' } } ]
+",
+    );
+    let request = |length| {
+        let text = format!(
+            "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: {{ name: a }}\nspec:\n  \
+             trigger: {{ request: {{}} }}\n  then: [ {{ allow: {{}} }} ]\n  examples:\n  - \
+             {{ name: a, given: {{ request: {{ text: '{}' }} }}, expect: nothing }}\n",
+            "x".repeat(length)
+        );
+        crate::check(&text).unwrap().examples.remove(0).stimulus
+    };
+    let fault = reflex.react(&request(10_000), &[]).unwrap().unwrap_err();
+    assert_eq!(fault.place, "then[0].log.text");
+    assert!(fault.is_memory(), "{fault:?}");
+    assert!(reflex.react(&request(10), &[]).unwrap().unwrap().fired);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_rule_at_which_rustc_comes_to_its_bounds_is_too_large() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = Builder::new(folder.path());
+    // The last two come from a kernel that lacks memory, and from people.
+    let signals = [
+        ("XCPU", true),
+        ("ABRT", true),
+        ("KILL", false),
+        ("TERM", false),
+    ];
+    for (signal, is_of_rule) in signals {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", &format!("kill -{signal} $$")]);
+        let stopped = builder.rustc(command, folder.path(), &[], &[], "huge", "reflex.wasm");
+        let error = stopped.unwrap_err();
+        assert_eq!(error.code(), "reflex-rustc-stopped");
+        let error = error.at_rule();
+        assert_eq!(error.is_of_rule(), is_of_rule, "{signal}: {error}");
+    }
+}
+
+/// Also says how to bring `shell.bin` up to date.
+#[test]
+fn what_stands_around_a_module_is_what_the_wit_package_says() {
+    const MODULE: &str = r#"(module
+        (memory (export "memory") 1)
+        (func (export "cabi_realloc") (param i32 i32 i32 i32) (result i32) unreachable)
+        (func (export "kgents:reflex/react@0.1.0#react") (param i32) (result i32) unreachable))"#;
+    let mut module = wat::parse_str(MODULE).unwrap();
+    let ours = shell::around(&module);
+    let mut resolve = wit_parser::Resolve::default();
+    let wit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../wit/reflex");
+    let (package, _) = resolve.push_dir(&wit).unwrap();
+    let world = resolve.select_world(&[package], None).unwrap();
+    let utf8 = wit_component::StringEncoding::UTF8;
+    wit_component::embed_component_metadata(&mut module, &resolve, world, utf8, false).unwrap();
+    let mut encoder = wit_component::ComponentEncoder::default();
+    let encoder = encoder.validate(true).module(&module).unwrap();
+    let theirs = encoder.encode().unwrap();
+    let (ours, theirs) = (behind_the_module(&ours), behind_the_module(&theirs));
+    if ours != theirs {
+        let right = folder().join("shell.bin");
+        fs::write(&right, theirs).unwrap();
+        panic!(
+            "copy `{}` over `host/wasm/engine/src/reflexes/shell.bin`",
+            right.display()
+        );
+    }
+}
+
+/// All sections behind the module but those that only people read.
+fn behind_the_module(component: &[u8]) -> Vec<u8> {
+    let (mut kept, mut rest) = (Vec::new(), &component[8..]);
+    while let [id, after @ ..] = rest {
+        let digits = after.iter().position(|byte| *byte < 0x80).unwrap() + 1;
+        let length = after[..digits]
+            .iter()
+            .rev()
+            .fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f));
+        let (section, next) = rest.split_at(1 + digits + length);
+        if *id > 1 {
+            kept.extend(section);
+        }
+        rest = next;
+    }
+    kept
+}

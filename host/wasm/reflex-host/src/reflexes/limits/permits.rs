@@ -1,0 +1,91 @@
+//! A sidecar's permits for one rate limit. They all come from one bucket in the nucleus, so the
+//! limit does not multiply by the number of sidecars.
+
+use kgents_exchange::resilience::RateLimiter;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Permits expire, or sidecars could save them up for a larger burst.
+const VALID_FOR: Duration = Duration::from_secs(2);
+/// A sidecar asks for about this much of its traffic in advance.
+const AHEAD: Duration = Duration::from_secs(1);
+
+/// The nucleus's answer to a request for permits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lent {
+    /// How many requests may pass.
+    pub permits: u32,
+    /// If the bucket ran empty: the time until it has another permit.
+    pub wait: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Permits {
+    left: u32,
+    valid_until: Duration,
+    /// The bucket is known to be empty until then.
+    empty_until: Duration,
+    /// Requests that wait for the nucleus.
+    waiting: u32,
+    /// Requests since `asked_at`.
+    seen: u32,
+    asked_at: Duration,
+    /// This process's share of the rate, while the nucleus does not answer.
+    standby: Option<RateLimiter>,
+}
+
+impl Permits {
+    /// Takes one, or tells how long to wait. A wait of zero means that the nucleus must be asked.
+    pub fn take(&mut self, now: Duration) -> Result<(), Duration> {
+        self.seen = self.seen.saturating_add(1);
+        if self.left > 0 && now < self.valid_until {
+            self.left -= 1;
+            return Ok(());
+        }
+        if let Some(standby) = &self.standby {
+            return standby.take(now);
+        }
+        let wait = self.empty_until.saturating_sub(now);
+        self.waiting = self.waiting.saturating_add(wait.is_zero().into());
+        Err(wait)
+    }
+
+    pub fn give_back(&mut self) {
+        match &self.standby {
+            Some(standby) => standby.give_back(),
+            None => self.left = self.left.saturating_add(1),
+        }
+    }
+
+    /// How many to ask for now, under a limit of `per_second`; `None` if there is no need.
+    pub fn request(&mut self, per_second: f64, now: Duration) -> Option<u32> {
+        let elapsed = now.saturating_sub(self.asked_at);
+        if now >= self.valid_until {
+            self.left = 0;
+        }
+        let is_due = self.seen > 0 && elapsed >= AHEAD / 2 && now >= self.empty_until;
+        if self.waiting == 0 && !is_due {
+            return None;
+        }
+        // Under a slow limit nothing is taken in advance, since an unused permit is lost.
+        let demand = f64::from(self.seen) / elapsed.max(AHEAD / 10).as_secs_f64();
+        let ahead = (demand.min(per_second) * AHEAD.as_secs_f64()) as u32;
+        let wanted = ahead.saturating_sub(self.left).max(self.waiting);
+        (self.seen, self.waiting, self.asked_at) = (0, 0, now);
+        (wanted > 0 || self.standby.is_some()).then_some(wanted)
+    }
+
+    pub fn lent(&mut self, lent: Lent, now: Duration) {
+        self.left = self.left.saturating_add(lent.permits);
+        (self.valid_until, self.empty_until) = (now + VALID_FOR, now.saturating_add(lent.wait));
+        self.standby = None;
+    }
+
+    /// Goes on with `share`, which starts empty.
+    pub fn unanswered(&mut self, share: RateLimiter, now: Duration) {
+        self.standby.get_or_insert_with(|| {
+            while share.take(now).is_ok() {}
+            share
+        });
+    }
+}

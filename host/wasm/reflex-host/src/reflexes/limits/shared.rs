@@ -1,0 +1,282 @@
+//! Shares rate limits between the nucleus and sidecars.
+
+use super::permits::Lent;
+use super::{Allowance, Limit, Limits, Origin, Scope, bucket, key};
+use kgents_exchange::resilience::RateLimiter;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The longest period of a rate.
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// One limit, without its state.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LimitSpec {
+    /// The reflex that set it.
+    pub reflex: String,
+    /// Its place among the limits of that reflex.
+    pub place: usize,
+    /// The agent that it protects; `None` for any.
+    pub agent: Option<String>,
+    /// The caller that it applies to; `None` for all together.
+    pub caller: Option<String>,
+    allowance: Allowance,
+}
+
+/// A sidecar's request for permits.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PermitRequest {
+    /// The limit.
+    pub limit: LimitSpec,
+    /// How many.
+    pub permits: u32,
+}
+
+impl LimitSpec {
+    fn of(key: &str, limit: &Limit) -> Self {
+        let (agent, caller) = key.split_once('\0').unwrap_or_default();
+        let named = |name: &str| (!name.is_empty()).then(|| name.to_owned());
+        Self {
+            reflex: limit.origin.reflex.to_string(),
+            place: limit.origin.place,
+            agent: named(agent),
+            caller: named(caller),
+            allowance: limit.allowance,
+        }
+    }
+
+    /// How long its bucket is kept after a loan: until it is full again, and so like a new one.
+    pub fn refill(&self) -> Duration {
+        match self.allowance {
+            Allowance::Rate {
+                requests,
+                per,
+                burst,
+            } => per
+                .min(DAY)
+                .saturating_mul(burst.div_ceil(requests.max(1)).clamp(1, 7)),
+            Allowance::Factor(_) => Duration::ZERO,
+        }
+    }
+
+    fn key(&self) -> String {
+        key(self.agent.as_deref(), self.caller.as_deref())
+    }
+
+    fn origin(&self) -> Origin {
+        Origin {
+            reflex: self.reflex.as_str().into(),
+            place: self.place,
+        }
+    }
+}
+
+impl Limits {
+    /// The limits of a sidecar.
+    pub fn leased() -> Self {
+        Self {
+            is_leased: true,
+            is_counting: true.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether these are a sidecar's.
+    pub const fn is_leased(&self) -> bool {
+        self.is_leased
+    }
+
+    /// The limits in force, in a stable order.
+    pub fn in_force(&self, now: Duration) -> Vec<LimitSpec> {
+        let mut specs = Vec::new();
+        for (key, limits) in self.in_force.read().iter() {
+            let limits = limits.iter().filter(|limit| limit.until > now);
+            specs.extend(limits.map(|limit| LimitSpec::of(key, limit)));
+        }
+        specs.sort_by_cached_key(|spec| (spec.key(), spec.reflex.clone(), spec.place));
+        specs
+    }
+
+    /// Ends the limits `before` and puts `specs` in force. Those in both keep their state.
+    pub fn adopt(&self, before: &[LimitSpec], specs: &[LimitSpec], now: Duration) {
+        let slots: std::collections::HashSet<_> = specs
+            .iter()
+            .map(|spec| (spec.key(), &spec.reflex, spec.place))
+            .collect();
+        for gone in before
+            .iter()
+            .filter(|spec| !slots.contains(&(spec.key(), &spec.reflex, spec.place)))
+        {
+            let mut in_force = self.in_force.write();
+            let limits = in_force.get_mut(&gone.key()).into_iter().flatten();
+            limits
+                .filter(|limit| limit.origin == gone.origin())
+                .for_each(|limit| limit.until = now);
+        }
+        for spec in specs {
+            let scope = Scope {
+                agent: spec.agent.clone(),
+                caller: spec.caller.clone(),
+            };
+            if let Err(full) = self.set(
+                &spec.origin(),
+                &scope,
+                spec.allowance,
+                Duration::MAX,
+                now,
+                || true,
+            ) {
+                tracing::error!(reflex = spec.reflex, %full, "cannot apply a rate limit");
+            }
+        }
+    }
+
+    /// Takes permits for a sidecar. `None` for a limit without a fixed rate, or without room.
+    pub fn lend(&self, request: &PermitRequest, now: Duration) -> Option<Lent> {
+        let (origin, allowance) = (request.limit.origin(), request.limit.allowance);
+        if !matches!(allowance, Allowance::Rate { .. }) {
+            return None;
+        }
+        let mut in_force = self.in_force.write();
+        let limits = in_force.entry(request.limit.key()).or_default();
+        if !limits.iter().any(|limit| limit.origin == origin) {
+            self.count_one(&origin).ok()?;
+            let (until, lent_until, bucket) = (Duration::ZERO, now, bucket(allowance, 0.0));
+            limits.push(Limit {
+                origin: origin.clone(),
+                allowance,
+                until,
+                lately: 0.0,
+                bucket,
+                permits: None,
+                lent_until,
+            });
+        }
+        let limit = limits.iter_mut().find(|limit| limit.origin == origin)?;
+        if limit.until <= now {
+            limit.renew(allowance, limit.until, now);
+        }
+        limit.lent_until = now.saturating_add(request.limit.refill());
+        let mut lent = Lent {
+            permits: 0,
+            wait: Duration::ZERO,
+        };
+        while lent.permits < request.permits && lent.wait.is_zero() {
+            match limit.bucket.take(now) {
+                Ok(()) => lent.permits += 1,
+                Err(wait) => lent.wait = wait.min(DAY),
+            }
+        }
+        Some(lent)
+    }
+
+    /// The permits to ask for now.
+    pub fn requests(&self, now: Duration) -> Vec<PermitRequest> {
+        let mut all = Vec::new();
+        for (key, limits) in self.in_force.read().iter() {
+            for limit in limits.iter().filter(|limit| limit.until > now) {
+                if let (Some(permits), Allowance::Rate { requests, per, .. }) =
+                    (limit.permits(), limit.allowance)
+                    && let Some(permits) = permits
+                        .lock()
+                        .request(f64::from(requests) / per.as_secs_f64(), now)
+                {
+                    all.push(PermitRequest {
+                        limit: LimitSpec::of(key, limit),
+                        permits,
+                    });
+                }
+            }
+        }
+        all
+    }
+
+    /// Takes in the nucleus's answer, or that there was none.
+    pub fn answered(
+        &self,
+        request: &PermitRequest,
+        lent: Option<Lent>,
+        processes: u32,
+        now: Duration,
+    ) {
+        let in_force = self.in_force.read();
+        let mut limits = in_force.get(&request.limit.key()).into_iter().flatten();
+        let limit = limits.find(|limit| limit.origin == request.limit.origin());
+        let (
+            Some(permits),
+            Allowance::Rate {
+                requests,
+                per,
+                burst,
+            },
+        ) = (limit.and_then(Limit::permits), request.limit.allowance)
+        else {
+            return;
+        };
+        match lent {
+            Some(lent) => permits.lock().lent(lent, now),
+            None => {
+                let per_day =
+                    f64::from(requests) * DAY.div_duration_f64(per) / f64::from(processes.max(1));
+                let share = RateLimiter::new(per_day as u32, DAY, burst / processes.max(1));
+                permits.lock().unanswered(share, now);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SIDECARS: u32 = 10;
+    const RATE: Allowance = Allowance::Rate {
+        requests: 50,
+        per: Duration::from_secs(1),
+        burst: 20,
+    };
+
+    /// Requests that pass in 20 s, when `senders` of the sidecars each try 100 a second.
+    fn passed(senders: usize, nucleus: Option<&Limits>) -> usize {
+        let origin = Origin {
+            reflex: "limit".into(),
+            place: 0,
+        };
+        let sidecars: Vec<_> = (0..senders).map(|_| Limits::leased()).collect();
+        let mut passed = 0;
+        for now in (0..2000).map(|step| Duration::from_millis(10 * step)) {
+            for sidecar in &sidecars {
+                sidecar
+                    .set(&origin, &Scope::default(), RATE, DAY, now, || true)
+                    .unwrap();
+                let first = sidecar.check_rate_limit("agent", "caller", now);
+                for request in sidecar.requests(now) {
+                    let lent = nucleus.and_then(|nucleus| nucleus.lend(&request, now));
+                    sidecar.answered(&request, lent, SIDECARS, now);
+                }
+                let again = |held: kgents_exchange::ports::Throttled| {
+                    held.wait.is_zero() && sidecar.check_rate_limit("agent", "caller", now).is_ok()
+                };
+                passed += usize::from(first.map_or_else(again, |()| true));
+            }
+        }
+        passed
+    }
+
+    #[test]
+    fn a_rate_is_the_same_for_one_sidecar_and_for_ten() {
+        for senders in [1, 10] {
+            let passed = passed(senders, Some(&Limits::default()));
+            assert!(
+                (950..=1020).contains(&passed),
+                "{senders} senders: {passed}"
+            );
+        }
+    }
+
+    #[test]
+    fn without_the_nucleus_each_sidecar_has_its_share() {
+        assert!((95..=100).contains(&passed(1, None)));
+        assert!((950..=1000).contains(&passed(10, None)));
+    }
+}
