@@ -148,6 +148,9 @@ impl Generator {
                 Actor::Neighbour,
                 policy(neighbour, "all", "permit (principal, action, resource);"),
             ),
+            // Both agents get a call before a random step can spend a share or close an agent.
+            (Actor::Tenant, call(AGENT, AGENT, "hello")),
+            (Actor::Neighbour, call("default", "shop", "hello")),
         ]
     }
 
