@@ -1,4 +1,4 @@
-//! Fuzz targets for what another cluster sends.
+//! Fuzz targets for messages from other clusters.
 
 use std::sync::LazyLock;
 

@@ -1,9 +1,8 @@
 //! Fuzz targets: one function per parser of untrusted bytes. None may panic, and parsed
 //! values must survive a round trip.
 //!
-//! `cargo xtask fuzz TARGET` feeds them inputs that libFuzzer makes up
-//! (`libfuzzer/`, nightly); a test feeds them `seeds/`, which is what is known to
-//! be good, bad, or once broke something.
+//! `cargo xtask fuzz TARGET` runs one under libFuzzer (`libfuzzer/`, nightly). A test runs each on
+//! `seeds/`, which has valid inputs, invalid ones and regressions.
 
 mod clusters;
 
@@ -27,10 +26,10 @@ use kgents_routing::route_cache::shared;
 use kgents_spin_app::{LockedApp, RuntimeConfig, manifest};
 use kgents_types::Binding;
 
-/// Longest line of an answer that is fuzzed, in bytes.
+/// Longest response line, in bytes.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// Texts of which vectors were wanted: so many as the seeds answer.
+/// Number of texts in the embeddings request that the seeds respond to.
 const TEXTS: usize = 2;
 
 /// The schema that the type of `routing/*.yaml` publishes.
@@ -39,10 +38,10 @@ static EXAMPLES: LazyLock<serde_json::Value> = LazyLock::new(|| {
     serde_json::from_str(schema).unwrap_or_default()
 });
 
-/// A parser: its name, which is its folder of seeds, and what feeds it.
+/// A target's name, which is also its folder of seeds, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All of them.
+/// Every fuzz target.
 pub const TARGETS: [Target; 22] = [
     ("documents", documents),
     ("manifest", manifest),
@@ -99,7 +98,7 @@ pub fn manifest(bytes: &[u8]) {
     }
 }
 
-/// A locked application's JSON: what is read is written and read as the same.
+/// A locked application's JSON must survive a round trip.
 pub fn lock(bytes: &[u8]) {
     let Ok(lock) = LockedApp::from_json(bytes) else {
         return;
@@ -123,8 +122,7 @@ pub fn runtime(bytes: &[u8]) {
 pub fn request(bytes: &[u8]) {
     match arrive(bytes) {
         None => {}
-        // What the gateway would send on is read by the nucleus, and as the same
-        // once the space around documents is gone.
+        // The nucleus must decode the gateway's message to the same call, apart from whitespace.
         Some(Ok(arrived)) => {
             let carried =
                 ExchangeRequest::new(None, "http://mesh.example".to_owned(), arrived.call);
@@ -138,7 +136,7 @@ pub fn request(bytes: &[u8]) {
     }
 }
 
-/// What the codec makes of a request; `None` for what no server would hand on.
+/// Decodes a request. `None` if an HTTP server would reject it first.
 fn arrive(bytes: &[u8]) -> Option<Result<Decoded, Refusal>> {
     let end = bytes.windows(2).position(|two| two == b"\n\n");
     let (head, body) = bytes.split_at(end.unwrap_or(bytes.len()));
@@ -173,8 +171,8 @@ fn arrive(bytes: &[u8]) -> Option<Result<Decoded, Refusal>> {
     Some(decode(&head, Bytes::copy_from_slice(body)))
 }
 
-/// A body of gRPC, after a line with the name of its method: what it asks a mesh, and
-/// what it answers one. A message that is read is written and read as the same.
+/// A method name on one line, then a gRPC body, decoded as a request and as a response. A valid
+/// message must survive a round trip.
 pub fn grpc(bytes: &[u8]) {
     let (name, body) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n').unwrap_or(0));
     let body = body.strip_prefix(b"\n").unwrap_or(body);
@@ -207,12 +205,12 @@ pub fn grpc(bytes: &[u8]) {
     }
 }
 
-/// What a gateway sends to the nucleus.
+/// A gateway's request to the nucleus.
 pub fn gateway(bytes: &[u8]) {
     let _ = ExchangeRequest::read(bytes);
 }
 
-/// What a nucleus answers a gateway, in two pieces.
+/// The nucleus's response to a gateway, split into two chunks.
 pub fn answer(bytes: &[u8]) {
     let mut reading = ExchangeReader::new(LINE_BYTES_MAX);
     let (first, second) = bytes.split_at(bytes.len() / 2);
@@ -224,7 +222,7 @@ pub fn answer(bytes: &[u8]) {
     while let Ok(Some(_)) = reading.step() {}
 }
 
-/// What an agent answers, in every binding and version, to callers of both versions.
+/// An agent's response, in every binding and version.
 pub fn agent(bytes: &[u8]) {
     let callers = [
         (
@@ -270,15 +268,14 @@ pub fn agent(bytes: &[u8]) {
     }
 }
 
-/// An agent's card, or an AgentCard resource; its extensions, such as the one by which an
-/// agent is deprecated, are read with it. What was read says the same once it is stored.
+/// An agent card or AgentCard resource, with its extensions. It must survive a round trip.
 pub fn card(bytes: &[u8]) {
     let Ok(card) = Card::try_from(Bytes::copy_from_slice(bytes)) else {
         return;
     };
     let again = Card::parse(card.raw().clone());
     assert!(again.is_ok_and(|again| again == card), "another card");
-    // What callers get is a card as well.
+    // The rewritten card must be valid too.
     let shown = card.rewrite("http://mesh.example/agents/a");
     assert!(Card::parse(shown).is_ok(), "no card for callers");
 }
@@ -287,8 +284,7 @@ pub fn card(bytes: &[u8]) {
 const SDK_KEYS: &[u8] =
     include_bytes!("../../host/protocols/card-signing/tests/sdk/es256.jwks.json");
 
-/// A signed card: what is signed of it means the same once it is read again, and says the
-/// same in the same form.
+/// A signed card. Canonicalizing its payload must be idempotent.
 pub fn signature(bytes: &[u8]) {
     let trusted = KeySet::read(SDK_KEYS).map(|keys| Trusted {
         signer: "sdk".into(),
@@ -322,9 +318,8 @@ pub fn keys(bytes: &[u8]) {
     }
 }
 
-/// A message of the Model Context Protocol, of a client or a server: what is read is written
-/// and read again. Beside it what a server offers, one item of its lists, which is mended once
-/// and for all, and what a header stands for.
+/// An MCP message, which must survive a round trip. Also parsed as a server's capability list, as
+/// one list item (normalizing must be idempotent), and as a header value.
 pub fn mcp(bytes: &[u8]) {
     if let Ok(text) = std::str::from_utf8(bytes) {
         let _ = header_params::decoded(text);
@@ -337,8 +332,8 @@ pub fn mcp(bytes: &[u8]) {
         serde_json::to_vec(&item::read(item, list, &mut HashSet::new()).ok()?).ok()
     };
     for list in ["tools", "prompts", "resources", "resourceTemplates"] {
-        if let Some(mended) = read(bytes, list) {
-            assert_eq!(read(&mended, list), Some(mended), "mended again");
+        if let Some(normalized) = read(bytes, list) {
+            assert_eq!(read(&normalized, list), Some(normalized), "mended again");
         }
     }
     let _ = Message::read_all(bytes);
@@ -353,7 +348,7 @@ pub fn mcp(bytes: &[u8]) {
     assert!(Message::read(&again).is_ok(), "no message any more");
 }
 
-/// What `/v1/decide` is asked.
+/// A request to `/v1/decide`.
 pub fn ask(bytes: &[u8]) {
     use kgents_decide::ask::{HealthAsk, PheromoneAsk, PolicyAsk, RouterAsk};
     let _ = kgents_decide_wire::from_json::<RouterAsk>(bytes);
@@ -369,16 +364,15 @@ pub fn inquiry(bytes: &[u8]) {
     }
 }
 
-/// A ReflexSpec: its YAML, the CEL in it, its examples; and the mistakes as they are
-/// shown.
+/// A ReflexSpec with its CEL and examples, and the rendering of its errors.
 pub fn reflex(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    if let Err(mistakes) = kgents_reflex_compiler::check(text) {
-        assert!(!mistakes.is_empty(), "refused without a word");
-        for mistake in mistakes {
-            let _ = mistake.shown("reflex.yaml", text);
+    if let Err(errors) = kgents_reflex_compiler::check(text) {
+        assert!(!errors.is_empty(), "refused without a word");
+        for error in errors {
+            let _ = error.shown("reflex.yaml", text);
         }
     }
 }
@@ -386,37 +380,35 @@ pub fn reflex(bytes: &[u8]) {
 /// A file of history, which a crash or a full disk may have cut anywhere.
 pub fn history(bytes: &[u8]) {
     let mut lines = kgents_history::reader::Lines::of(bytes);
-    let told = lines.by_ref().take_while(Result::is_ok).count();
+    let parsed = lines.by_ref().take_while(Result::is_ok).count();
     let ends = bytes.iter().filter(|byte| **byte == b'\n').count();
-    assert!(told <= ends, "more was told than there are lines");
+    assert!(parsed <= ends, "more was told than there are lines");
 }
 
-/// Examples that an operator teaches, and any other YAML that people write: every mistake
-/// has a place in the file.
+/// A routing examples file. Every error must have a position inside the file.
 pub fn examples(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
     // To YAML a carriage return ends a line, too.
     let lines = text.split(['\n', '\r']).count() as u64;
-    let mistakes = match Node::parse(text) {
+    let errors = match Node::parse(text) {
         Ok(node) => shape::check(&node, &EXAMPLES, |_, _| Ok(())),
-        Err(mistake) => vec![mistake],
+        Err(error) => vec![error],
     };
-    for mistake in mistakes {
-        assert!(mistake.line <= lines, "a mistake beyond the end: {mistake}");
+    for error in errors {
+        assert!(error.line <= lines, "a mistake beyond the end: {error}");
     }
 }
 
-/// What an embeddings endpoint answers: as many vectors as there were texts, or none.
+/// An embeddings response must fail, or have one vector for each text.
 pub fn embeddings(bytes: &[u8]) {
     if let Ok(vectors) = answer::read(bytes, TEXTS) {
         assert_eq!(vectors.fitted.len(), TEXTS, "another number of vectors");
     }
 }
 
-/// A decision that a shared store gives back: what is read is written and read as the
-/// same.
+/// An entry of the shared route cache must survive a round trip.
 pub fn decision(bytes: &[u8]) {
     let Ok(Some(decided)) = shared::read(bytes, "fleet") else {
         return;

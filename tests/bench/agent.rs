@@ -18,29 +18,26 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::net::TcpListener;
 
-/// The word on the command line that makes this program the agent.
+/// The subcommand that runs this program as the agent.
 pub const COMMAND: &str = "agent";
 /// The agent's name on its card.
 pub const NAME: &str = "fast";
-/// Path of the interface that answers messages.
+/// The interface that responds with messages.
 pub const MESSAGES: &str = "/messages";
-/// Path of the interface that answers finished tasks, each new.
+/// The interface that responds with a new completed task.
 pub const TASKS: &str = "/tasks";
 
-/// The agent, running; stopped when dropped.
+/// The agent's process, killed on drop.
 pub struct Agent {
     child: Child,
-    /// Held open: the agent ends when it closes, also should this process die.
+    /// The agent exits when this pipe closes, even if this process is killed.
     _alive: ChildStdin,
     /// Where it listens, `127.0.0.1:PORT`.
     pub authority: String,
 }
 
 impl Agent {
-    /// Starts it.
-    ///
-    /// # Errors
-    /// When the process cannot be started or says nothing.
+    /// Spawns the agent and waits for its address.
     pub fn start() -> Result<Self> {
         let program = std::env::current_exe()?;
         let mut command = Command::new(program);
@@ -62,7 +59,7 @@ impl Agent {
         })
     }
 
-    /// Its process.
+    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -75,10 +72,7 @@ impl Drop for Agent {
     }
 }
 
-/// Is the agent, until stdin closes.
-///
-/// # Errors
-/// When it cannot listen.
+/// Serves requests until stdin closes.
 pub fn serve() -> Result<()> {
     std::thread::spawn(|| {
         let _ = std::io::stdin().read(&mut [0]);
@@ -163,7 +157,7 @@ fn card(authority: &str) -> String {
     card_of(NAME, authority, MESSAGES)
 }
 
-/// The card of an agent of this name behind one of the paths.
+/// A card with this name whose interface is at `path`.
 pub fn card_of(name: &str, authority: &str, path: &str) -> String {
     serde_json::json!({
         "name": name,

@@ -1,5 +1,5 @@
-//! The audit log: durable records a second beside a bare append-and-sync loop
-//! on the same disk, what an append costs, and how fast a trail is verified.
+//! Audit log benchmarks: durable records per second against a bare append-and-sync loop, CPU per
+//! append, and verification speed.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -20,9 +20,6 @@ use crate::table::{Cell, Table};
 use crate::timing::{Times, nanoseconds};
 
 /// Measures 1, 64 and 256 writers, each waiting for its own record.
-///
-/// # Errors
-/// What the disk says.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let time = Duration::from_millis(if settings.quick { 400 } else { 4_000 });
     let bare_folder = settings.work.join("bare");
@@ -66,11 +63,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     Ok(vec![durable, trail])
 }
 
-/// One record a sync, one after another: how long each takes on the disk of
-/// `folder`, without a log.
-///
-/// # Errors
-/// What the disk says.
+/// The baseline: times sequential writes to a plain file, with one sync for each record.
 pub fn bare_sync(folder: &Path, time: Duration) -> Result<Times> {
     std::fs::create_dir_all(folder)?;
     let mut file = OpenOptions::new()
@@ -174,8 +167,7 @@ fn open(folder: &Path) -> Result<(Log, Recovery), Error> {
     Log::open(Arc::new(FsDisk::open(folder)?), config, keys)
 }
 
-/// CPU time. The kernel's files will not do here: they lag by up to a tick,
-/// which is longer than what is measured.
+/// CPU time of a clock. `/proc` lags by up to a tick, which is too coarse here.
 fn cpu(clock: ClockId) -> Duration {
     let time = clock_gettime(clock);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
@@ -183,7 +175,7 @@ fn cpu(clock: ClockId) -> Duration {
     Duration::new(seconds, nanoseconds)
 }
 
-/// A record as a call leaves it, and how many bytes of JSON it is.
+/// A typical outcome record, and its size as JSON.
 fn outcome(number: usize) -> (usize, Record) {
     let at = 1_765_463_452_123;
     let spec = Spec {

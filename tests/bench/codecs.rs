@@ -19,10 +19,7 @@ const TASK: &str = r#"{"task":{"id":"8a1d","contextId":"c77","status":{"state":"
 /// Where the JSON-RPC agent is.
 const AGENT: &str = "http://a:1/";
 
-/// Measures reading and writing on both sides.
-///
-/// # Errors
-/// When a codec refuses what is right.
+/// Measures decoding and encoding on the caller's and the agent's side.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let rounds = if settings.quick { 20_000 } else { 200_000 };
     let mut table = Table::new("Codecs, one thread", &["", "bytes", "µs", "MB/s"]);

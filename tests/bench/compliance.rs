@@ -11,9 +11,6 @@ use crate::table::{Cell, Table};
 use crate::{Settings, process};
 
 /// Runs each command once.
-///
-/// # Errors
-/// When one fails.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let mut table = Table::new(
         "Reading a trail",

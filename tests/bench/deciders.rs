@@ -1,5 +1,4 @@
-//! The deciders in the engine, as the nucleus has them: loading, instantiating,
-//! calling.
+//! Times loading, instantiating and calling each decider.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -18,25 +17,22 @@ use crate::timing::{Times, microseconds, milliseconds};
 /// 2026-11-24, in milliseconds.
 const NOW_MS: u64 = 1_795_500_000_000;
 
-/// Policies of the measured set; each but one is another group's.
+/// Number of policies. All but one apply to other groups.
 const POLICIES: usize = 100;
 
-/// What the figures go into.
-struct Sheet {
+/// The result tables.
+struct Results {
     loads: Table,
     calls: Table,
-    /// Each call is measured so many times, or a share of it where it is long.
+    /// Repetitions of the fastest calls.
     times: usize,
 }
 
-/// Measures all five.
-///
-/// # Errors
-/// When one is not built, does not load or answers wrongly.
+/// Measures all five deciders.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let directory = components();
     let engine = Engine::new(EngineConfig::default())?;
-    let mut sheet = Sheet {
+    let mut results = Results {
         loads: Table::new(
             "Deciders: from bytes to warm",
             &[
@@ -51,31 +47,31 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         calls: Table::new("Deciders: one warm call", &["call", "median µs", "p99 µs"]),
         times: if settings.quick { 2_000 } else { 20_000 },
     };
-    sheet.loads.note(format!(
+    results.loads.note(format!(
         "{} instances and a spare are loaded. At start machine code is loaded that the build made; \
          compiling is what it saves.",
         engine.config().instances
     ));
     let read = |name| ArtifactFiles::read(&directory, name);
-    sheet.router(&engine, &read("router")?.artifact())?;
-    sheet.pheromone(&engine, &read("pheromone")?.artifact())?;
-    sheet.health(&engine, &read("health")?.artifact())?;
-    sheet.agents(&engine, &read("agents")?.artifact())?;
-    sheet.policy(&engine, &read("policy")?.artifact())?;
-    sheet.calls.note(
+    results.router(&engine, &read("router")?.artifact())?;
+    results.pheromone(&engine, &read("pheromone")?.artifact())?;
+    results.health(&engine, &read("health")?.artifact())?;
+    results.agents(&engine, &read("agents")?.artifact())?;
+    results.policy(&engine, &read("policy")?.artifact())?;
+    results.calls.note(
         "Peer: the smallest call (`health: no probes`) is what crossing into WebAssembly and back costs. \
          p99 is wall time, so it also shows what else the machine does.",
     );
-    Ok(vec![sheet.loads, sheet.calls])
+    Ok(vec![results.loads, results.calls])
 }
 
-/// Where the built deciders are.
+/// The folder of the built deciders.
 pub fn components() -> PathBuf {
     let given = std::env::var_os("KGENTS_COMPONENTS").map(PathBuf::from);
     given.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/components"))
 }
 
-impl Sheet {
+impl Results {
     /// Loads a decider without precompiled code and with it, and instantiates.
     fn load<T, I>(
         &mut self,
@@ -105,7 +101,7 @@ impl Sheet {
         Ok(handle)
     }
 
-    /// Measures a call, `share` times fewer than the shortest ones.
+    /// Measures a call with `self.times / share` repetitions.
     fn call<T, E: std::error::Error + Send + Sync + 'static>(
         &mut self,
         name: &str,
@@ -122,7 +118,11 @@ impl Sheet {
     }
 
     fn router(&mut self, engine: &Engine, artifact: &Artifact<'_>) -> Result<()> {
-        let router = self.load(artifact, |it| Router::load(engine, it), Router::instantiate)?;
+        let router = self.load(
+            artifact,
+            |artifact| Router::load(engine, artifact),
+            Router::instantiate,
+        )?;
         let question = router::Question {
             text: "translate this contract into German".into(),
             target: None,
@@ -166,7 +166,7 @@ impl Sheet {
         self.call("router: 32 candidates", 1, || {
             router.decide(&question, &full)
         })?;
-        let model = router.model(&learnt())?;
+        let model = router.model(&trained_tables())?;
         let vectors = router::Vectors {
             words: direction(7).collect(),
             plain: direction(7).collect(),
@@ -186,7 +186,7 @@ impl Sheet {
     }
 
     fn pheromone(&mut self, engine: &Engine, artifact: &Artifact<'_>) -> Result<()> {
-        let load = |it: &Artifact<'_>| Pheromones::load(engine, it);
+        let load = |artifact: &Artifact<'_>| Pheromones::load(engine, artifact);
         let pheromones = self.load(artifact, load, Pheromones::instantiate)?;
         let draft = pheromone::Draft {
             kind: "WARNING".into(),
@@ -219,7 +219,11 @@ impl Sheet {
     }
 
     fn health(&mut self, engine: &Engine, artifact: &Artifact<'_>) -> Result<()> {
-        let health = self.load(artifact, |it| Health::load(engine, it), Health::instantiate)?;
+        let health = self.load(
+            artifact,
+            |artifact| Health::load(engine, artifact),
+            Health::instantiate,
+        )?;
         let probe = |number: u64| health::Probe {
             at_ms: NOW_MS + number,
             outcome: health::Outcome::Answered(12),
@@ -237,7 +241,11 @@ impl Sheet {
     }
 
     fn agents(&mut self, engine: &Engine, artifact: &Artifact<'_>) -> Result<()> {
-        let agents = self.load(artifact, |it| Agents::load(engine, it), Agents::instantiate)?;
+        let agents = self.load(
+            artifact,
+            |artifact| Agents::load(engine, artifact),
+            Agents::instantiate,
+        )?;
         let message = agents::Message {
             agent: "b-gent".into(),
             text: "How many tokens does translation have left?".into(),
@@ -256,7 +264,7 @@ impl Sheet {
     }
 
     fn policy(&mut self, engine: &Engine, artifact: &Artifact<'_>) -> Result<()> {
-        let load = |it: &Artifact<'_>| Policy::load_decider(engine, it);
+        let load = |artifact: &Artifact<'_>| Policy::load_decider(engine, artifact);
         // Asking for the schema takes a fresh instance.
         let policy = self.load(artifact, load, Policy::schema)?;
         let source = policy::Source {
@@ -304,21 +312,20 @@ impl Sheet {
 
 /// Routes of the measured model.
 const ROUTES: usize = 150;
-/// Examples of each.
+/// Examples per route.
 const EXAMPLES: usize = 100;
-/// Numbers in one of its vectors.
+/// Dimensions of the model's vectors.
 const DIMENSIONS: usize = 64;
 
-/// A unit vector of its own for each route: signs by the bits of a mixed number.
+/// A pseudo-random unit vector for each route.
 fn direction(route: usize) -> impl Iterator<Item = f32> {
     let mixed = (route as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let sign = move |bit: usize| if mixed >> bit & 1 == 0 { 0.125 } else { -0.125 };
     (0..DIMENSIONS).map(sign)
 }
 
-/// A model whose examples all lie where their routes do: how they lie makes no
-/// difference to the work.
-fn learnt() -> router::Tables {
+/// A model whose examples equal their route's vector. The values do not affect the timing.
+fn trained_tables() -> router::Tables {
     let step = |x: f32| if x > 0.0 { 127 } else { -127 };
     let routes = || (0..ROUTES).flat_map(|route| std::iter::repeat_n(route, EXAMPLES));
     let examples = router::Examples {

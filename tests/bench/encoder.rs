@@ -1,4 +1,4 @@
-//! The encoder: a text to its vector, with each kernel this machine has.
+//! Encoder latency with each SIMD kernel that this machine supports.
 
 use std::hint::black_box;
 use std::path::PathBuf;
@@ -18,9 +18,6 @@ const LAYERS: usize = 6;
 const INNER: usize = 4 * DIMENSIONS;
 
 /// Opens the installed model.
-///
-/// # Errors
-/// When there is none.
 pub fn open() -> Result<Encoder> {
     let variable = |name| std::env::var_os(name);
     let path: PathBuf = default_path(
@@ -31,10 +28,7 @@ pub fn open() -> Result<Encoder> {
     Encoder::open(&path).context("the model is not installed: kgents model install")
 }
 
-/// Measures texts of several lengths.
-///
-/// # Errors
-/// When the model is broken. Without a model, the table says so.
+/// Measures texts of several lengths. Without a model, the table has a note instead.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let mut table = Table::new(
         "Encoder",
@@ -81,7 +75,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
 }
 
 fn row(table: &mut Table, name: &str, tokens: usize, texts: u32, times: &Times) {
-    // Four square matrices of attention, and into the inner layer and back.
+    // Four attention matrices and two feed-forward ones.
     let a_token = LAYERS * (4 * DIMENSIONS * DIMENSIONS + 2 * DIMENSIONS * INNER);
     let one = times.median() / texts;
     table.row([
@@ -93,7 +87,7 @@ fn row(table: &mut Table, name: &str, tokens: usize, texts: u32, times: &Times) 
     ]);
 }
 
-/// A text of exactly so many tokens.
+/// A text of exactly `tokens` tokens.
 fn text_of(encoder: &Encoder, tokens: usize) -> Result<String> {
     let mut text = String::new();
     for word in WORDS.split(' ').cycle() {

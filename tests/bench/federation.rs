@@ -11,10 +11,7 @@ use crate::{Settings, sidecars};
 
 const LOSS_PERCENT: u64 = 20;
 
-/// Measures both.
-///
-/// # Errors
-/// When clusters do not converge, or a call fails.
+/// Measures gossip and calls.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     Ok(vec![gossip(settings.quick)?, calls(settings.quick)?])
 }

@@ -7,16 +7,15 @@ use anyhow::Result;
 use crate::agent::{self, Agent};
 use crate::audit::bare_sync;
 use crate::load::{Load, Round, Target, Until};
-use crate::mesh::{Mesh, Place};
+use crate::mesh::{Mesh, MeshFolders};
 use crate::table::{Cell, Table};
 use crate::timing::{Times, microseconds};
 use crate::{Settings, process};
 
-/// Name of the agent whose answers are tasks, of which the mesh remembers the
-/// owner.
+/// The agent that responds with tasks, so that the mesh must record their owners.
 const TASKS: &str = "tasks";
 
-/// What is called in one row of the table.
+/// One row of the table.
 struct Case {
     name: String,
     connections: usize,
@@ -24,7 +23,7 @@ struct Case {
     path: &'static str,
 }
 
-/// How long is measured.
+/// The length and number of rounds.
 struct Plan {
     warm_up: Duration,
     round: Duration,
@@ -41,9 +40,6 @@ struct Side {
 }
 
 /// Measures at 1, 32 and 256 connections.
-///
-/// # Errors
-/// When mesh or agent do not start, or answer wrongly.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let plan = if settings.quick {
         Plan {
@@ -60,7 +56,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     };
     let sync = bare_sync(&settings.work.join("bare"), plan.round)?;
     let agent = Agent::start()?;
-    let mesh = Place::new(&settings.work)?.up()?;
+    let mesh = MeshFolders::new(&settings.work)?.up()?;
     for (name, path) in [(agent::NAME, agent::MESSAGES), (TASKS, agent::TASKS)] {
         mesh.add(name, &agent::card_of(name, &agent.authority, path))?;
     }
@@ -143,7 +139,7 @@ async fn compare(
 }
 
 impl Side {
-    /// One round, with the processor time of mesh and agent during it.
+    /// Runs one round, and adds the CPU time of the mesh and the agent.
     async fn take(
         &mut self,
         load: &mut Load,
@@ -173,7 +169,7 @@ impl Side {
         self.requests() / self.took.as_secs_f64()
     }
 
-    fn a_request(&self, cpu: Option<Duration>) -> Cell {
+    fn per_request(&self, cpu: Option<Duration>) -> Cell {
         cpu.map_or(Cell::Missing, |cpu| {
             Cell::Number(cpu.as_secs_f64() * 1e6 / self.requests(), 1)
         })
@@ -183,8 +179,8 @@ impl Side {
 fn cells(case: &Case, direct: Side, hop: Side) -> Vec<Cell> {
     let ratio = hop.rate() / direct.rate();
     let rates = (direct.rate(), hop.rate());
-    let mesh = hop.a_request(hop.mesh);
-    let agent = direct.a_request(direct.agent);
+    let mesh = hop.per_request(hop.mesh);
+    let agent = direct.per_request(direct.agent);
     let (direct, hop) = (Times::of(direct.nanoseconds), Times::of(hop.nanoseconds));
     vec![
         Cell::text(case.name.as_str()),

@@ -12,28 +12,28 @@ use tokio::task::JoinSet;
 
 use crate::timing::nanoseconds;
 
-/// What a body in chunks ends with.
+/// The end of a chunked body.
 const LAST_CHUNK: &[u8] = b"\r\n0\r\n\r\n";
-/// Room for one answer.
+/// Buffer size for one response.
 const ANSWER_BYTES: usize = 16 * 1024;
 
-/// One request, ready to be sent again and again.
+/// A serialized request.
 #[derive(Clone)]
 pub struct Target {
-    /// Whom to connect to, `127.0.0.1:PORT`.
+    /// The server, `127.0.0.1:PORT`.
     pub authority: String,
     /// The whole request, head and body.
     request: Arc<[u8]>,
-    /// What the body of every answer must contain.
+    /// Text that every response body must contain.
     answer: &'static str,
 }
 
-/// A JSON-RPC message in words, and what is in every right answer to it.
+/// A JSON-RPC request with a text message.
 pub const MESSAGE: &str = r#"{"jsonrpc":"2.0","id":"5d3a","method":"SendMessage","params":{"message":{"messageId":"0b6f6b1e-3c1e-4b0e-8f43-9d8a3f8d2a11","role":"ROLE_USER","parts":[{"text":"how many tokens does the translation team have left?"}]}}}"#;
 const ANSWERED: &str = r#""result":"#;
 
 impl Target {
-    /// [`MESSAGE`], posted to a path, with a bearer token where one is asked for.
+    /// Posts [`MESSAGE`] to a path, with an optional bearer token.
     pub fn message(authority: &str, path: &str, token: Option<&str>) -> Self {
         let authorization = token.map_or_else(String::new, |token| {
             format!("Authorization: Bearer {token}\r\n")
@@ -51,7 +51,7 @@ impl Target {
         }
     }
 
-    /// A plain GET, and what is in every right answer to it.
+    /// A GET whose response must contain `answer`.
     pub fn get(authority: &str, path: &str, answer: &'static str) -> Self {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {authority}\r\n\r\n");
         Self {
@@ -65,18 +65,18 @@ impl Target {
 /// When a round of load ends.
 #[derive(Clone, Copy)]
 pub enum Until {
-    /// After so long.
+    /// After this duration.
     Time(Duration),
-    /// After so many requests.
+    /// After this many requests.
     Requests(u64),
 }
 
-/// What a round came to.
+/// The result of one round.
 #[derive(Default)]
 pub struct Round {
     /// How long it took.
     pub took: Duration,
-    /// How long each answer took, in nanoseconds.
+    /// The latency of each request, in nanoseconds.
     pub nanoseconds: Vec<u32>,
 }
 
@@ -88,9 +88,6 @@ pub struct Load {
 
 impl Load {
     /// Opens the connections.
-    ///
-    /// # Errors
-    /// When the target cannot be connected to.
     pub async fn open(target: &Target, connections: usize) -> Result<Self> {
         let mut open = Vec::with_capacity(connections);
         for _ in 0..connections {
@@ -102,10 +99,7 @@ impl Load {
         })
     }
 
-    /// Sends requests on all connections.
-    ///
-    /// # Errors
-    /// The first wrong answer or broken connection.
+    /// Sends requests on all connections. Fails at the first wrong response or broken connection.
     pub async fn run(&mut self, until: Until) -> Result<Round> {
         let began = Instant::now();
         let left = Arc::new(AtomicU64::new(match until {
@@ -175,7 +169,7 @@ impl Connection {
         }
     }
 
-    /// Reads one whole answer: its body.
+    /// Reads one response and returns its body.
     async fn answer(&mut self) -> Result<&[u8]> {
         self.buffer.clear();
         let (start, end) = loop {
@@ -186,7 +180,7 @@ impl Connection {
             };
             let end = match length {
                 Some(length) => start.saturating_add(length),
-                // Chunks stay as they came: what is looked for is short.
+                // Chunks are not decoded: the expected text is too short to span two.
                 None if self.buffer.ends_with(LAST_CHUNK) => self.buffer.len(),
                 None => continue,
             };
@@ -200,7 +194,7 @@ impl Connection {
     }
 }
 
-/// One less to do, if there is one.
+/// Decrements the remaining requests. False if none is left.
 fn take_one(left: &AtomicU64) -> bool {
     left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
         left.checked_sub(1)
@@ -208,8 +202,8 @@ fn take_one(left: &AtomicU64) -> bool {
     .is_ok()
 }
 
-/// Where the body begins, and how long it is if that is said instead of sending
-/// it in chunks, once the whole head is there.
+/// Parses a response head into the body's offset and its length, which is `None` if chunked.
+/// Returns `None` while the head is incomplete.
 fn head(bytes: &[u8]) -> Result<Option<(usize, Option<usize>)>> {
     let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") else {
         return Ok(None);
@@ -238,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_whole_when_its_length_is_there() {
+    fn the_head_gives_the_body_offset_and_length() {
         assert_eq!(head(b"HTTP/1.1 200 OK\r\nContent-").unwrap(), None);
         let whole = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
         assert_eq!(head(whole).unwrap(), Some((38, Some(2))));
@@ -247,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_no_success_is_shown() {
+    fn an_error_status_is_reported() {
         let error = head(b"HTTP/1.1 401 Unauthorized\r\n\r\nno").unwrap_err();
         assert!(error.to_string().contains("401"), "{error}");
         assert!(head(b"HTTP/1.1 200 OK\r\n\r\n").is_err());

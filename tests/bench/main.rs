@@ -38,13 +38,13 @@ use table::Table;
 
 const USAGE: &str = "usage: bench [SUBJECT] [--quick] [--clinc150 DIR] [--output text|json]";
 
-/// One measurement.
+/// A benchmark.
 struct Subject {
     name: &'static str,
     run: fn(&Settings) -> Result<Vec<Table>>,
 }
 
-/// In the order they run: what matters most comes first.
+/// In the order they run, the most important first.
 const SUBJECTS: [Subject; 14] = [
     Subject {
         name: "hop",
@@ -104,17 +104,17 @@ const SUBJECTS: [Subject; 14] = [
     },
 ];
 
-/// What every measurement is told.
+/// Options of every benchmark.
 pub struct Settings {
-    /// Whether a rough figure will do: all subjects together in under a minute.
+    /// Trades precision for speed: all benchmarks finish in under a minute.
     pub quick: bool,
-    /// An empty folder on the disk that the build is on; taken away at the end.
+    /// An empty folder under `target`, removed at the end.
     pub work: PathBuf,
-    /// Where the lines of CLINC150 are, if they are.
+    /// The folder of the CLINC150 dataset.
     pub clinc150: Option<PathBuf>,
 }
 
-/// What was asked for on the command line.
+/// The command line.
 struct Arguments {
     subject: Option<String>,
     quick: bool,
@@ -122,7 +122,7 @@ struct Arguments {
     clinc150: Option<PathBuf>,
 }
 
-// As the binary has it.
+// The allocator of the `kgents` binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -179,8 +179,7 @@ fn parse(words: &[String]) -> Result<Arguments> {
 
 fn measure(arguments: &Arguments) -> Result<()> {
     let target = target()?;
-    // Not the system's temporary folder: that may lie in memory, where a sync
-    // costs nothing.
+    // The system's temporary folder may be a tmpfs, where a sync costs nothing.
     let work = tempfile::Builder::new()
         .prefix("bench-")
         .tempdir_in(&target)
@@ -223,7 +222,7 @@ fn measure(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// The build's folder: this program lies in `TARGET/PROFILE/examples`.
+/// Cargo's target folder. This program is in `TARGET/PROFILE/examples`.
 fn target() -> Result<PathBuf> {
     let program = std::env::current_exe().context("this program does not know where it lies")?;
     program

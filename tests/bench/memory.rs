@@ -1,31 +1,28 @@
-//! Memory of the mesh: idle, and while it serves; it should level off.
+//! Memory of the mesh when idle and under load.
 
 use anyhow::{Context, Result};
 
 use crate::agent::{self, Agent};
 use crate::load::{Load, Target, Until};
-use crate::mesh::{Mesh, Place, binary};
+use crate::mesh::{Mesh, MeshFolders, binary};
 use crate::table::{Cell, Table};
 use crate::{Settings, process};
 
 /// Callers at once.
 const CONNECTIONS: usize = 32;
-/// After so many parts of the load memory is looked at.
-const LOOKS: u64 = 10;
+/// Number of samples during the load.
+const SAMPLES: u64 = 10;
 
 /// Measures idle and after each tenth of the load.
-///
-/// # Errors
-/// When mesh or agent do not start, or answer wrongly.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let requests: u64 = if settings.quick { 10_000 } else { 1_000_000 };
     let agent = Agent::start()?;
-    let mesh = Place::new(&settings.work)?.up()?;
+    let mesh = MeshFolders::new(&settings.work)?.up()?;
     let mut table = Table::new(
         "Memory of the mesh",
         &["", "in RAM MiB", "of it anonymous MiB", "most ever MiB"],
     );
-    look(&mut table, "idle, just started", &mesh);
+    sample(&mut table, "idle, just started", &mesh);
     let card = agent::card_of(agent::NAME, &agent.authority, agent::TASKS);
     mesh.add(agent::NAME, &card)?;
     let path = format!("/agents/{}", agent::NAME);
@@ -34,10 +31,10 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         .enable_all()
         .build()?;
     let mut load = runtime.block_on(Load::open(&target, CONNECTIONS))?;
-    for part in 1..=LOOKS {
-        runtime.block_on(load.run(Until::Requests(requests / LOOKS)))?;
-        let so_far = requests / LOOKS * part;
-        look(&mut table, &format!("after {so_far} requests"), &mesh);
+    for part in 1..=SAMPLES {
+        runtime.block_on(load.run(Until::Requests(requests / SAMPLES)))?;
+        let so_far = requests / SAMPLES * part;
+        sample(&mut table, &format!("after {so_far} requests"), &mesh);
     }
     mesh.stop()?;
     let size = std::fs::metadata(binary()?)?.len();
@@ -50,7 +47,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     Ok(vec![table])
 }
 
-fn look(table: &mut Table, when: &str, mesh: &Mesh) {
+fn sample(table: &mut Table, when: &str, mesh: &Mesh) {
     let mebibytes = |bytes: u64| Cell::Number(bytes as f64 / f64::from(1 << 20), 1);
     let row = match process::memory(mesh.pid()).context("no /proc") {
         Ok(memory) => [

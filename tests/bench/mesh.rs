@@ -1,5 +1,4 @@
-//! The real mesh, as an operator starts it: `kgents init`, `kgents up`, agents
-//! registered over its API, stopped at the end.
+//! Runs the `kgents` binary for benchmarks, as an operator would.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -15,25 +14,22 @@ use serde_json::Value;
 const LOG: &str = "mesh.log";
 
 /// A mesh folder and a data folder, for one mesh at a time.
-pub struct Place {
+pub struct MeshFolders {
     work: PathBuf,
 }
 
-/// A mesh that runs; killed when dropped, stopped by [`Mesh::stop`].
+/// A running mesh, killed on drop.
 pub struct Mesh {
     child: Child,
-    place: Place,
+    place: MeshFolders,
     /// Where callers connect, `127.0.0.1:PORT`.
     pub authority: String,
-    /// From starting the process until it said that it listens.
+    /// Time from spawning to listening.
     pub listening_after: Duration,
 }
 
-impl Place {
-    /// Makes the folders below `work`: `kgents init`.
-    ///
-    /// # Errors
-    /// When it fails.
+impl MeshFolders {
+    /// Runs `kgents init` below `work`.
     pub fn new(work: &Path) -> Result<Self> {
         std::fs::create_dir_all(work)?;
         let place = Self {
@@ -58,19 +54,13 @@ impl Place {
         Ok(command)
     }
 
-    /// A token that is good for an hour; works while no mesh runs.
-    ///
-    /// # Errors
-    /// When the command fails.
+    /// Issues a token for an hour. No mesh needs to run.
     pub fn token(&self) -> Result<String> {
         let mut command = self.kgents()?;
         run(command.args(["token", "--ttl", "1h"]))
     }
 
-    /// Starts the mesh and waits until it listens.
-    ///
-    /// # Errors
-    /// When it does not come up: its last words are in the error.
+    /// Starts the mesh and waits until it listens. An error includes its log.
     pub fn up(self) -> Result<Mesh> {
         let log = self.work.join(LOG);
         let mut command = self.kgents()?;
@@ -109,40 +99,28 @@ impl Place {
 }
 
 impl Mesh {
-    /// Its process.
+    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// A token for it.
-    ///
-    /// # Errors
-    /// When the command fails.
+    /// Issues a caller's token.
     pub fn token(&self) -> Result<String> {
         self.place.token()
     }
 
-    /// A token for a gateway before it.
-    ///
-    /// # Errors
-    /// When the command fails.
+    /// Issues a gateway's token.
     pub fn gateway_token(&self) -> Result<String> {
         let mut command = self.place.kgents()?;
         run(command.args(["token", "--gateway", "measured", "--ttl", "1h"]))
     }
 
-    /// A token with which a sidecar joins as `agent`.
-    ///
-    /// # Errors
-    /// When the command fails.
+    /// Issues a token with which a sidecar joins as `agent`.
     pub fn join_token(&self, agent: &str) -> Result<String> {
         run(self.place.kgents()?.args(["identity", "join", agent]))
     }
 
     /// Registers an agent by its card and lets everyone use it.
-    ///
-    /// # Errors
-    /// When the mesh refuses it.
     pub fn add(&self, name: &str, card: &str) -> Result<()> {
         let file = self.place.work.join(format!("{name}.json"));
         std::fs::write(&file, card)?;
@@ -152,23 +130,17 @@ impl Mesh {
         Ok(())
     }
 
-    /// Stops it as an operator would and waits for it: its place.
-    ///
-    /// # Errors
-    /// When it ends badly.
-    pub fn stop(self) -> Result<Place> {
+    /// Stops the mesh gracefully and returns its folders.
+    pub fn stop(self) -> Result<MeshFolders> {
         self.end(Signal::TERM)
     }
 
-    /// Ends it as a power cut would, without a word: its place.
-    ///
-    /// # Errors
-    /// When it cannot be ended.
-    pub fn kill(self) -> Result<Place> {
+    /// Kills the mesh and returns its folders.
+    pub fn kill(self) -> Result<MeshFolders> {
         self.end(Signal::KILL)
     }
 
-    fn end(mut self, signal: Signal) -> Result<Place> {
+    fn end(mut self, signal: Signal) -> Result<MeshFolders> {
         kill_process(Pid::from_child(&self.child), signal).context("cannot stop the mesh")?;
         let status = self.child.wait()?;
         ensure!(
@@ -176,7 +148,7 @@ impl Mesh {
             "the mesh ended with {status}"
         );
         let work = self.place.work.clone();
-        Ok(Place { work })
+        Ok(MeshFolders { work })
     }
 }
 
@@ -188,10 +160,7 @@ impl Drop for Mesh {
     }
 }
 
-/// The binary of the build that this program is of.
-///
-/// # Errors
-/// When it is not built.
+/// The `kgents` binary of this program's profile.
 pub fn binary() -> Result<PathBuf> {
     let program = std::env::current_exe()?;
     let name = format!("kgents{}", std::env::consts::EXE_SUFFIX);
@@ -203,7 +172,7 @@ pub fn binary() -> Result<PathBuf> {
     binary.context("`kgents` is not built beside this program: cargo xtask build")
 }
 
-/// Runs a command to its end: what it printed.
+/// Runs a command and returns its standard output.
 fn run(command: &mut Command) -> Result<String> {
     let output = command.output()?;
     let said = String::from_utf8_lossy(&output.stderr);

@@ -13,10 +13,7 @@ use crate::table::{Cell, Table};
 use crate::timing::Times;
 use crate::{Settings, process};
 
-/// Measures all three.
-///
-/// # Errors
-/// When a call fails.
+/// Measures metering, tracing and views.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let mut table = Table::new("Metering, tracing and views", &["measure", "value"]);
     let scale = if settings.quick { 1 } else { 10 };

@@ -4,18 +4,17 @@
 use std::fs;
 use std::time::Duration;
 
-/// Processor time of all threads of a process since it began, its own and the
-/// kernel's on its behalf, to a hundredth of a second.
+/// User and system CPU time of a process, with a resolution of 10 ms.
 pub fn cpu(pid: u32) -> Option<Duration> {
     times(pid, 2)
 }
 
-/// The same with that of the processes it started and waited for.
+/// Like [`cpu`], including children that have been waited for.
 pub fn cpu_with_children(pid: u32) -> Option<Duration> {
     times(pid, 4)
 }
 
-/// The first of a process' times: its own, the kernel's, and both of its children.
+/// Sums the first `count` of `utime`, `stime`, `cutime` and `cstime`.
 fn times(pid: u32, count: usize) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The second field is the program's name in brackets and may hold anything.
@@ -32,11 +31,11 @@ fn times(pid: u32, count: usize) -> Option<Duration> {
 /// Memory of a process, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Memory {
-    /// What is in RAM.
+    /// Resident set size.
     pub resident: u64,
-    /// The part of it that no file stands behind: what the process made.
+    /// The anonymous part of the resident set.
     pub anonymous: u64,
-    /// The most that was ever in RAM.
+    /// Peak resident set size.
     pub peak: u64,
 }
 

@@ -2,8 +2,8 @@
 //! `sensing` runs 10,000 in a mesh, `condition` compares with a CEL interpreter, and `live`
 //! times a reload.
 //!
-//! The many are copies of one that is shipped, under names of their own: each has its own
-//! component, machine code and instance, as different ones would.
+//! The reflexes are renamed copies of a shipped one. Each has its own component, machine code and
+//! instance.
 
 mod condition;
 mod live;
@@ -29,13 +29,13 @@ use crate::{Settings, process};
 
 /// The rule that is measured: senses warnings, counts them, limits an agent.
 const RULE: &str = "back-off-on-warnings";
-/// A reflex of the build.
+/// Reads a shipped reflex.
 fn shipped(name: &str) -> Result<Vec<u8>> {
     let path = components().join("reflexes").join(format!("{name}.wasm"));
     fs::read(&path).with_context(|| format!("cannot read `{}`", path.display()))
 }
 
-/// A rule, compiled.
+/// Compiles a rule.
 fn compiled(settings: &Settings, text: &str) -> Result<Vec<u8>> {
     let checked = kgents_reflex_compiler::check(text);
     let checked = checked.map_err(|found| anyhow::anyhow!("{found:?}"))?;
@@ -45,25 +45,22 @@ fn compiled(settings: &Settings, text: &str) -> Result<Vec<u8>> {
         .component)
 }
 
-/// Measures all of it.
-///
-/// # Errors
-/// When the rule is not built, does not load or does not react.
+/// Runs all reflex benchmarks.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
-    let room = Room::open(&shipped(RULE)?)?;
+    let template = ReflexTemplate::open(&shipped(RULE)?)?;
     let share = if settings.quick { 10 } else { 1 };
     Ok(vec![
-        room.one(settings, 50_000 / share)?,
-        room.memory(2_000 / share)?,
+        template.one(settings, 50_000 / share)?,
+        template.memory(2_000 / share)?,
         sensing::run(settings, 10_000 / share, share)?,
         sensing::requests(settings, 20_000 / share)?,
         condition::run(settings, 2_000 / share)?,
         live::run(settings, 20 / share)?,
-        room.deployed(settings, 50_000 / share)?,
+        template.deployed(settings, 50_000 / share)?,
     ])
 }
 
-struct Room {
+struct ReflexTemplate {
     engine: ReflexEngine,
     /// The rule's component without its manifest.
     component: Vec<u8>,
@@ -72,13 +69,13 @@ struct Room {
     code: Vec<u8>,
 }
 
-/// Processor time of this thread: what else the machine does is not in it.
+/// CPU time of this thread.
 fn spent() -> Duration {
     let now = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(now.tv_sec.unsigned_abs(), now.tv_nsec as u32)
 }
 
-/// Does the work once unmeasured, then so many times.
+/// Warms up once, then times `times` runs.
 fn measure(times: usize, mut work: impl FnMut() -> Result<()>) -> Result<Times> {
     work()?;
     let mut all = Vec::with_capacity(times);
@@ -90,8 +87,7 @@ fn measure(times: usize, mut work: impl FnMut() -> Result<()>) -> Result<Times> 
     Ok(Times::of(all))
 }
 
-/// What the rule is shown: three warnings, one of them strong, so that it looks at all of
-/// them and does nothing.
+/// Three warnings, only one of them strong, so the rule reads all and does not fire.
 fn stimulus() -> Stimulus {
     let now = Moment {
         seconds: 1_795_500_000,
@@ -117,8 +113,8 @@ fn react(reflex: &Reflex, stimulus: &Stimulus) -> Result<()> {
     Ok(())
 }
 
-impl Room {
-    /// Of a compiled rule.
+impl ReflexTemplate {
+    /// Precompiles a rule's component.
     fn open(whole: &[u8]) -> Result<Self> {
         let manifest = Manifest::read(whole)?;
         let mut section = Vec::new();
@@ -139,7 +135,7 @@ impl Room {
         })
     }
 
-    /// The rule under another name, with machine code of its own, which is not compiled anew.
+    /// A renamed copy of the component, and its machine code, without compiling again.
     fn copy(&self, number: usize) -> (Vec<u8>, Vec<u8>) {
         let mut component = self.component.clone();
         let manifest = Manifest {
@@ -157,7 +153,7 @@ impl Room {
         Ok(self.engine.load(&component, Some(&code))?)
     }
 
-    fn shelf(&self, folder: &Path) -> Result<ComponentCache> {
+    fn cache(&self, folder: &Path) -> Result<ComponentCache> {
         Ok(ComponentCache::open(
             &self.engine,
             &ComponentCacheConfig::new(folder),
@@ -178,15 +174,15 @@ impl Room {
             reflex.cool();
             Ok(())
         })?;
-        // Each is loaded once: that is what is measured.
-        let shelf = self.shelf(&settings.work.join("one"))?;
+        // Each is loaded only once, to measure the first load.
+        let cache = self.cache(&settings.work.join("one"))?;
         let count = times.div_ceil(50);
         let mut digests = Vec::with_capacity(count);
         for number in 0..=count {
             let (component, code) = self.copy(number);
-            digests.push(*shelf.deploy(&component, Some(&code))?.digest());
+            digests.push(*cache.deploy(&component, Some(&code))?.digest());
         }
-        let found = digests.iter().map(|digest| shelf.find(digest));
+        let found = digests.iter().map(|digest| cache.find(digest));
         let found: Vec<_> = found.collect::<Result<Vec<_>, _>>()?;
         let mut next = found.iter().flatten();
         let first = measure(count, || {
@@ -213,7 +209,7 @@ impl Room {
         Ok(table)
     }
 
-    /// What each takes, loaded and with an instance.
+    /// Memory per reflex, after loading and after instantiating.
     fn memory(&self, count: usize) -> Result<Table> {
         let mut table = Table::new(
             "Reflexes: what each takes",
@@ -225,7 +221,7 @@ impl Room {
             let maps = open_maps().context("no /proc")?;
             anyhow::Ok((memory.resident as f64 / 1024.0, maps as f64))
         };
-        // What the allocator keeps from before would hide what is taken.
+        // Memory that the allocator has retained would hide the growth.
         let before = look()?;
         let loaded = (0..count).map(|number| self.load(number));
         let loaded: Vec<_> = loaded.collect::<Result<Vec<_>>>()?;
@@ -260,16 +256,16 @@ impl Room {
         Ok(table)
     }
 
-    /// More than can be loaded at once.
+    /// Deploys more reflexes than the cache can hold.
     fn deployed(&self, settings: &Settings, count: usize) -> Result<Table> {
         let mut table = Table::new("Reflexes: many deployed", &["", "figure"]);
         let stimulus = stimulus();
-        let shelf = self.shelf(&settings.work.join("many"))?;
+        let cache = self.cache(&settings.work.join("many"))?;
         let mut all: Vec<Deployed> = Vec::with_capacity(count);
         let began = spent();
         for number in 0..count {
             let (component, code) = self.copy(number);
-            all.push(shelf.deploy(&component, Some(&code))?);
+            all.push(cache.deploy(&component, Some(&code))?);
         }
         let deploying = (spent() - began) / u32::try_from(count)?;
         let began = spent();
@@ -277,7 +273,7 @@ impl Room {
             react(&one.reflex()?, &stimulus)?;
         }
         let calling = (spent() - began) / u32::try_from(count)?;
-        let figures = shelf.figures();
+        let figures = cache.figures();
         let memory = process::memory(std::process::id()).context("no /proc")?;
         let whole = |number: usize| Cell::Number(number as f64, 0);
         let mebibytes = |bytes: f64| Cell::Number(bytes / f64::from(1 << 20), 0);

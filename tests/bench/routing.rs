@@ -1,5 +1,4 @@
-//! Routing: how well questions find their agent, and what that costs, measured with
-//! the functions behind `kgents router eval`, which are the mesh's own routing.
+//! Routing accuracy and latency, measured with the functions behind `kgents router eval`.
 //!
 //! The labelled questions of CLINC150 are not in the repository: `--clinc150 DIR`
 //! names a folder with `train.jsonl`, `validation.jsonl` and `test.jsonl`, a line
@@ -7,9 +6,8 @@
 //! al. 2019, "An Evaluation Dataset for Intent Classification and Out-of-Scope
 //! Prediction", <https://github.com/clinc/oos-eval>, CC BY 3.0.
 //!
-//! Reading order: this file (what is measured with), `clinc` (how well), `trace` (how
-//! much is answered from memory), `cost` (what a decision takes), `zero` (agents
-//! without examples), `large` (very many of them), `peer` (beside somebody else's).
+//! Modules: `clinc` (accuracy), `trace` (cache hit rate), `cost` (latency), `zero` (agents without
+//! examples), `large` (100,000 skills), `peer` (comparison with semantic-router).
 
 mod clinc;
 mod cost;
@@ -35,28 +33,25 @@ use crate::encoder;
 use crate::table::Table;
 use clinc::Clinc;
 
-/// Of so many questions one is asked where a rough figure will do.
+/// With `--quick`, one in this many queries is used.
 const ONE_IN: usize = 10;
 /// Root of the callers' identities.
 const TRUST_DOMAIN: &str = "mesh.local";
-/// The policies of a mesh that says nothing of them.
+/// Permits everything.
 const OPEN: &str = "@id(\"open\") permit (principal, action, resource);";
-/// Those that hide a third of CLINC150's agents from everybody.
+/// Hides a third of CLINC150's agents.
 const HIDING: &str = r#"@id("open") permit (principal, action, resource);
 @id("hiding") forbid (principal, action, resource is Agent)
 when { resource has name && resource.name like "*e" };"#;
 
-/// What trials are made of.
+/// The deciders and the encoder that all trials share.
 struct Mesh {
     router: Router,
     policy: Arc<PolicyStore>,
     encoder: Option<Arc<dyn Encode>>,
 }
 
-/// Measures what there is data for.
-///
-/// # Errors
-/// When a decider is not built, or a file is not as it must be.
+/// Runs the benchmarks whose data is available.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let mesh = Mesh::open()?;
     let mut tables = vec![zero::run(settings, &mesh)?, large::run(settings, &mesh)?];
@@ -81,7 +76,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         cost::run(settings, &clinc, &trial, &mut costs)?;
         if tier == Tier::Static {
             mesh.policy.reload(&[policies(HIDING)])?;
-            cost::as_in_a_mesh(settings, &clinc, &trial, ", some agents hidden", &mut costs)?;
+            cost::steady_state(settings, &clinc, &trial, ", some agents hidden", &mut costs)?;
             mesh.policy.reload(&[policies(OPEN)])?;
         }
         drop(trial);
@@ -139,7 +134,7 @@ fn policies(text: &str) -> Source {
     }
 }
 
-/// Whether the right agent comes first, be it chosen or not.
+/// Whether the right agent ranks first, even if below the threshold.
 fn is_right(decision: &kgents_engine::deciders::router::Decision, line: &Labelled) -> bool {
     let next = decision.alternatives.first().map(|next| &next.agent);
     decision.agent.as_ref().or(next) == line.route.as_ref()

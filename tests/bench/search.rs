@@ -1,5 +1,4 @@
-//! The search for candidates among the cards: by words, by meaning, and the two
-//! together as the router asks for them; and what it costs that a card changes.
+//! Latency of lexical, vector and hybrid search over cards, and of an index update.
 
 pub mod cards;
 
@@ -20,11 +19,7 @@ const CANDIDATES: usize = 32;
 /// Skills of all cards together.
 const SKILLS: [usize; 3] = [1_000, 10_000, 100_000];
 
-/// Measures with some hundred, some thousand and, unless a rough figure will do, some
-/// ten thousand cards.
-///
-/// # Errors
-/// Never with the cards that it makes.
+/// Measures each size. `--quick` skips the largest.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let mut table = Table::new(
         "Search for candidates, one thread",
@@ -42,12 +37,12 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     Ok(vec![table])
 }
 
-/// An index and what it is asked.
+/// An index and its queries.
 struct Measured {
     skills: usize,
     times: usize,
     index: Index,
-    /// In the order of no index.
+    /// The skills' vectors, outside the index.
     vectors: Vec<Quantized>,
     questions: Vec<(String, Embedding)>,
     cards: Cards,
@@ -97,7 +92,7 @@ impl Measured {
         Ok(())
     }
 
-    /// What comparing takes where the vectors lie in one piece.
+    /// Times a scan of contiguous vectors.
     fn scan(&self) -> Times {
         let mut scores = Vec::new();
         let mut questions = self.questions.iter().cycle();
@@ -109,7 +104,7 @@ impl Measured {
         })
     }
 
-    /// What the best candidates take, by words and perhaps by meaning.
+    /// Times a lexical search, or a hybrid one if `by_meaning`.
     fn search(&self, by_meaning: bool) -> Times {
         let mut questions = self.questions.iter().cycle();
         Times::measure(self.times, || {
@@ -119,7 +114,7 @@ impl Measured {
         })
     }
 
-    /// What the best candidates take by both, from the question's words on.
+    /// Times encoding and hybrid search together.
     fn encoded(&self, encoder: &Encoder) -> Times {
         let mut questions = self.questions.iter().cycle();
         Times::measure(self.times, || {
@@ -129,7 +124,7 @@ impl Measured {
         })
     }
 
-    /// What it takes to make the index after another card of one agent.
+    /// Times an index update for one changed card.
     fn change(&mut self) -> Result<Times> {
         let keys: Vec<AgentKey> = self.index.agents().cloned().collect();
         let picked = |cards: &mut Cards| {
@@ -146,7 +141,7 @@ impl Measured {
     }
 }
 
-/// A sum over all bytes: what memory gives, without arithmetic to speak of.
+/// Sums all bytes, as a baseline for memory bandwidth.
 fn read(vectors: &[Quantized]) -> u64 {
     let sum = |vector: &Quantized| {
         let (words, _) = vector.values.as_chunks::<8>();

@@ -1,5 +1,5 @@
-//! Processor time of one hop, of two sidecars and of nginx as a plain proxy, in turns. Also a
-//! sidecar's start and memory.
+//! CPU time per request of one hop, two sidecars, and nginx as a plain proxy. Also a sidecar's
+//! start time and memory.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use kgents_tests::process::Killed;
 
 use crate::agent::{self, Agent};
 use crate::load::{Load, Target, Until};
-use crate::mesh::{Mesh, Place, binary};
+use crate::mesh::{Mesh, MeshFolders, binary};
 use crate::table::{Cell, Table};
 use crate::{Settings, process};
 
@@ -21,12 +21,9 @@ const CONNECTIONS: usize = 32;
 const SETTLE: Duration = Duration::from_millis(500);
 
 /// Measures at 32 connections.
-///
-/// # Errors
-/// When a process does not start, or answers wrongly.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let (work, agent) = (settings.work.join("sidecars"), Agent::start()?);
-    let mesh = Place::new(&work)?.up()?;
+    let mesh = MeshFolders::new(&work)?.up()?;
     for name in ["plain", agent::NAME] {
         mesh.add(
             name,
@@ -91,7 +88,7 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     Ok(vec![table, idle])
 }
 
-/// Measures each case, of a name, a target and the processes that serve it, in turns.
+/// Measures the cases in alternating rounds. A case is a name, a target and its process ids.
 pub async fn compare(
     cases: &[(&str, Target, Vec<u32>)],
     nucleus: u32,
@@ -145,8 +142,8 @@ pub async fn compare(
     Ok(table)
 }
 
-/// Starts the sidecar of the agent that `arguments` begin with. Returns where its agent calls it,
-/// and the time until it was ready.
+/// Starts a sidecar for the agent named by the first argument. Returns its outbound address and its
+/// start time.
 fn sidecar(mesh: &Mesh, work: &Path, arguments: &[&str]) -> Result<(Killed, String, Duration)> {
     let name = arguments.first().context("no agent")?;
     let mut command = Command::new(binary()?.with_file_name("kgents-sidecar"));

@@ -1,7 +1,5 @@
-//! Spin applications: the gateway component on our engine, fresh and reused, in
-//! Spin itself where there is one, beside the native listener and a component
-//! that always says the same; how long an application takes to start; and what
-//! one more costs in memory.
+//! Throughput, start time and memory of Spin applications. The gateway component, with fresh and
+//! reused instances, is compared with Spin itself, the native listener and a static component.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -11,12 +9,12 @@ use kgents_tests::{App, Runtime};
 
 use crate::agent::{self, Agent};
 use crate::load::{Load, Round, Target, Until};
-use crate::mesh::{Mesh, Place};
+use crate::mesh::{Mesh, MeshFolders};
 use crate::table::{Cell, Table};
 use crate::timing::{Times, microseconds, milliseconds, nanoseconds};
 use crate::{Settings, process};
 
-/// Path of the static component, and what it says.
+/// The static component's path and response.
 const HELLO: (&str, &str) = ("/", "hello");
 /// Requests that one instance serves where it is reused.
 const REUSE: u32 = 1000;
@@ -38,8 +36,8 @@ enum Guest {
     Gateway,
 }
 
-/// What is in every application's surroundings.
-struct Surroundings {
+/// The mesh and folders that all applications share.
+struct Environment {
     work: PathBuf,
     agent: Agent,
     mesh: Mesh,
@@ -47,10 +45,7 @@ struct Surroundings {
     gateway_token: String,
 }
 
-/// Measures everything.
-///
-/// # Errors
-/// When something does not start, or answers wrongly.
+/// Runs all Spin benchmarks.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let (round, rounds) = if settings.quick {
         (Duration::from_millis(500), 2)
@@ -58,12 +53,12 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         (Duration::from_secs(2), 5)
     };
     let agent = Agent::start()?;
-    let mesh = Place::new(&settings.work)?.up()?;
+    let mesh = MeshFolders::new(&settings.work)?.up()?;
     mesh.add(
         agent::NAME,
         &agent::card_of(agent::NAME, &agent.authority, agent::MESSAGES),
     )?;
-    let here = Surroundings {
+    let env = Environment {
         work: settings.work.clone(),
         token: mesh.token()?,
         gateway_token: mesh.gateway_token()?,
@@ -71,11 +66,11 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
         mesh,
     };
     let tables = vec![
-        requests(&here, round, rounds)?,
-        starts(&here, settings)?,
-        memory(&here)?,
+        requests(&env, round, rounds)?,
+        starts(&env, settings)?,
+        memory(&env)?,
     ];
-    here.mesh.stop()?;
+    env.mesh.stop()?;
     Ok(tables)
 }
 
@@ -101,7 +96,7 @@ fn variants() -> Vec<Variant> {
 }
 
 /// Requests a second, and what each costs, at every number of connections.
-fn requests(here: &Surroundings, round: Duration, rounds: u32) -> Result<Table> {
+fn requests(env: &Environment, round: Duration, rounds: u32) -> Result<Table> {
     let mut table = Table::new(
         "Spin components beside the native listener",
         &[
@@ -118,13 +113,13 @@ fn requests(here: &Surroundings, round: Duration, rounds: u32) -> Result<Table> 
         .enable_all()
         .build()?;
     let native = Target::message(
-        &here.mesh.authority,
+        &env.mesh.authority,
         &format!("/agents/{}", agent::NAME),
-        Some(&here.token),
+        Some(&env.token),
     );
     let apps = variants()
         .into_iter()
-        .map(|variant| Ok((variant, here.start(&variant)?)))
+        .map(|variant| Ok((variant, env.start(&variant)?)))
         .collect::<Result<Vec<(Variant, App)>>>()?;
     for connections in [1, 32, 256] {
         let spent = runtime.block_on(spend(
@@ -132,13 +127,13 @@ fn requests(here: &Surroundings, round: Duration, rounds: u32) -> Result<Table> 
             connections,
             round,
             rounds,
-            here.mesh.pid(),
+            env.mesh.pid(),
             None,
         ))?;
         table.row(spent.cells("native listener", connections));
         for (variant, app) in &apps {
-            let behind = (variant.guest == Guest::Gateway).then(|| here.mesh.pid());
-            let target = here.target(variant, app)?;
+            let behind = (variant.guest == Guest::Gateway).then(|| env.mesh.pid());
+            let target = env.target(variant, app)?;
             let spent = runtime.block_on(spend(
                 &target,
                 connections,
@@ -153,7 +148,7 @@ fn requests(here: &Surroundings, round: Duration, rounds: u32) -> Result<Table> 
     table.note(format!(
         "Fresh: an instance a request, which is Spin's rule. Reused: `reuse = {REUSE}` in the manifest. \
          The agent behind the mesh, its audit records, and the generator share the machine ({} is the agent's process).",
-        here.agent.pid()
+        env.agent.pid()
     ));
     if Runtime::spin().is_none() {
         table.note(
@@ -163,7 +158,7 @@ fn requests(here: &Surroundings, round: Duration, rounds: u32) -> Result<Table> 
     Ok(table)
 }
 
-/// What one side spent.
+/// Time and CPU used by one side.
 struct Spent {
     took: Duration,
     nanoseconds: Vec<u32>,
@@ -224,7 +219,7 @@ impl Spent {
 }
 
 /// From starting the process to the first answer.
-fn starts(here: &Surroundings, settings: &Settings) -> Result<Table> {
+fn starts(env: &Environment, settings: &Settings) -> Result<Table> {
     let times = if settings.quick { 2 } else { 10 };
     let mut table = Table::new(
         "An application's start, from exec to the first answer",
@@ -236,11 +231,11 @@ fn starts(here: &Surroundings, settings: &Settings) -> Result<Table> {
     for variant in variants().iter().filter(|variant| variant.reuse.is_none()) {
         let (mut cold, mut warm) = (Vec::new(), Vec::new());
         for _ in 0..times {
-            let state = tempfile::tempdir_in(&here.work)?;
+            let state = tempfile::tempdir_in(&env.work)?;
             for found in [&mut cold, &mut warm] {
                 let began = Instant::now();
-                let app = here.start_in(variant, Some(state.path()))?;
-                let target = here.target(variant, &app)?;
+                let app = env.start_in(variant, Some(state.path()))?;
+                let target = env.target(variant, &app)?;
                 runtime.block_on(async {
                     Load::open(&target, 1).await?.run(Until::Requests(1)).await
                 })?;
@@ -256,14 +251,14 @@ fn starts(here: &Surroundings, settings: &Settings) -> Result<Table> {
 }
 
 /// What one more component costs in RAM: loaded, and after it has answered.
-fn memory(here: &Surroundings) -> Result<Table> {
+fn memory(env: &Environment) -> Result<Table> {
     let mut table = Table::new(
         "Memory of one more application's component",
         &["", "KiB each"],
     );
     let resident = |app: &App| process::memory(app.pid()).map_or(0, |memory| memory.resident);
-    let one = App::start(&Runtime::Ours, &here.copies(1)?, &[]);
-    let many = App::start(&Runtime::Ours, &here.copies(COPIES)?, &[]);
+    let one = App::start(&Runtime::Ours, &env.copies(1)?, &[]);
+    let many = App::start(&Runtime::Ours, &env.copies(COPIES)?, &[]);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -290,7 +285,7 @@ fn memory(here: &Surroundings) -> Result<Table> {
     Ok(table)
 }
 
-impl Surroundings {
+impl Environment {
     fn start(&self, variant: &Variant) -> Result<App> {
         self.start_in(variant, None)
     }

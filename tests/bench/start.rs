@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use crate::load::{Load, Target, Until};
-use crate::mesh::{Mesh, Place, binary};
+use crate::mesh::{Mesh, MeshFolders, binary};
 use crate::table::{Cell, Table};
 use crate::timing::{Times, milliseconds, nanoseconds};
 use crate::{Settings, process};
 
-/// An agent of the mesh's own: it needs nobody else to answer.
+/// A built-in agent, which needs no upstream.
 const OWN_AGENT: &str = "/agents/echo";
 
-/// How often it was started in one way.
+/// The samples of one kind of start.
 #[derive(Default)]
 struct Starts {
     listening: Vec<u32>,
@@ -22,10 +22,7 @@ struct Starts {
     cpu: Vec<u32>,
 }
 
-/// Measures the three ways.
-///
-/// # Errors
-/// When the mesh does not start or does not answer.
+/// Measures first starts, restarts, and starts after a crash.
 pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let (times, requests) = if settings.quick {
         (2, 2_000)
@@ -38,12 +35,12 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
     let (mut first, mut again, mut killed) =
         (Starts::default(), Starts::default(), Starts::default());
     for number in 0..times {
-        let place = Place::new(&settings.work.join(format!("first-{number}")))?;
+        let place = MeshFolders::new(&settings.work.join(format!("first-{number}")))?;
         let mesh = runtime.block_on(first.start(place))?;
         let mesh = runtime.block_on(again.start(mesh.stop()?))?;
         mesh.stop()?;
     }
-    let mut place = Place::new(&settings.work.join("killed"))?;
+    let mut place = MeshFolders::new(&settings.work.join("killed"))?;
     for _ in 0..times {
         let mesh = place.up()?;
         let target = Target::message(&mesh.authority, OWN_AGENT, Some(&mesh.token()?));
@@ -84,9 +81,9 @@ pub fn run(settings: &Settings) -> Result<Vec<Table>> {
 }
 
 impl Starts {
-    /// Starts the mesh and asks it one thing.
-    async fn start(&mut self, place: Place) -> Result<Mesh> {
-        // Made before, since a caller has its token before it calls.
+    /// Starts the mesh and makes one call.
+    async fn start(&mut self, place: MeshFolders) -> Result<Mesh> {
+        // Issued first, so that it is not timed.
         let token = place.token()?;
         let began = Instant::now();
         let mesh = place.up()?;

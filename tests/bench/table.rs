@@ -14,9 +14,9 @@ pub struct Table {
 
 /// One field of a table.
 pub enum Cell {
-    /// Words.
+    /// Text.
     Text(String),
-    /// A figure and how many decimals of it mean something.
+    /// A number and its decimal places.
     Number(f64, usize),
     /// Not measured here.
     Missing,
@@ -38,12 +38,12 @@ impl Table {
         self.rows.push(cells.into_iter().collect());
     }
 
-    /// Says below the table what the figures are to be held against.
+    /// Adds a note below the table.
     pub fn note(&mut self, text: impl Into<String>) {
         self.notes.push(text.into());
     }
 
-    /// For programs: rows as objects by column, figures unrounded.
+    /// The rows as JSON objects, with unrounded numbers.
     pub fn json(&self) -> Value {
         let row = |cells: &Vec<Cell>| {
             let fields = self.columns.iter().zip(cells);
@@ -60,7 +60,7 @@ impl Table {
 }
 
 impl Cell {
-    /// Words.
+    /// A text cell.
     pub fn text(text: impl Into<String>) -> Self {
         Self::Text(text.into())
     }
@@ -121,7 +121,7 @@ impl fmt::Display for Table {
     }
 }
 
-/// The first column to the left, figures to the right.
+/// Aligns the first column left and the others right.
 fn line(f: &mut fmt::Formatter<'_>, cells: &[String], widths: &[usize]) -> fmt::Result {
     for (column, (cell, width)) in cells.iter().zip(widths).enumerate() {
         match column {
@@ -132,7 +132,7 @@ fn line(f: &mut fmt::Formatter<'_>, cells: &[String], widths: &[usize]) -> fmt::
     writeln!(f)
 }
 
-/// A figure with its thousands set apart: `12,345.6`.
+/// Formats with thousands separators: `12,345.6`.
 fn grouped(number: f64, decimals: usize) -> String {
     let text = format!("{number:.decimals$}");
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_get_figures_unrounded_and_what_is_missing_as_null() {
+    fn json_has_unrounded_numbers_and_null_for_missing_cells() {
         let mut table = Table::new("t", &["a", "b"]);
         table.row([Cell::Number(1.25, 0), Cell::Missing]);
         assert_eq!(table.json()["rows"], json!([{"a": 1.25, "b": null}]));

@@ -5,24 +5,21 @@ use std::time::{Duration, Instant};
 
 use crate::table::Cell;
 
-/// How long something took, each time.
+/// A set of durations.
 #[derive(Default)]
 pub struct Times {
-    /// Sorted, in nanoseconds; what took longer than 4 s is counted as 4 s.
+    /// Sorted, in nanoseconds, saturating at about 4 s.
     nanoseconds: Vec<u32>,
 }
 
 impl Times {
-    /// Times as they came.
+    /// Sorts the samples.
     pub fn of(mut nanoseconds: Vec<u32>) -> Self {
         nanoseconds.sort_unstable();
         Self { nanoseconds }
     }
 
-    /// Does the work once unmeasured, then so many times.
-    ///
-    /// # Errors
-    /// The first error of the work.
+    /// Warms up once, then times `times` runs. Stops at the first error.
     pub fn try_measure<T, E>(
         times: usize,
         mut work: impl FnMut() -> Result<T, E>,
@@ -38,45 +35,44 @@ impl Times {
         Ok(Self::of(spent))
     }
 
-    /// Does the work once unmeasured, then so many times.
+    /// Warms up once, then times `times` runs.
     pub fn measure<T>(times: usize, mut work: impl FnMut() -> T) -> Self {
         let endless = || Ok::<_, std::convert::Infallible>(work());
         Self::try_measure(times, endless).unwrap_or_default()
     }
 
-    /// All of them, sorted.
+    /// The samples, sorted.
     pub fn nanoseconds(&self) -> &[u32] {
         &self.nanoseconds
     }
 
-    /// What `share` (0 to 1) of the times are not above.
+    /// The quantile at `share`, from 0 to 1.
     pub fn quantile(&self, share: f64) -> Duration {
         let last = self.nanoseconds.len().saturating_sub(1);
         let at = (last as f64 * share.clamp(0.0, 1.0)).round() as usize;
         Duration::from_nanos(self.nanoseconds.get(at).copied().unwrap_or(0).into())
     }
 
-    /// What all of them together took, shared out evenly.
+    /// The arithmetic mean.
     pub fn mean(&self) -> Duration {
         let sum: u64 = self.nanoseconds.iter().copied().map(u64::from).sum();
         let count = u64::try_from(self.nanoseconds.len()).unwrap_or(u64::MAX);
         Duration::from_nanos(sum.checked_div(count).unwrap_or(0))
     }
 
-    /// The middle one.
+    /// The 50th percentile.
     pub fn median(&self) -> Duration {
         self.quantile(0.5)
     }
 }
 
-/// Work that takes so long and touches nothing: what the machine adds to it, it adds to any
-/// other as well.
-pub struct Idling {
+/// A loop of fixed length that touches no memory. Its tail latency shows the machine's noise.
+pub struct BusyLoop {
     turns: u64,
 }
 
-impl Idling {
-    /// Work of about this length.
+impl BusyLoop {
+    /// A loop that takes about `length`.
     pub fn of(length: Duration) -> Self {
         const TURNS: u64 = 10_000;
         let turns = Self { turns: TURNS };
@@ -87,7 +83,7 @@ impl Idling {
         }
     }
 
-    /// Does it.
+    /// Runs the loop.
     pub fn run(&self) {
         for turn in 0..self.turns {
             black_box(turn);
@@ -100,12 +96,12 @@ pub fn nanoseconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_nanos()).unwrap_or(u32::MAX)
 }
 
-/// In microseconds, with so many decimals.
+/// A cell in microseconds.
 pub fn microseconds(duration: Duration, decimals: usize) -> Cell {
     Cell::Number(duration.as_secs_f64() * 1e6, decimals)
 }
 
-/// In milliseconds, with so many decimals.
+/// A cell in milliseconds.
 pub fn milliseconds(duration: Duration, decimals: usize) -> Cell {
     Cell::Number(duration.as_secs_f64() * 1e3, decimals)
 }
@@ -126,8 +122,8 @@ mod tests {
     }
 
     #[test]
-    fn idling_takes_longer_for_longer() {
-        let turns = |nanoseconds| Idling::of(Duration::from_nanos(nanoseconds)).turns;
+    fn a_longer_loop_has_more_iterations() {
+        let turns = |nanoseconds| BusyLoop::of(Duration::from_nanos(nanoseconds)).turns;
         assert!(turns(1_000_000) > turns(10_000));
         assert_eq!(turns(0), 0);
     }

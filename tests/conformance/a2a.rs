@@ -1,5 +1,5 @@
-//! The A2A TCK: on an agent of the official Python SDK, alone and through a mesh; and on a
-//! mesh in front of an agent that leaves it as much to do as there is.
+//! Runs the A2A TCK on an agent of the official Python SDK, directly and through a mesh, and on a
+//! mesh in front of a minimal agent.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,12 +14,12 @@ use crate::comparison::Comparison;
 use crate::outcome::{self, Checks};
 use crate::process::{self, Server};
 use crate::scripted::Scripted;
-use crate::{Ended, Settings};
+use crate::{Settings, SuiteResult};
 
 /// Name of the SDK's agent in the mesh, as its card has it.
 pub const AGENT: &str = "conformance";
 
-/// The TCK shows no token, so that callers without identity are let in.
+/// The TCK sends no token, so anonymous callers are allowed.
 const MESH: &str =
     "anonymous: allow\nreflexes: {shipped: []}\nnotifications: {allow: [loopback]}\n";
 /// The SDK's agent offers A2A 1.0 alone, and is compared with a mesh that does the same.
@@ -29,13 +29,10 @@ const POLICY: &str = "@id(\"tck\") permit (principal == User::\"anonymous\", act
 /// It takes one minute on two idle cores, most of it waiting.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// Runs the TCK on all of them, two at once.
-///
-/// # Errors
-/// When something that it needs does not start.
-pub fn run(settings: &Settings) -> Result<Ended> {
+/// Runs the TCK on each target, two at a time.
+pub fn run(settings: &Settings) -> Result<SuiteResult> {
     let Some(tck) = &settings.tck else {
-        return Ok(Ended::Skipped(
+        return Ok(SuiteResult::Skipped(
             "no checkout of its TCK; `git clone -b 1.0-dev https://github.com/a2aproject/a2a-tck`, \
              then --tck a2a-tck"
                 .into(),
@@ -49,7 +46,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
     );
     let python = match python(&root().join("tests/conformance/requirements.txt")) {
         Ok(python) => python,
-        Err(why) => return Ok(Ended::Skipped(why)),
+        Err(why) => return Ok(SuiteResult::Skipped(why)),
     };
     fs::create_dir_all(&settings.work)?;
     let suite = Tck {
@@ -70,7 +67,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
     };
     let (streaming, unary) = at_once(|| scripted("scripted", true), || scripted("unary", false));
     let revision = process::revision(&tck)?;
-    Ok(Ended::Ran(vec![
+    Ok(SuiteResult::Ran(vec![
         Comparison {
             name: "a2a-tck".into(),
             about: format!(
@@ -95,21 +92,15 @@ pub fn run(settings: &Settings) -> Result<Ended> {
     ]))
 }
 
-/// The agent of the official SDK.
-///
-/// # Errors
-/// When it does not start.
+/// Starts the agent of the official SDK.
 pub fn sdk_agent(python: &Path, log: &Path) -> Result<Server> {
     let mut command = Command::new(python);
     command.arg(root().join("tests/conformance/agent.py"));
     Server::start(&mut command, log).context("the agent does not start")
 }
 
-/// A mesh in which anybody may use the agent at this URL. `yaml` is added to its mesh.yaml.
-///
-/// # Errors
-/// When it does not take the agent.
-pub fn mesh_before(url: &str, yaml: &str) -> Result<Mesh> {
+/// Starts a mesh in which anyone may use the agent at `url`. `yaml` is appended to mesh.yaml.
+pub fn mesh_in_front_of(url: &str, yaml: &str) -> Result<Mesh> {
     let mesh = Mesh::with(Setup {
         yaml: format!("{MESH}{yaml}"),
         files: vec![("policies/tck.cedar".into(), POLICY.into())],
@@ -125,7 +116,7 @@ pub fn mesh_before(url: &str, yaml: &str) -> Result<Mesh> {
     Ok(mesh)
 }
 
-/// Does two things at once, each of which mostly waits.
+/// Runs two closures in parallel.
 fn at_once<T: Send>(
     one: impl FnOnce() -> Result<T> + Send,
     other: impl FnOnce() -> Result<T>,
@@ -146,10 +137,9 @@ struct Tck<'a> {
 }
 
 impl Tck<'_> {
-    /// How the suite's tests end on an agent behind a mesh of its own: its tasks alone are
-    /// in the lists. `yaml` is added to its mesh.yaml.
+    /// Runs the TCK through a new mesh, so that task lists have only this agent's tasks.
     fn through_mesh(&self, side: &str, agent: &str, url: &str, yaml: &str) -> Result<Checks> {
-        let mesh = mesh_before(url, yaml)?;
+        let mesh = mesh_in_front_of(url, yaml)?;
         let checks = self.checks(side, &format!("{}/agents/{agent}", mesh.url()));
         fs::write(self.work.join(format!("a2a-{side}-mesh.log")), mesh.log())?;
         checks
@@ -163,7 +153,7 @@ impl Tck<'_> {
         )
     }
 
-    /// How the suite's tests end on what is at this URL.
+    /// Runs the TCK against this URL.
     fn checks(&self, side: &str, url: &str) -> Result<Checks> {
         let results = self.work.join(format!("a2a-{side}.jsonl"));
         if results.exists() {
@@ -189,7 +179,7 @@ impl Tck<'_> {
             .env("PYTHONPATH", root().join("tests/conformance"))
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("KGENTS_RESULTS", &results)
-            // Nothing of this machine between the suite and what it tests.
+            // Bypass any proxy of this machine.
             .env("NO_PROXY", "*");
         let log = self.work.join(format!("a2a-{side}.log"));
         process::run(&mut pytest, &log, LIMIT)?;

@@ -11,25 +11,22 @@ use kgents_tests::root;
 
 use crate::comparison::Comparison;
 use crate::outcome::{self, Checks, Outcome};
-use crate::{Ended, Settings, a2a, process};
+use crate::{Settings, SuiteResult, a2a, process};
 use kgents_tests::node;
 
 /// Each takes a few seconds.
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// Runs both clients on both sides.
-///
-/// # Errors
-/// When something that they need does not start, or a check fails without the mesh: then
-/// it would tell nothing of the mesh.
-pub fn run(settings: &Settings) -> Result<Ended> {
+/// Runs both clients, directly and through a mesh. A direct failure is an error, since the
+/// comparison would then mean nothing.
+pub fn run(settings: &Settings) -> Result<SuiteResult> {
     let work = &settings.work;
     fs::create_dir_all(work)?;
     let python = python(&root().join("tests/clients/requirements.txt"));
     let (python, node) = match (python, node::installed("conformance")) {
         (Ok(python), Ok(node)) => (python, node),
-        (Err(why), _) => return Ok(Ended::Skipped(why)),
-        (_, Err(why)) => return Ok(Ended::Skipped(format!("{why:#}"))),
+        (Err(why), _) => return Ok(SuiteResult::Skipped(why)),
+        (_, Err(why)) => return Ok(SuiteResult::Skipped(format!("{why:#}"))),
     };
     // Node looks for packages from where a script lies.
     let script = node.join("client.mjs");
@@ -45,7 +42,7 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         for (program, script) in &clients {
             let mut client = Command::new(program);
             client.arg(script).arg(url).arg(&results);
-            // Nothing of this machine between the client and what it calls.
+            // Bypass any proxy of this machine.
             let status = process::run(client.env("NO_PROXY", "*"), &log, LIMIT)?;
             ensure!(status.success(), "{}", process::tail(&log));
         }
@@ -57,9 +54,9 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         let why = check.words();
         ensure!(check.outcome == Outcome::Passed, "{name}, directly: {why}");
     }
-    let mesh = a2a::mesh_before(&agent.url, "")?;
+    let mesh = a2a::mesh_in_front_of(&agent.url, "")?;
     let through = format!("{}/agents/{}", mesh.url(), a2a::AGENT);
-    Ok(Ended::Ran(vec![Comparison {
+    Ok(SuiteResult::Ran(vec![Comparison {
         name: "a2a-clients".into(),
         about:
             "The official clients (`tests/conformance/client.py`, `client.mjs`) on the agent of \

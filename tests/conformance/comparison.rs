@@ -13,11 +13,11 @@ use crate::outcome::{Check, Checks, Outcome};
 
 /// A suite that ran directly and through the mesh.
 pub struct Comparison {
-    /// Its mark in `docs/conformance.md`, and in the list of suites' errors.
+    /// Its name in `docs/conformance.md` and in the list of suite errors.
     pub name: String,
     /// What was tested with what, with versions, as one sentence of Markdown.
     pub about: String,
-    /// Without a mesh; none where the mesh itself is what is tested.
+    /// The results without a mesh. `None` if the mesh itself is the target.
     pub direct: Option<Checks>,
     /// Through the mesh.
     pub mesh: Checks,
@@ -27,7 +27,7 @@ pub struct Comparison {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SuiteError {
-    /// What the names of the comparisons begin with that it is an error in.
+    /// The prefix of the comparisons that it applies to.
     pub suite: String,
     /// The check's name.
     pub check: String,
@@ -37,7 +37,7 @@ pub struct SuiteError {
     pub specification: String,
 }
 
-/// What the suites get wrong.
+/// The known errors of the suites.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SuiteErrors {
@@ -46,28 +46,25 @@ pub struct SuiteErrors {
 }
 
 impl SuiteErrors {
-    /// Reads the list.
-    ///
-    /// # Errors
-    /// When it cannot be read, or a line lacks its reason or its sentence.
+    /// Reads the list. Every entry must have a reason and a quotation.
     pub fn read(path: &Path) -> Result<Self> {
         let text = fs::read_to_string(path)?;
         toml::from_str(&text).with_context(|| format!("{}", path.display()))
     }
 
-    /// The error that a check rests on.
+    /// The known error for this check.
     pub fn of(&self, suite: &str, check: &str) -> Option<&SuiteError> {
         let mut errors = self.error.iter();
         errors.find(|error| suite.starts_with(&error.suite) && error.check == check)
     }
 }
 
-/// How many of all that were judged hold.
+/// A pass rate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Share {
-    /// So many hold
+    /// Checks that passed.
     pub held: usize,
-    /// of so many.
+    /// Checks that passed or failed.
     pub of: usize,
 }
 
@@ -80,11 +77,11 @@ impl std::fmt::Display for Share {
     }
 }
 
-/// A check that did not end alike: its name, directly, through the mesh.
+/// A check whose outcomes differ: its name, the direct result, and the result through the mesh.
 pub type Difference<'a> = (&'a str, Option<&'a Check>, Option<&'a Check>);
 
 impl Comparison {
-    /// What did not end alike, by name.
+    /// The checks whose outcomes differ, by name.
     pub fn differences(&self) -> Vec<Difference<'_>> {
         let Some(direct) = &self.direct else {
             return Vec::new();
@@ -99,8 +96,8 @@ impl Comparison {
             .collect()
     }
 
-    /// What holds without the mesh and not through it; where the mesh itself is
-    /// tested, what fails. Without remarks, and without the suite's own errors.
+    /// Regressions: checks that are worse through the mesh, or that fail if there is no direct run.
+    /// Remarks and known suite errors are excluded.
     pub fn lost(&self, errors: &SuiteErrors) -> Vec<(&str, Option<&Check>)> {
         let worse: Vec<(&str, Option<&Check>)> = match &self.direct {
             None => self.failed(&self.mesh),
@@ -127,8 +124,8 @@ impl Comparison {
             .collect()
     }
 
-    /// Of what must hold and was judged, how much does through the mesh, by binding: of
-    /// all, and without the suite's own errors.
+    /// The pass rate of MUST checks through the mesh by binding, with and without known suite
+    /// errors.
     pub fn musts(&self, errors: &SuiteErrors) -> BTreeMap<&str, (Share, Share)> {
         let mut musts: BTreeMap<&str, (Share, Share)> = BTreeMap::new();
         for (name, check) in &self.mesh {
@@ -148,7 +145,7 @@ impl Comparison {
         musts
     }
 
-    /// How many ended how on each side, by group, with a last row for all.
+    /// Outcome counts of each side by group, then the totals.
     pub fn rows(&self) -> Vec<(String, String, String)> {
         let both = self.direct.iter().chain([&self.mesh]);
         let groups: BTreeSet<&str> = both
@@ -169,8 +166,8 @@ impl Comparison {
         named.chain([row("**all**", None)]).collect()
     }
 
-    /// For whoever ran it: counts, then each difference with the suite's words.
-    pub fn told(&self, errors: &SuiteErrors) -> String {
+    /// A text report: the counts, then each difference with the suite's message.
+    pub fn report(&self, errors: &SuiteErrors) -> String {
         let mut text = format!("== {}\n", self.name);
         for (group, direct, mesh) in self.rows() {
             let _ = writeln!(text, "{group:<20} {direct:<44} {mesh}");
@@ -220,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_got_worse_and_is_no_error_of_the_suite_is_lost() {
+    fn only_worse_outcomes_without_a_known_error_are_regressions() {
         use Outcome::{Failed, Passed, Remarked, Skipped};
         let comparison = Comparison {
             name: "suite".into(),
@@ -260,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_share_of_a_binding_is_told_with_and_without_the_suites_errors() {
+    fn pass_rates_are_given_with_and_without_known_errors() {
         use Outcome::{Failed, Passed, Skipped};
         let mut mesh = checks(&[
             ("a", Passed),

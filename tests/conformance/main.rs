@@ -1,5 +1,4 @@
-//! Test suites that others wrote, on agents and servers alone and on the same
-//! through a mesh: what does the mesh take away?
+//! Runs third-party conformance suites directly and through a mesh, and compares the results.
 //!
 //! `cargo xtask conformance [--tck DIR] [--rmcp DIR] [SUITE…]` builds and runs this. It
 //! prints what differs with the suite's own words, writes `docs/conformance.md`, and fails
@@ -32,7 +31,7 @@ const USAGE: &str = "usage: conformance [--tck DIR] [--rmcp DIR] [SUITE…]";
 /// A suite and what it runs on.
 struct Suite {
     name: &'static str,
-    run: fn(&Settings) -> Result<Ended>,
+    run: fn(&Settings) -> Result<SuiteResult>,
 }
 
 /// In the order they run.
@@ -51,21 +50,21 @@ const SUITES: [Suite; 3] = [
     },
 ];
 
-/// What came of a suite.
-pub enum Ended {
+/// The result of a suite.
+pub enum SuiteResult {
     /// It ran.
     Ran(Vec<Comparison>),
-    /// It cannot run here, and why.
+    /// It was skipped for this reason.
     Skipped(String),
 }
 
-/// What every suite is told.
+/// Options of every suite.
 pub struct Settings {
     /// A checkout of the A2A TCK, if there is one.
     pub tck: Option<PathBuf>,
     /// A checkout of rmcp with its conformance server built, if there is one.
     pub rmcp: Option<PathBuf>,
-    /// Where logs and results are kept, for people to look into.
+    /// The folder for logs and results.
     pub work: PathBuf,
 }
 
@@ -125,7 +124,7 @@ fn parse(words: &[String]) -> Result<Arguments> {
     Ok(Arguments { suites, settings })
 }
 
-/// Runs the suites and writes the page; whether the mesh kept what holds without it.
+/// Runs the suites and writes the page. Returns false on a regression.
 fn run(arguments: &Arguments) -> Result<bool> {
     let errors = SuiteErrors::read(&suite_errors())?;
     let settings = &arguments.settings;
@@ -133,12 +132,14 @@ fn run(arguments: &Arguments) -> Result<bool> {
     for suite in &arguments.suites {
         let ended = (suite.run)(settings).with_context(|| format!("suite `{}`", suite.name))?;
         match ended {
-            Ended::Skipped(why) => println!("skipped: {}: {why}", suite.name),
-            Ended::Ran(comparisons) => {
+            SuiteResult::Skipped(why) => println!("skipped: {}: {why}", suite.name),
+            SuiteResult::Ran(comparisons) => {
                 for comparison in &comparisons {
-                    print!("{}", comparison.told(&errors));
-                    if let Some(news) = page::news(&written(), comparison, &errors)? {
-                        println!("new on the page:\n{news}");
+                    print!("{}", comparison.report(&errors));
+                    if let Some(outdated_lines) =
+                        page::outdated_lines(&written(), comparison, &errors)?
+                    {
+                        println!("new on the page:\n{outdated_lines}");
                         page::write(&written(), comparison, &errors)?;
                     }
                     kept &= comparison.lost(&errors).is_empty();
@@ -150,12 +151,12 @@ fn run(arguments: &Arguments) -> Result<bool> {
     Ok(kept)
 }
 
-/// What the suites get wrong.
+/// The file of known suite errors.
 fn suite_errors() -> PathBuf {
     root().join("tests/conformance/suite-errors.toml")
 }
 
-/// The page that is written.
+/// The path of the results page.
 fn written() -> PathBuf {
     root().join("docs/conformance.md")
 }
@@ -169,33 +170,35 @@ mod third_party {
 
     #[test]
     #[ignore = "third-party"]
-    fn the_mesh_takes_nothing_away_from_a_server_of_tools() {
+    fn the_mesh_has_no_mcp_conformance_regressions() {
         check("mcp", mcp::run);
     }
 
     #[test]
     #[ignore = "third-party"]
-    fn the_mesh_takes_nothing_away_from_the_official_clients() {
+    fn the_mesh_has_no_regressions_with_the_official_clients() {
         check("clients", clients::run);
     }
 
-    /// A suite that takes no more than the package registries.
-    fn check(name: &str, suite: fn(&Settings) -> Result<Ended>) {
+    /// Runs a suite that needs no checkout, and fails on a regression.
+    fn check(name: &str, suite: fn(&Settings) -> Result<SuiteResult>) {
         let comparisons = match suite(&Settings::default()).unwrap() {
-            Ended::Ran(comparisons) => comparisons,
-            Ended::Skipped(why) => {
+            SuiteResult::Ran(comparisons) => comparisons,
+            SuiteResult::Skipped(why) => {
                 println!("skipped: {name}-conformance: {why}");
                 return;
             }
         };
         let errors = SuiteErrors::read(&suite_errors()).unwrap();
         for comparison in &comparisons {
-            if let Some(news) = page::news(&written(), comparison, &errors).unwrap() {
-                // The runner shows nothing that a test prints which passes.
+            if let Some(outdated_lines) =
+                page::outdated_lines(&written(), comparison, &errors).unwrap()
+            {
+                // Written directly, because the runner captures the output of passing tests.
                 let _ = writeln!(
                     std::io::stderr(),
                     "note: docs/conformance.md is out of date; `cargo xtask conformance {name}` \
-                     writes it. New in `{}`:\n{news}",
+                     writes it. New in `{}`:\n{outdated_lines}",
                     comparison.name
                 );
             }
@@ -203,7 +206,7 @@ mod third_party {
         let lost = comparisons
             .iter()
             .filter(|one| !one.lost(&errors).is_empty());
-        let lost: String = lost.map(|one| one.told(&errors)).collect();
+        let lost: String = lost.map(|one| one.report(&errors)).collect();
         assert!(lost.is_empty(), "{lost}");
     }
 }

@@ -13,28 +13,26 @@ use serde::Deserialize;
 use crate::comparison::Comparison;
 use crate::outcome::{Check, Checks, Outcome};
 use crate::process::{self, Server};
-use crate::{Ended, Settings};
+use crate::{Settings, SuiteResult};
 use kgents_tests::node;
 
 /// Revisions of the specification.
 const REVISIONS: [&str; 2] = ["2026-07-28", "2025-11-25"];
 
-/// The suite shows no token, so that callers without identity are let in.
+/// The suite sends no token, so anonymous callers are allowed.
 const MESH: &str = "anonymous: allow\nreflexes: {shipped: []}\n";
 const POLICY: &str = "@id(\"mcp\") permit (principal == User::\"anonymous\", action, resource);";
 
 /// It takes some fifteen seconds.
 const LIMIT: Duration = Duration::from_secs(180);
-/// The server of rmcp is compiled once.
+/// The timeout for building the rmcp server.
 const COMPILING: Duration = Duration::from_secs(900);
 /// What rmcp's own repository calls its server for this suite.
 const UPSTREAM: &str = "conformance-server";
 
-/// Beginnings of scenarios and checks about tools, prompts and resources that the suite
-/// wants a server to have for it alone. Without them some of these pass by chance. Those of
-/// the scenarios that begin with `server-` fall short by mistake: the suite takes a tool for
-/// missing at the code -32601 alone, while the specification has -32602 for that, and so it
-/// waits in vain for what the tool would have done.
+/// Prefixes of the checks that need the suite's fixtures, which the mesh's own server lacks. Some
+/// would pass by chance. Those that begin with `server-` fail wrongly: the suite expects -32601 for
+/// a missing tool where the specification has -32602, and then waits for the tool's effect.
 const FIXTURES: [&str; 14] = [
     "completion-complete",
     "elicitation-",
@@ -52,7 +50,7 @@ const FIXTURES: [&str; 14] = [
     "tools-call-",
 ];
 
-/// What the suite writes of a check.
+/// A check in the suite's output.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Written {
@@ -73,15 +71,12 @@ struct Details {
     untestable: bool,
 }
 
-/// Runs the suite on all of them, once for each revision.
-///
-/// # Errors
-/// When something that it needs does not start.
-pub fn run(settings: &Settings) -> Result<Ended> {
+/// Runs the suite on each server, once for each revision.
+pub fn run(settings: &Settings) -> Result<SuiteResult> {
     fs::create_dir_all(&settings.work)?;
     let node = match node::installed("conformance") {
         Ok(node) => node,
-        Err(why) => return Ok(Ended::Skipped(format!("{why:#}"))),
+        Err(why) => return Ok(SuiteResult::Skipped(format!("{why:#}"))),
     };
     let servers = servers(settings)?;
     let mesh = Mesh::with(Setup {
@@ -131,10 +126,10 @@ pub fn run(settings: &Settings) -> Result<Ended> {
         }
     }
     fs::write(settings.work.join("mcp-mesh.log"), mesh.log())?;
-    Ok(Ended::Ran(comparisons))
+    Ok(SuiteResult::Ran(comparisons))
 }
 
-/// The servers that the suite runs on: their names in the mesh, and what they are.
+/// Starts the servers. Returns each one's name in the mesh and its description.
 fn servers(settings: &Settings) -> Result<Vec<(&'static str, String, Server)>> {
     let mut ours = Command::new(compiled(&settings.work)?);
     let ours = Server::start(&mut ours, &settings.work.join("mcp-rmcp.log"))?;
@@ -157,7 +152,7 @@ fn servers(settings: &Settings) -> Result<Vec<(&'static str, String, Server)>> {
     Ok(servers)
 }
 
-/// The server of rmcp, compiled.
+/// Builds the rmcp server.
 fn compiled(work: &Path) -> Result<PathBuf> {
     let target = work.join("rmcp");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
@@ -184,7 +179,7 @@ struct Suite<'a> {
 }
 
 impl Suite<'_> {
-    /// How its checks end on the server at this URL.
+    /// Runs the suite against this URL.
     fn checks(&self, url: &str) -> Result<Checks> {
         let _ = fs::remove_dir_all(&self.results);
         let modules = self.node.join("node_modules");
@@ -227,7 +222,7 @@ fn scenario(folder: &str) -> Option<&str> {
     rest.get(..rest.len().checked_sub(TIME)?)
 }
 
-/// Adds a check under its scenario; of those with one id the second is `id#2`.
+/// Adds a check under its scenario. A repeated id becomes `id#2`.
 fn add(checks: &mut Checks, scenario: &str, written: Written) {
     let outcome = match written.status.as_str() {
         "FAILURE" | "WARNING" if written.details.untestable => Outcome::Skipped,
@@ -244,7 +239,7 @@ fn add(checks: &mut Checks, scenario: &str, written: Written) {
     };
     let first = format!("{scenario}/{}", written.id);
     if outcome == Outcome::Remarked {
-        // One tells as much as many, and none takes the number of a check.
+        // Remarks are deduplicated, and never take a check's number.
         checks.entry(first).or_insert(check);
         return;
     }
@@ -259,8 +254,7 @@ fn add(checks: &mut Checks, scenario: &str, written: Written) {
     checks.insert(name, check);
 }
 
-/// Forgets remarks but for those on what was judged on the other side: the suite's log
-/// consists of them, too.
+/// Drops remarks, which include the suite's log, unless the other side passed or failed that check.
 fn judged(checks: &mut Checks, other: &Checks) {
     let is_judged = |name: &str| {
         let other = other.get(name);

@@ -7,22 +7,22 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-/// Characters of a suite's words that are shown, at most.
+/// Longest message shown, in characters.
 const WORDS_MAX: usize = 300;
 
-/// How a check ended. Later is worse.
+/// A check's outcome, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It holds.
+    /// The check passed.
     Passed,
-    /// Not judged: the suite says what it saw where something else is allowed too.
+    /// A remark: the specification allows several behaviors.
     Remarked,
-    /// It does not apply, or what it needs could not be brought about.
+    /// Not applicable, or its precondition was not met.
     Skipped,
-    /// What is recommended or optional is not there.
+    /// A recommended or optional feature is missing.
     Short,
-    /// It does not hold.
+    /// The check failed.
     Failed,
 }
 
@@ -36,7 +36,7 @@ impl Outcome {
         Self::Skipped,
     ];
 
-    /// For people.
+    /// The name shown in tables.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Passed => "passed",
@@ -51,19 +51,19 @@ impl Outcome {
 /// One check.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Check {
-    /// How it ended.
+    /// The outcome.
     pub outcome: Outcome,
-    /// What it is counted with: a binding and a level, or a scenario.
+    /// Its group in tables: a binding and level, or a scenario.
     pub group: String,
-    /// The suite's own words where it did not pass.
+    /// The suite's message, unless it passed.
     pub why: String,
 }
 
 impl Check {
-    /// The last line of the suite's words, fit for a table: the rest is how it got there.
+    /// The last line of the message, shortened and escaped for a table.
     pub fn words(&self) -> String {
         let last = self.why.trim().lines().last().unwrap_or_default();
-        // Pytest marks so what an error says.
+        // Pytest prefixes error lines with `E`.
         let last = last.strip_prefix("E ").unwrap_or(last).trim();
         let words: String = last.chars().take(WORDS_MAX).collect();
         words.replace('|', "\\|")
@@ -80,11 +80,8 @@ struct Line {
     check: Check,
 }
 
-/// Reads what `results.py` wrote. Of a test that failed and could not be cleaned up
-/// after there are two lines; the worse one counts.
-///
-/// # Errors
-/// When there is no such file, or a line is none of its.
+/// Reads the output of `results.py`. A test whose teardown failed has two lines, and the worse one
+/// counts.
 pub fn read(path: &Path) -> Result<Checks> {
     let text =
         fs::read_to_string(path).with_context(|| format!("no results in {}", path.display()))?;
@@ -101,7 +98,7 @@ pub fn read(path: &Path) -> Result<Checks> {
     Ok(checks)
 }
 
-/// Two runs of one suite as one: the second counts where the first skipped a check.
+/// Merges two runs. The second fills in the checks that the first skipped.
 pub fn merged(mut checks: Checks, other: Checks) -> Checks {
     for (name, check) in other {
         match checks.get(&name) {
@@ -125,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn of_the_second_run_counts_what_the_first_skipped() {
+    fn a_second_run_fills_in_skipped_checks() {
         use Outcome::{Failed, Passed, Skipped};
         for (one, other, expected) in [
             (Passed, Skipped, Passed),
@@ -142,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_tells_and_breaks_no_table() {
+    fn the_message_is_the_last_line_escaped_for_a_table() {
         let check = check(Outcome::Failed, "assert x\nE   AssertionError: a | b\n");
         assert_eq!(check.words(), r"AssertionError: a \| b");
     }

@@ -1,5 +1,5 @@
-//! `docs/conformance.md`: written by hand but for one section a comparison, which
-//! stands between two marks and is replaced whenever that comparison was made.
+//! Updates the generated sections of `docs/conformance.md`, one for each comparison, between
+//! comment markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,36 +11,33 @@ use anyhow::{Context, Result};
 use crate::comparison::{Comparison, SuiteErrors};
 use crate::outcome::{Check, Outcome};
 
-/// Replaces the section of this comparison.
-///
-/// # Errors
-/// When the page cannot be read or written, or has no place for it.
+/// Replaces the section of this comparison. Fails if the page has no markers for it.
 pub fn write(page: &Path, comparison: &Comparison, errors: &SuiteErrors) -> Result<()> {
     let (_, after) = both(page, comparison, errors)?;
     fs::write(page, after)?;
     Ok(())
 }
 
-/// What the page would say that it does not say yet, line by line; none where it is up to
-/// date.
-///
-/// # Errors
-/// When the page cannot be read, or has no place for it.
-pub fn news(page: &Path, comparison: &Comparison, errors: &SuiteErrors) -> Result<Option<String>> {
+/// The lines that an update would add, or `None` if the page is current.
+pub fn outdated_lines(
+    page: &Path,
+    comparison: &Comparison,
+    errors: &SuiteErrors,
+) -> Result<Option<String>> {
     let (before, after) = both(page, comparison, errors)?;
     let known: BTreeSet<&str> = before.lines().collect();
     let new = after.lines().filter(|line| !known.contains(line));
     Ok((after != before).then(|| new.collect::<Vec<_>>().join("\n")))
 }
 
-/// The page as it is, and with this comparison.
+/// The page before and after the update.
 fn both(page: &Path, comparison: &Comparison, errors: &SuiteErrors) -> Result<(String, String)> {
     let before = fs::read_to_string(page).with_context(|| format!("{}", page.display()))?;
     let after = replaced(&before, &comparison.name, &section(comparison, errors))?;
     Ok((before, after))
 }
 
-/// The text with this between the marks of that name.
+/// Replaces the text between the markers of `name`.
 fn replaced(text: &str, name: &str, section: &str) -> Result<String> {
     let begin = format!("<!-- {name}: written by cargo xtask conformance -->\n");
     let end = format!("<!-- {name}: end -->");
@@ -53,7 +50,7 @@ fn replaced(text: &str, name: &str, section: &str) -> Result<String> {
     })
 }
 
-/// The same results make the same text.
+/// Renders a section deterministically.
 fn section(comparison: &Comparison, errors: &SuiteErrors) -> String {
     let mut text = format!("\n{}\n\n", comparison.about);
     text.push_str(match comparison.direct {
@@ -112,7 +109,7 @@ fn differences(text: &mut String, comparison: &Comparison) {
     text.push('\n');
 }
 
-/// Failed or unmet through the mesh: by the suite's own error, or not.
+/// Lists the checks that failed or were unmet through the mesh, with any known suite error.
 fn wrong(text: &mut String, comparison: &Comparison, errors: &SuiteErrors) {
     let wrong = comparison.mesh.iter();
     let mut wrong = wrong
@@ -135,7 +132,7 @@ fn wrong(text: &mut String, comparison: &Comparison, errors: &SuiteErrors) {
     text.push('\n');
 }
 
-/// What was not judged through the mesh, by the suite's reasons.
+/// Counts the checks that were skipped through the mesh, by reason.
 fn skipped(text: &mut String, comparison: &Comparison) {
     let mut reasons = BTreeMap::<String, usize>::new();
     let checks = comparison.mesh.values();
@@ -166,13 +163,13 @@ mod tests {
     }
 
     #[test]
-    fn a_page_without_a_place_says_what_to_write_into_it() {
+    fn missing_markers_are_named_in_the_error() {
         let error = replaced(PAGE, "b", "").unwrap_err().to_string();
         assert!(error.contains("<!-- b: end -->"), "{error}");
     }
 
     #[test]
-    fn the_page_says_why_something_was_not_judged_or_falls_short() {
+    fn the_page_explains_skipped_and_failed_checks() {
         let check = |outcome, why: &str| Check {
             outcome,
             group: String::new(),
@@ -192,17 +189,17 @@ mod tests {
         let page = folder.path().join("page.md");
         fs::write(&page, PAGE).unwrap();
         let errors = SuiteErrors::default();
-        let news = |comparison| news(&page, comparison, &errors).unwrap();
-        let told = news(&comparison).unwrap();
+        let outdated_lines = |comparison| outdated_lines(&page, comparison, &errors).unwrap();
+        let report = outdated_lines(&comparison).unwrap();
         for line in [
             "About it.",
             "| 2 | no such tool |",
             "| `z` | unmet: it should |",
         ] {
-            assert!(told.lines().any(|told| told == line), "{told}");
+            assert!(report.lines().any(|report| report == line), "{report}");
         }
         assert_eq!(fs::read_to_string(&page).unwrap(), PAGE);
         write(&page, &comparison, &errors).unwrap();
-        assert_eq!(news(&comparison), None);
+        assert_eq!(outdated_lines(&comparison), None);
     }
 }

@@ -11,27 +11,24 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-/// Between two looks at a process.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 /// How long a server may take until it listens.
 const STARTING: Duration = Duration::from_secs(30);
 
-/// A server that listens. Dropping it ends it.
+/// A server process, killed on drop.
 pub struct Server {
     child: Child,
-    /// Where.
+    /// The server's URL.
     pub url: String,
 }
 
 impl Server {
-    /// Starts a program that writes `{"url": …}` when it listens; the rest goes to
-    /// the log.
-    ///
-    /// # Errors
-    /// When it ends instead: its last words are in the error.
+    /// Starts a program that prints `{"url": …}` once it listens. An error includes the end of its
+    /// log.
     pub fn start(command: &mut Command, log: &Path) -> Result<Self> {
         let mut child = command
-            // It ends with its standard input, so also when this program is killed.
+            // It exits when stdin closes, even if this program is killed.
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(log)?)
@@ -41,8 +38,10 @@ impl Server {
         if let Some(stdout) = child.stdout.take() {
             BufReader::new(stdout).read_line(&mut line)?;
         }
-        let told: Option<Value> = serde_json::from_str(&line).ok();
-        let url = told.as_ref().and_then(|told| told.get("url")?.as_str());
+        let report: Option<Value> = serde_json::from_str(&line).ok();
+        let url = report
+            .as_ref()
+            .and_then(|report| report.get("url")?.as_str());
         let mut server = Self {
             child,
             url: url.unwrap_or_default().to_owned(),
@@ -54,11 +53,8 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a program that listens on loopback at the port in the variable `PORT`, and
-    /// serves there at `path`.
-    ///
-    /// # Errors
-    /// When it ends, or does not listen in time: its last words are in the error.
+    /// Starts a program that listens on `$PORT` and serves at `path`. An error includes the end of
+    /// its log.
     pub fn at_port(command: &mut Command, path: &str, log: &Path) -> Result<Self> {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let child = logged(command.env("PORT", address.port().to_string()), log)?;
@@ -85,10 +81,7 @@ impl Drop for Server {
     }
 }
 
-/// Runs a program to its end, with everything it says in the log.
-///
-/// # Errors
-/// When it cannot be started, or takes longer than the limit: it is ended then.
+/// Runs a program with its output in `log`, and kills it after `limit`.
 pub fn run(command: &mut Command, log: &Path, limit: Duration) -> Result<ExitStatus> {
     let mut child = logged(command, log)?;
     let began = Instant::now();
@@ -120,9 +113,6 @@ fn logged(command: &mut Command, log: &Path) -> Result<Child> {
 }
 
 /// The commit of a checkout.
-///
-/// # Errors
-/// Where there is none.
 pub fn revision(folder: &Path) -> Result<String> {
     let mut git = Command::new("git");
     git.arg("-C")

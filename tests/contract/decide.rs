@@ -22,14 +22,14 @@ static FILES: LazyLock<AllFiles> = LazyLock::new(|| {
 static WARM: LazyLock<Deciders> =
     LazyLock::new(|| Deciders::load(&ENGINE, &FILES.artifacts()).unwrap());
 
-/// The table of requests: a decider's, or the `bad` ones.
+/// Reads the request table of a decider, or the `bad` one.
 fn table(name: &str) -> Vec<Value> {
     let folder = root().join("components/decide/tests/requests");
     let text = fs::read(folder.join(name).with_extension("json")).unwrap();
     serde_json::from_slice(&text).unwrap()
 }
 
-/// Body and expected answer of a decider's good requests, with their names.
+/// The name, body and expected response of each valid request to a decider.
 fn good(decider: &str) -> impl Iterator<Item = (String, Vec<u8>, Value)> {
     table(decider).into_iter().map(|case| {
         let body = serde_json::to_vec(&case["request"]).unwrap();
@@ -37,14 +37,14 @@ fn good(decider: &str) -> impl Iterator<Item = (String, Vec<u8>, Value)> {
     })
 }
 
-/// The deciders, deployed: under our engine and, where there is one, under Spin.
+/// Starts the `decide` component under our runtime, and under Spin if it is installed.
 fn deployed() -> Vec<(&'static str, App)> {
     let mut runtimes = vec![Runtime::Ours];
     match Runtime::spin() {
         Some(spin) => runtimes.push(spin),
         None => println!("skipped: spin: no `spin` on the path (cargo xtask test --spin PATH)"),
     }
-    // The gateway's, which is not started.
+    // Required by the gateway component, which is not started.
     let variables = [
         ("nucleus_url", "http://127.0.0.1:9"),
         ("gateway_token", "none"),
@@ -69,7 +69,7 @@ enum RouterAsk {
 }
 
 #[derive(Serialize)]
-enum RouterSaid {
+enum RouterResponse {
     Decide(router::Step),
 }
 
@@ -83,7 +83,7 @@ enum HealthAsk {
 }
 
 #[derive(Serialize)]
-enum HealthSaid {
+enum HealthResponse {
     Judge(health::Verdict),
 }
 
@@ -106,7 +106,7 @@ enum PheromoneAsk {
 }
 
 #[derive(Serialize)]
-enum PheromoneSaid {
+enum PheromoneResponse {
     Accept(Result<pheromone::Pheromone, Vec<pheromone::Problem>>),
     Intensity(f64),
     Sense(Vec<pheromone::Sensed>),
@@ -126,7 +126,7 @@ enum PolicyAsk {
 }
 
 #[derive(Serialize)]
-enum PolicySaid {
+enum PolicyResponse {
     Evaluate(Result<Judged, Vec<policy::Problem>>),
     Load(Result<Loaded, Vec<policy::Problem>>),
     Schema(String),
@@ -145,11 +145,11 @@ struct Loaded {
 
 /// Calls the deciders through the engine, as the nucleus does.
 fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
-    let said = match decider {
+    let response = match decider {
         "router" => {
             let RouterAsk::Decide { question, evidence } = from_json(body).unwrap();
             let step = deciders.router.decide(&question, &evidence).unwrap();
-            to_json(&RouterSaid::Decide(step))
+            to_json(&RouterResponse::Decide(step))
         }
         "health" => {
             let HealthAsk::Judge {
@@ -158,34 +158,34 @@ fn ask(deciders: &Deciders, decider: &str, body: &[u8]) -> Vec<u8> {
                 now_ms,
             } = from_json(body).unwrap();
             let verdict = deciders.health.judge(&probes, limits, now_ms).unwrap();
-            to_json(&HealthSaid::Judge(verdict))
+            to_json(&HealthResponse::Judge(verdict))
         }
         "pheromone" => to_json(&ask_pheromone(deciders, from_json(body).unwrap())),
         _ => to_json(&ask_policy(deciders, from_json(body).unwrap())),
     };
-    said.unwrap()
+    response.unwrap()
 }
 
-fn ask_pheromone(deciders: &Deciders, ask: PheromoneAsk) -> PheromoneSaid {
+fn ask_pheromone(deciders: &Deciders, ask: PheromoneAsk) -> PheromoneResponse {
     let handle = &deciders.pheromone;
     match ask {
         PheromoneAsk::Accept {
             draft,
             own_kinds,
             now_ms,
-        } => PheromoneSaid::Accept(handle.accept(&draft, &own_kinds, now_ms).unwrap()),
+        } => PheromoneResponse::Accept(handle.accept(&draft, &own_kinds, now_ms).unwrap()),
         PheromoneAsk::Intensity { pheromone, now_ms } => {
-            PheromoneSaid::Intensity(handle.intensity(&pheromone, now_ms).unwrap())
+            PheromoneResponse::Intensity(handle.intensity(&pheromone, now_ms).unwrap())
         }
         PheromoneAsk::Sense {
             pheromones,
             filter,
             now_ms,
-        } => PheromoneSaid::Sense(handle.sense(&pheromones, &filter, now_ms).unwrap()),
+        } => PheromoneResponse::Sense(handle.sense(&pheromones, &filter, now_ms).unwrap()),
     }
 }
 
-fn ask_policy(deciders: &Deciders, ask: PolicyAsk) -> PolicySaid {
+fn ask_policy(deciders: &Deciders, ask: PolicyAsk) -> PolicyResponse {
     let load = |sources: &[policy::Source]| match deciders.policy.load(sources) {
         Ok(set) => Ok(set),
         Err(LoadError::Problems(problems)) => Err(problems),
@@ -196,56 +196,56 @@ fn ask_policy(deciders: &Deciders, ask: PolicyAsk) -> PolicySaid {
             sources,
             subject,
             queries,
-        } => PolicySaid::Evaluate(load(&sources).map(|set| Judged {
+        } => PolicyResponse::Evaluate(load(&sources).map(|set| Judged {
             ids: set.ids().to_vec(),
             verdicts: set.evaluate(&subject, &queries).unwrap(),
         })),
-        PolicyAsk::Load { sources } => PolicySaid::Load(load(&sources).map(|set| Loaded {
+        PolicyAsk::Load { sources } => PolicyResponse::Load(load(&sources).map(|set| Loaded {
             ids: set.ids().to_vec(),
         })),
-        PolicyAsk::Schema {} => PolicySaid::Schema(deciders.policy.schema().unwrap()),
+        PolicyAsk::Schema {} => PolicyResponse::Schema(deciders.policy.schema().unwrap()),
     }
 }
 
 #[test]
-fn the_warm_deciders_answer_as_the_table_says() {
+fn in_process_deciders_match_the_table() {
     for decider in NAMES {
         for (name, body, answer) in good(decider) {
-            let said: Value = serde_json::from_slice(&ask(&WARM, decider, &body)).unwrap();
-            assert_eq!(said, answer, "{decider}: {name}");
+            let response: Value = serde_json::from_slice(&ask(&WARM, decider, &body)).unwrap();
+            assert_eq!(response, answer, "{decider}: {name}");
         }
     }
 }
 
 /// One test, since starting an application means compiling its components.
 #[test]
-fn the_deployed_deciders_answer_as_the_warm_ones_wherever_they_run() {
+fn deployed_deciders_match_in_process_ones_on_every_runtime() {
     for (runtime, app) in deployed() {
-        good_requests_get_the_very_bytes_of_the_warm_deciders(runtime, &app);
-        bad_requests_get_the_errors_of_the_table(runtime, &app);
+        check_valid_requests(runtime, &app);
+        check_invalid_requests(runtime, &app);
         the_list_and_the_schemas_are_served(&app);
-        a_nucleus_that_asks_there_gets_the_answers_of_its_own(runtime, &app);
+        check_remote_deciders(runtime, &app);
         app.stop();
     }
 }
 
-fn good_requests_get_the_very_bytes_of_the_warm_deciders(runtime: &str, app: &App) {
+fn check_valid_requests(runtime: &str, app: &App) {
     let client = app.client(None);
     for decider in NAMES {
         for (name, body, answer) in good(decider) {
             let what = format!("{runtime}: {decider}: {name}");
             let path = kgents_decide_wire::path(decider);
             let request = client.request("POST", &path).body(body.clone());
-            let said = request.send();
-            assert_eq!(said.status, 200, "{what}: {}", said.text());
-            assert_eq!(said.json(), answer, "{what}");
-            assert_eq!(said.body, ask(&WARM, decider, &body), "{what}");
-            assert_eq!(said.header("content-type"), Some("application/json"));
+            let response = request.send();
+            assert_eq!(response.status, 200, "{what}: {}", response.text());
+            assert_eq!(response.json(), answer, "{what}");
+            assert_eq!(response.body, ask(&WARM, decider, &body), "{what}");
+            assert_eq!(response.header("content-type"), Some("application/json"));
         }
     }
 }
 
-fn bad_requests_get_the_errors_of_the_table(runtime: &str, app: &App) {
+fn check_invalid_requests(runtime: &str, app: &App) {
     let client = app.client(None);
     for case in table("bad") {
         let (method, target) = (case["method"].as_str(), case["path"].as_str());
@@ -263,15 +263,15 @@ fn bad_requests_get_the_errors_of_the_table(runtime: &str, app: &App) {
             (Value::Null, _) => Vec::new(),
             (request, _) => serde_json::to_vec(request).unwrap(),
         };
-        let said = client.request(method, target).body(body).send();
-        let told = said.json();
-        let what = format!("{runtime}: {}: {told}", case["name"]);
-        let error = &told["error"];
-        assert_eq!(Value::from(said.status), case["status"], "{what}");
+        let response = client.request(method, target).body(body).send();
+        let json = response.json();
+        let what = format!("{runtime}: {}: {json}", case["name"]);
+        let error = &json["error"];
+        assert_eq!(Value::from(response.status), case["status"], "{what}");
         assert_eq!(error["details"][0]["reason"], case["reason"], "{what}");
         assert_eq!(error["message"], case["message"], "{what}");
-        let allow = said.header("allow").is_some();
-        assert_eq!(allow, said.status == 405, "{what}");
+        let allow = response.header("allow").is_some();
+        assert_eq!(allow, response.status == 405, "{what}");
     }
 }
 
@@ -287,10 +287,10 @@ fn the_list_and_the_schemas_are_served(app: &App) {
     }
 }
 
-/// The way of the nucleus to the deployed deciders, over this crate's client.
-struct Over(Client, String);
+/// A transport to remote deciders over the test client.
+struct TestTransport(Client, String);
 
-impl Remote for Over {
+impl Remote for TestTransport {
     fn url(&self) -> &str {
         &self.1
     }
@@ -305,8 +305,8 @@ impl Remote for Over {
     }
 }
 
-fn a_nucleus_that_asks_there_gets_the_answers_of_its_own(runtime: &str, app: &App) {
-    let over = Over(app.client(None), app.url().to_owned());
+fn check_remote_deciders(runtime: &str, app: &App) {
+    let over = TestTransport(app.client(None), app.url().to_owned());
     let here = FILES.artifacts();
     let remote = Deciders::remote(&ENGINE, &here.router, &here.agents, Arc::new(over)).unwrap();
     for decider in NAMES {

@@ -19,7 +19,7 @@ static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
 });
 
 #[test]
-fn the_machine_code_of_the_build_is_what_runs() {
+fn the_precompiled_machine_code_is_used() {
     let origins = [
         DECIDERS.router.origin(),
         DECIDERS.policy.origin(),
@@ -31,7 +31,7 @@ fn the_machine_code_of_the_build_is_what_runs() {
 }
 
 #[test]
-fn the_router_asks_for_exact_names_first_and_takes_the_one() {
+fn the_router_asks_for_exact_matches_first() {
     let question = router::Question {
         text: "echo".into(),
         target: None,
@@ -63,7 +63,7 @@ fn the_router_asks_for_exact_names_first_and_takes_the_one() {
 }
 
 #[test]
-fn a_question_that_nothing_answers_ends_in_a_visible_fallback() {
+fn an_unmatched_query_ends_in_a_fallback() {
     let question = router::Question {
         text: "x".into(),
         target: None,
@@ -89,7 +89,7 @@ fn a_question_that_nothing_answers_ends_in_a_visible_fallback() {
     assert_eq!((decision.agent, decision.fallback), (None, true));
 }
 
-/// Two agents on axes of their own, so many examples of each on its axis.
+/// A model of two agents on orthogonal axes, with this many examples each.
 fn learnt(examples: u32) -> router::Tables {
     const DIMENSIONS: usize = 64;
     let axis = |place: usize| (0..DIMENSIONS).map(move |d| u8::from(d == place));
@@ -217,7 +217,7 @@ fn a_similar_text_is_weighed_by_the_share_of_its_agent() {
             cluster: cluster.into(),
             confidence: 0.9,
             cosine: 0.9,
-            // Whatever stands here.
+            // This value is ignored.
             probability: 1.0 - share,
             probability_min: 0.5,
             cosine_min: 0.7,
@@ -243,9 +243,9 @@ fn a_similar_text_is_weighed_by_the_share_of_its_agent() {
     }
 }
 
-/// The guest compares four scores at a time, by other code than the router's own tests run.
+/// Tests the guest's SIMD top-k, which the router's native tests do not run.
 #[test]
-fn of_many_routes_the_best_are_the_first_of_all() {
+fn top_k_matches_a_full_sort() {
     for routes in [1, 31, 32, 33, 64, 150, 1_000] {
         let mut tables = learnt(0);
         tables.routes = vec![tables.routes[0].clone(); routes];
@@ -274,7 +274,7 @@ fn of_many_routes_the_best_are_the_first_of_all() {
 }
 
 #[test]
-fn a_question_that_resembles_nothing_is_in_nobodys_scope() {
+fn an_unrelated_query_is_out_of_scope() {
     let model = DECIDERS.router.model(&learnt(3)).unwrap();
     let ranked = model.rank(&at(9), 32).unwrap();
     let classified = model.judge(&at(9), &ranked).unwrap().unwrap();
@@ -288,7 +288,7 @@ fn a_question_that_resembles_nothing_is_in_nobodys_scope() {
 }
 
 #[test]
-fn tables_that_do_not_fit_are_refused_by_name_and_the_model_in_use_stays() {
+fn invalid_tables_are_refused_and_the_current_model_stays() {
     let model = DECIDERS.router.model(&learnt(3)).unwrap();
     let mut tables = learnt(3);
     tables.words.biases.pop();
@@ -353,7 +353,7 @@ fn the_types_of_pheromones_are_those_that_the_host_knows() {
         assert!(accepts(kind).is_ok(), "{kind}");
     }
     let problems = accepts("STORM").unwrap_err();
-    // No type is known to the decider alone.
+    // The decider lists no type that the host lacks.
     let named = problems[0].message.split(|c: char| !c.is_ascii_uppercase());
     let named: Vec<&str> = named.filter(|word| word.len() > 3).collect();
     assert_eq!(named[1..], pheromone::KINDS);
@@ -386,7 +386,7 @@ fn health_is_judged_by_the_probes() {
 }
 
 #[test]
-fn the_meshs_own_agents_understand_and_answer() {
+fn builtin_agents_plan_and_phrase_replies() {
     let message = |agent: &str, text: &str| agents::Message {
         agent: agent.into(),
         text: text.into(),
@@ -439,7 +439,7 @@ const PERMIT: &str = r#"@id("all") permit(principal, action == Action::"invoke",
 const FORBID: &str = r#"@id("not-b") forbid(principal, action, resource == Agent::"b-gent");"#;
 
 #[test]
-fn nothing_is_allowed_by_itself_and_a_forbid_wins() {
+fn the_default_is_deny_and_a_forbid_wins() {
     let nothing = loaded("");
     assert!(!invoke(&nothing, "echo").allowed);
     let set = loaded(&format!("{PERMIT}\n{FORBID}"));
@@ -486,7 +486,7 @@ fn deeply_nested_policies_end_in_a_set_or_in_problems_never_in_a_trap() {
 }
 
 #[test]
-fn the_schema_tells_what_policies_can_speak_about() {
+fn the_schema_lists_the_entities_and_actions() {
     let schema = DECIDERS.policy.schema().unwrap();
     assert!(schema.contains("invoke"), "{schema}");
 }

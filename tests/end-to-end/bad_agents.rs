@@ -4,8 +4,7 @@ use kgents_tests::http::{Request, Stream, message};
 use kgents_tests::{Agent, AgentOptions, Client, Mesh, Setup, until};
 use serde_json::{Value, json};
 
-/// How an agent fails, and what its caller is told: the reason, its JSON-RPC
-/// code, its HTTP status, and how the trail calls it.
+/// An agent's failure, and the expected reason, JSON-RPC code, HTTP status and audit outcome.
 struct Case {
     word: &'static str,
     code: i64,
@@ -80,13 +79,13 @@ fn open_task(request: &Request) -> Stream {
     })
 }
 
-/// The decision of the trail about an answer.
+/// The audited decision of an event.
 fn decision(mesh: &Mesh, event: Option<&str>) -> Value {
     mesh.event(event.unwrap())["spec"]["decision"].clone()
 }
 
 #[test]
-fn what_an_agent_gets_wrong_is_told_in_the_callers_protocol_and_audited() {
+fn agent_failures_are_reported_in_the_callers_protocol_and_audited() {
     let agent = Agent::with(AgentOptions {
         bindings: &["JSONRPC"],
         ..AgentOptions::default()
@@ -224,7 +223,7 @@ fn client_echo(mesh: &Mesh) -> u16 {
 }
 
 #[test]
-fn a_card_that_changes_while_its_agent_is_called_is_of_the_next_call() {
+fn a_card_change_applies_from_the_next_call() {
     let [before, after] = [(); 2].map(|()| Agent::start());
     let mesh = Mesh::start();
     mesh.add(&before);
@@ -247,8 +246,8 @@ fn a_card_that_changes_while_its_agent_is_called_is_of_the_next_call() {
 }
 
 #[test]
-fn an_agent_that_refuses_the_mesh_does_not_make_its_caller_a_stranger() {
-    // An agent behind a login: the mesh is told 401, which is not the caller's.
+fn an_agents_401_is_not_reported_as_the_callers() {
+    // A second mesh serves as an agent that requires a token.
     let inner = Mesh::start();
     let mesh = Mesh::start();
     let card = json!({

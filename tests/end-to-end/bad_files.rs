@@ -14,7 +14,7 @@ fn card_at(agent: &Agent, url: &str) -> Value {
     card
 }
 
-/// Registrations that are refused, and what the refusal has to name.
+/// Invalid registrations, and the text that each error must contain.
 fn refused_registrations(agent: &Agent) -> Vec<(Value, &'static str)> {
     let card = |url| json!({ "card": card_at(agent, url) });
     let (mut without, mut nameless) = (agent.card(), agent.card());
@@ -71,7 +71,7 @@ fn an_allowed_range_admits_its_addresses_and_no_others() {
     });
     let answer = mesh.client().post("/v1/agents", &json!({ "card": card }));
     assert_eq!(answer.status, 200, "{}", answer.text());
-    // What was not allowed any more is not fetched either.
+    // A card URL outside the range is not fetched either.
     let answer = mesh
         .client()
         .post("/v1/agents", &json!({"url": agent.card_url()}));
@@ -83,7 +83,7 @@ fn an_allowed_range_admits_its_addresses_and_no_others() {
 }
 
 #[test]
-fn mistakes_in_the_mesh_folder_are_all_told_with_file_and_line() {
+fn all_errors_in_the_mesh_folder_are_reported_with_file_and_line() {
     let mesh = Mesh::folders(Setup {
         yaml: "trust_domian: x\nlisten: here\n".into(),
         files: vec![

@@ -6,9 +6,9 @@ use kgents_tests::http::message;
 use kgents_tests::{Agent, Client, Mesh};
 use serde_json::json;
 
-/// Requests that are refused: what is wrong with them, where they go, what comes
-/// back (HTTP status, `error.code`, reason), and their body. `$send` is a good
-/// SendMessage call, `$message` its params, `$call METHOD PARAMS` any other.
+/// Invalid requests: a description, the path, the expected response (HTTP status, `error.code`,
+/// reason), and the body. `$send` is a valid SendMessage call, `$message` its params, and `$call
+/// METHOD PARAMS` any other call.
 const REFUSED: &str = r#"
 malformed JSON       | /agents/parrot              | 200 -32700 JSON_PARSE            | {"jsonrpc":
 malformed JSON       | /                           | 200 -32700 JSON_PARSE            | ]
@@ -38,7 +38,7 @@ an unknown member    | /v1/route                   | 400 400 INVALID_PARAMS     
 no question          | /v1/route                   | 400 400 INVALID_PARAMS           | {"text":" "}
 "#;
 
-/// A call's body, from the way the table writes it.
+/// Expands the table's notation into a request body.
 fn body(written: &str) -> String {
     let call = |method: &str, params: &str| {
         format!(r#"{{"jsonrpc":"2.0","id":1,"method":"{method}","params":{params}}}"#)
@@ -98,7 +98,7 @@ fn refused(client: &Client, bad: &Bad<'_>) {
 }
 
 #[test]
-fn what_is_wrong_with_a_request_is_said_in_its_own_protocol() {
+fn an_invalid_request_gets_an_error_in_its_protocol() {
     let agent = Agent::start();
     let mesh = Mesh::start();
     mesh.add(&agent);
@@ -121,7 +121,7 @@ fn what_is_wrong_with_a_request_is_said_in_its_own_protocol() {
 }
 
 #[test]
-fn a_version_that_is_not_spoken_is_refused_and_an_absent_one_is_0_3() {
+fn an_unsupported_version_is_refused_and_an_absent_one_is_0_3() {
     let agent = Agent::start();
     let mesh = Mesh::start();
     mesh.add(&agent);
@@ -176,7 +176,7 @@ fn a_body_of_ten_megabytes_is_refused_in_the_callers_protocol() {
 }
 
 #[test]
-fn what_is_no_message_of_grpc_is_refused_by_its_status() {
+fn an_invalid_grpc_message_gets_a_grpc_status() {
     let mesh = Mesh::start();
     let client = mesh.client();
     let cases: [(&str, &[u8], &str); 7] = [
@@ -205,7 +205,7 @@ fn what_is_no_message_of_grpc_is_refused_by_its_status() {
 }
 
 #[test]
-fn questions_that_nobody_foresaw_are_decided_and_the_next_one_as_ever() {
+fn unusual_queries_are_routed_and_do_not_affect_the_next() {
     let mesh = Mesh::start();
     let client = mesh.client();
     let megabyte = "how many tokens are left? ".repeat(40_000);
@@ -242,7 +242,7 @@ fn questions_that_nobody_foresaw_are_decided_and_the_next_one_as_ever() {
 }
 
 #[test]
-fn bytes_that_are_no_http_harm_nobody_else() {
+fn invalid_http_does_not_affect_other_connections() {
     let mesh = Mesh::start();
     let address = mesh.url().trim_start_matches("http://").to_owned();
     for bytes in [
@@ -264,7 +264,7 @@ fn bytes_that_are_no_http_harm_nobody_else() {
 }
 
 #[test]
-fn a_failure_has_the_media_type_of_a2a_for_who_names_it() {
+fn an_error_has_the_a2a_media_type_if_the_caller_asks_for_it() {
     let mesh = Mesh::start();
     let client = mesh.client();
     let (a2a, plain) = ("application/a2a+json", "application/json");

@@ -37,7 +37,7 @@ fn cards_are_rewritten_to_the_mesh_and_advertise_every_binding() {
         let answer = client.get("/agents/parrot/.well-known/agent-card.json");
         let card = answer.json();
         let url = format!("{}/agents/parrot", mesh.url());
-        // The agent's own come first; the mesh translates the others.
+        // The agent's native bindings come first.
         let others = ["JSONRPC", "HTTP+JSON"].into_iter();
         let others = others.filter(|binding| !bindings.contains(binding));
         let all: Vec<&str> = bindings.iter().copied().chain(others).collect();
@@ -114,7 +114,7 @@ fn events_pass_one_by_one_as_they_come() {
             assert_eq!(stream.status, 200);
             assert_eq!(stream.header("content-type"), Some("text/event-stream"));
             let mut kinds = vec![kind_of(&stream.event().unwrap())];
-            // The agent sends nothing more until we have seen what it sent.
+            // The agent sends the next event only after we have seen this one.
             for _ in 0..3 {
                 agent.release();
                 kinds.push(kind_of(&stream.event().unwrap()));
@@ -182,7 +182,7 @@ fn a_task_belongs_to_the_caller_that_began_it() {
             before,
             "nothing of eve's reached the agent"
         );
-        // Whoever it belongs to is not known by name alone.
+        // An agent with the owner's name is a different principal.
         let agent_ada = Client::new(mesh.url(), Some(&mesh.token(&["--agent", "ada"])));
         assert_eq!(cancel(&agent_ada).refusal().reason, "TASK_NOT_FOUND");
         let path = format!("/agents/parrot/tasks/{id}:cancel");
@@ -229,7 +229,7 @@ fn unknown_fields_survive_both_ways_byte_for_byte() {
 }
 
 #[test]
-fn what_is_the_callers_own_stays_behind_and_what_is_the_meshs_cannot_be_forged() {
+fn caller_credentials_are_not_forwarded_and_mesh_headers_cannot_be_forged() {
     let (mesh, agent) = mesh_with(JSONRPC_ONLY);
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     let answer = mesh
@@ -257,7 +257,7 @@ fn what_is_the_callers_own_stays_behind_and_what_is_the_meshs_cannot_be_forged()
     let parts: Vec<&str> = seen.header("traceparent").split('-').collect();
     assert_eq!(parts[..2], ["00", trace]);
     assert_eq!(parts[2], "00f067aa0ba902b7", "no span is exported");
-    // The agent answers forged headers of the mesh, and a cookie.
+    // The agent responds with forged mesh headers and a cookie.
     let all = |name: &str| -> Vec<&str> {
         let headers = answer.headers.iter().filter(|(other, _)| other == name);
         headers.map(|(_, value)| value.as_str()).collect()
@@ -292,7 +292,7 @@ fn usage_that_an_agent_reports_is_charged() {
 }
 
 #[test]
-fn http_2_without_tls_is_spoken_too() {
+fn http_2_without_tls_is_supported() {
     use http_body_util::{BodyExt as _, Full};
     use hyper_util::rt::TokioExecutor;
     let (mesh, _agent) = mesh_with(JSONRPC_ONLY);

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use kgents_tests::{Agent, Mesh, Setup, root, until};
 use serde_json::{Value, json};
 
-/// The Python SDK's card of this name, and keys.
+/// A fixture signed by the Python SDK: a card or a key set.
 fn sdk(name: &str) -> String {
     let path = root()
         .join("host/protocols/card-signing/tests/sdk")
@@ -24,7 +24,7 @@ fn signature(mesh: &Mesh, agent: &str) -> Value {
 }
 
 #[test]
-fn where_signatures_are_required_only_cards_of_trusted_signers_are_taken() {
+fn required_signatures_admit_only_cards_of_trusted_signers() {
     let mesh = Mesh::with(Setup {
         yaml: "cards: {signers: {acme: keys/acme.json}, required: true}\n".into(),
         files: vec![("keys/acme.json".into(), sdk("es256.jwks.json"))],
@@ -80,7 +80,7 @@ fn where_signatures_are_required_only_cards_of_trusted_signers_are_taken() {
     assert_eq!(original, sdk("plain.json").trim_end());
 }
 
-/// Serves a document as it is by then at every path, until the process ends.
+/// Serves the document's current content at every path.
 fn serve(document: Arc<Mutex<String>>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -104,7 +104,7 @@ fn openssl(file: &Path) -> bool {
     made.is_ok_and(|made| made.status.success())
 }
 
-/// From the agent's owner, who signs and publishes, to a policy of the mesh.
+/// Covers signing, publishing the key, verification, and a policy on the signer.
 #[test]
 fn keys_are_fetched_from_signers_and_below_issuers_and_nowhere_else() {
     let (agent, signing) = (Agent::start(), Mesh::folders(Setup::default()));
@@ -173,7 +173,7 @@ fn keys_are_fetched_from_signers_and_below_issuers_and_nowhere_else() {
 }
 
 #[test]
-fn an_agent_that_moves_is_found_by_its_card_and_nobody_comes_in_its_place() {
+fn a_moved_agent_is_followed_but_cannot_be_replaced_by_another() {
     let (old, new, other) = (Agent::start(), Agent::start(), Agent::named("other"));
     let mesh = Mesh::start();
     for (name, next) in [("moved", &new), ("taken", &other)] {
@@ -204,7 +204,7 @@ fn an_agent_that_moves_is_found_by_its_card_and_nobody_comes_in_its_place() {
 }
 
 #[test]
-fn cards_without_what_is_for_older_clients_are_signed_as_they_are_served() {
+fn cards_without_legacy_fields_have_valid_signatures() {
     let mesh = Mesh::with(Setup {
         yaml: "cards: {omit_legacy: true}\n".into(),
         ..Setup::default()

@@ -7,18 +7,18 @@ use kgents_tests::python::python;
 use kgents_tests::{Agent, Mesh, Setup, root};
 use serde_json::Value;
 
-/// Everyone may use the agent that the script serves, whatever it is called.
+/// Lets everyone use the script's agents.
 const EVERYONE: &str = "@id(\"counter\") permit (principal in Group::\"everyone\", \
     action in [Action::\"use\"], resource is Agent);";
 
-/// Runs a script of `tests/clients` on a mesh; what it wrote, line by line.
+/// Runs a script of `tests/clients` against a mesh, and returns its lines of JSON.
 fn script(python: &Path, name: &str, mesh: &Mesh) -> Vec<Value> {
     let output = Command::new(python)
         .arg(root().join("tests/clients").join(name))
         .env("KGENTS_MESH", mesh.url())
         .env("KGENTS_TOKEN", mesh.token(&[]))
         .env("KGENTS_OTHER_TOKEN", mesh.token(&["--user", "eve"]))
-        // Nothing of this machine between the client and the mesh.
+        // Bypass any proxy of this machine.
         .env("NO_PROXY", "*")
         .output()
         .unwrap();
@@ -93,7 +93,7 @@ fn the_official_python_client_and_server_meet_whatever_binding_each_speaks() {
 }
 
 #[test]
-fn the_official_python_client_of_mcp_is_served_in_both_eras() {
+fn the_official_python_mcp_client_works_with_both_revisions() {
     let python = match python(&root().join("tests/clients/requirements-mcp.txt")) {
         Ok(python) => python,
         Err(why) => {

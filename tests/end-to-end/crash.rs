@@ -9,19 +9,19 @@ use serde_json::{Value, json};
 
 const ROUNDS: usize = 12;
 const CALLERS: usize = 4;
-/// Answers of one round before the power goes.
+/// Responses in each round before the kill.
 const ANSWERS: usize = 40;
 
-/// What callers were told, which a crash must not undo.
+/// Acknowledged results, which must survive a crash.
 #[derive(Default)]
 struct Acknowledged {
-    /// Events of all answers.
+    /// The event ids of all responses.
     events: BTreeSet<String>,
     /// Tasks that were begun.
     tasks: Vec<String>,
     /// Tokens allocated.
     allocated: u64,
-    /// Tokens that somebody tried to allocate without being told the outcome.
+    /// Tokens of allocations whose response was lost.
     in_doubt: u64,
 }
 
@@ -30,27 +30,27 @@ fn nothing_that_was_acknowledged_is_lost_when_the_mesh_is_killed_under_load() {
     let agent = Agent::start();
     let mut mesh = Mesh::start();
     mesh.add(&agent);
-    let mut known = Acknowledged::default();
+    let mut acknowledged = Acknowledged::default();
     for round in 0..ROUNDS {
-        one_life(&mut mesh, &mut known);
+        load_and_kill(&mut mesh, &mut acknowledged);
         if round % 2 == 0 {
             // Offline, before anything is repaired.
             mesh.verified();
         }
         mesh.up();
-        holds(&mesh, &known, round);
+        assert_nothing_lost(&mesh, &acknowledged, round);
     }
     mesh.restart();
-    holds(&mesh, &known, ROUNDS);
+    assert_nothing_lost(&mesh, &acknowledged, ROUNDS);
     assert!(
-        known.events.len() > ROUNDS * ANSWERS,
+        acknowledged.events.len() > ROUNDS * ANSWERS,
         "{}",
-        known.events.len()
+        acknowledged.events.len()
     );
 }
 
-/// Loads the mesh until enough was answered, and kills it in the midst.
-fn one_life(mesh: &mut Mesh, known: &mut Acknowledged) {
+/// Sends load until there are enough responses, then kills the mesh mid-flight.
+fn load_and_kill(mesh: &mut Mesh, acknowledged: &mut Acknowledged) {
     let answered = AtomicUsize::new(0);
     let client = mesh.client();
     let callers: Vec<Acknowledged> = thread::scope(|scope| {
@@ -70,16 +70,16 @@ fn one_life(mesh: &mut Mesh, known: &mut Acknowledged) {
             .collect()
     });
     for caller in callers {
-        known.events.extend(caller.events);
-        known.tasks.extend(caller.tasks);
-        known.allocated += caller.allocated;
-        known.in_doubt += caller.in_doubt;
+        acknowledged.events.extend(caller.events);
+        acknowledged.tasks.extend(caller.tasks);
+        acknowledged.allocated += caller.allocated;
+        acknowledged.in_doubt += caller.in_doubt;
     }
 }
 
 /// Calls until the mesh is gone.
 fn load(client: &Client, caller: usize, answered: &AtomicUsize) -> Acknowledged {
-    let mut known = Acknowledged::default();
+    let mut acknowledged = Acknowledged::default();
     for turn in caller.. {
         let (path, text) = match turn % 4 {
             0 => ("/agents/parrot", "begin"),
@@ -89,40 +89,44 @@ fn load(client: &Client, caller: usize, answered: &AtomicUsize) -> Acknowledged 
         };
         let request = client.rpc_request(path, "SendMessage", &kgents_tests::http::message(text));
         let Ok(answer) = request.try_send() else {
-            known.in_doubt += if turn % 4 == 1 { 7 } else { 0 };
+            acknowledged.in_doubt += if turn % 4 == 1 { 7 } else { 0 };
             break;
         };
         answered.fetch_add(1, Ordering::SeqCst);
         let event = answer.header("kgents-event").unwrap();
-        known.events.insert(event.to_owned());
+        acknowledged.events.insert(event.to_owned());
         match turn % 4 {
-            0 => known.tasks.push(
+            0 => acknowledged.tasks.push(
                 answer.json()["result"]["task"]["id"]
                     .as_str()
                     .unwrap()
                     .to_owned(),
             ),
-            1 => known.allocated += 7,
+            1 => acknowledged.allocated += 7,
             _ => {}
         }
     }
-    known
+    acknowledged
 }
 
-/// Looks for everything that was acknowledged.
-fn holds(mesh: &Mesh, known: &Acknowledged, round: usize) {
+/// Checks that everything acknowledged is still there.
+fn assert_nothing_lost(mesh: &Mesh, acknowledged: &Acknowledged, round: usize) {
     mesh.verified();
     let in_trail: BTreeSet<String> = mesh
         .trail()
         .iter()
         .filter_map(|event| event["metadata"]["name"].as_str().map(str::to_owned))
         .collect();
-    let lost: Vec<&String> = known.events.difference(&in_trail).collect();
+    let lost: Vec<&String> = acknowledged.events.difference(&in_trail).collect();
     assert_eq!(lost, [""; 0], "lost in round {round}");
     let client = mesh.client();
     let agents = client.get("/v1/agents").text();
     assert!(agents.contains("\"parrot\""), "round {round}: {agents}");
-    let newest = known.tasks.last().into_iter().chain(known.tasks.first());
+    let newest = acknowledged
+        .tasks
+        .last()
+        .into_iter()
+        .chain(acknowledged.tasks.first());
     for task in newest {
         let got = client
             .rpc("/agents/parrot", "GetTask", &json!({ "id": task }))
@@ -136,7 +140,7 @@ fn holds(mesh: &Mesh, known: &Acknowledged, round: usize) {
         assert_eq!(sum, number("allocated"), "round {round}: {figures}");
     }
     let allocated = translation["allocated"].as_u64().unwrap();
-    let bounds = known.allocated..=known.allocated + known.in_doubt;
+    let bounds = acknowledged.allocated..=acknowledged.allocated + acknowledged.in_doubt;
     assert!(
         bounds.contains(&allocated),
         "round {round}: {allocated} not in {bounds:?}"

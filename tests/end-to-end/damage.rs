@@ -19,7 +19,7 @@ fn stop(mesh: &mut Mesh) {
 }
 
 #[test]
-fn a_mesh_refuses_a_damaged_state_and_goes_on_without_it_as_it_said() {
+fn a_mesh_refuses_a_corrupt_store_and_its_recovery_hint_works() {
     let mut mesh = Mesh::start();
     let allocate = ["call", "b-gent", "allocate 2000 tokens to translation"];
     mesh.cli(&allocate).ended(0);
@@ -37,7 +37,7 @@ fn a_mesh_refuses_a_damaged_state_and_goes_on_without_it_as_it_said() {
         assert!(check.stdout.contains("state.redb` is damaged"), "{check:?}");
     }
     fs::rename(&state, mesh.data().join("state.redb.damaged")).unwrap();
-    // All of this can be made again, so it is only said.
+    // These files can be rebuilt, so damage is only a warning.
     fs::write(mesh.data().join("reflexes/in-force.json"), "{").unwrap();
     mesh.up();
     assert_eq!(left(&mesh), 2000, "the trail knows");
@@ -45,7 +45,7 @@ fn a_mesh_refuses_a_damaged_state_and_goes_on_without_it_as_it_said() {
 }
 
 #[test]
-fn budgets_go_on_where_they_were_when_the_trail_is_begun_anew() {
+fn budgets_survive_a_new_audit_log() {
     let mut mesh = Mesh::start();
     let allocate = ["call", "b-gent", "allocate 2000 tokens to translation"];
     mesh.cli(&allocate).ended(0);
@@ -61,7 +61,7 @@ fn budgets_go_on_where_they_were_when_the_trail_is_begun_anew() {
 }
 
 #[test]
-fn check_tells_whom_a_mesh_that_runs_looks_for_in_vain() {
+fn check_names_missing_agents_and_unreachable_reflex_hosts() {
     let examples = "apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\n\
                     metadata: {name: ghost}\nspec: {agent: ghost, examples: [who haunts us]}\n";
     let mesh = Mesh::with(Setup {

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use kgents_tests::{Agent, Answer, Mesh, Setup};
 
-/// A small disk of memory. Dropping it takes it away.
+/// A small tmpfs, unmounted on drop.
 struct SmallDisk {
     folder: tempfile::TempDir,
 }
@@ -65,8 +65,8 @@ fn a_full_disk_stops_calls_before_they_are_made_and_service_returns_with_the_spa
     let client = mesh.client();
     let say = || client.say("/agents/parrot", "hello");
     let mut acknowledged = vec![event_of(&say())];
-    let ballast = disk.fill();
-    // What space the log has set aside may still be used up.
+    let filler = disk.fill();
+    // The log's preallocated space may serve some more calls.
     let refused = (0..20_000).find_map(|_| {
         let answer = say();
         if answer.status == 200 {
@@ -94,13 +94,13 @@ fn a_full_disk_stops_calls_before_they_are_made_and_service_returns_with_the_spa
     assert_eq!(mesh.page("/healthz").status, 200, "it is alive");
     let said = mesh.cli(&["call", "parrot", "hello", "-o", "json"]);
     assert_eq!(said.code, 5, "{said:?}");
-    fs::remove_file(ballast).unwrap();
+    fs::remove_file(filler).unwrap();
     let answer = kgents_tests::until("service to return", || {
         let answer = say();
         (answer.status == 200).then_some(answer)
     });
     acknowledged.push(event_of(&answer));
-    the_trail_knows(&mesh, &agent, &acknowledged);
+    assert_audited(&mesh, &agent, &acknowledged);
     mesh.verified();
     mesh.restart();
     mesh.verified();
@@ -116,21 +116,21 @@ fn event_of(answer: &Answer) -> String {
     answer.header("kgents-event").unwrap().to_owned()
 }
 
-/// Every answer is in the trail, and every call that reached the agent: with
-/// its outcome, or as unknown where that could not be written any more.
-fn the_trail_knows(mesh: &Mesh, agent: &Agent, acknowledged: &[String]) {
+/// Checks that every response, and every call that reached the agent, is in the audit log. A call
+/// whose outcome could not be written is `unknown`.
+fn assert_audited(mesh: &Mesh, agent: &Agent, acknowledged: &[String]) {
     let trail = mesh.trail();
     for event in acknowledged {
         let found = trail.iter().any(|one| one["metadata"]["name"] == **event);
         assert!(found, "{event} is lost");
     }
-    let told = trail.iter().filter(|one| {
+    let recorded = trail.iter().filter(|one| {
         let target = one.pointer("/spec/action/target").or(one.get("target"));
         target.is_some_and(|target| target == "parrot")
     });
-    let (told, calls) = (told.count(), agent.seen().len());
+    let (recorded, calls) = (recorded.count(), agent.seen().len());
     assert!(
-        told >= calls,
-        "{calls} calls were made, the trail knows of {told}"
+        recorded >= calls,
+        "{calls} calls were made, the trail knows of {recorded}"
     );
 }

@@ -17,7 +17,7 @@ fn a_second_mesh_on_the_same_data_folder_is_refused_with_a_hint() {
 }
 
 #[test]
-fn a_mesh_that_is_told_to_stop_finishes_the_answers_under_way() {
+fn shutdown_finishes_calls_in_flight() {
     let agent = Agent::start();
     let mut mesh = Mesh::start();
     mesh.add(&agent);
@@ -56,7 +56,7 @@ fn a_mesh_that_is_told_to_stop_finishes_the_answers_under_way() {
 }
 
 #[test]
-fn a_mesh_that_is_told_to_stop_twice_tells_whomever_it_cuts_off() {
+fn a_second_stop_signal_fails_open_calls_with_an_error() {
     let agent = Agent::start();
     let mut mesh = Mesh::start();
     mesh.add(&agent);
@@ -87,7 +87,7 @@ fn a_caller_that_hangs_up_leaves_an_outcome_and_ends_its_stream() {
     let mesh = Mesh::start();
     mesh.add(&agent);
     let client = mesh.client_of("ada");
-    // Only the answer to a whole message names its task, so that agent is heard out.
+    // The mesh keeps reading a unary response, because only that names the task.
     for (count, method, word, freed) in [
         (1, "SendMessage", "hang", 0),
         (2, "SendStreamingMessage", "linger", 1),
@@ -128,7 +128,7 @@ fn a_caller_that_hangs_up_leaves_an_outcome_and_ends_its_stream() {
     });
 }
 
-/// The value of the one metric whose name holds `part`.
+/// The value of the metric whose name contains `part`.
 fn metric(mesh: &Mesh, part: &str) -> Option<f64> {
     let metrics = mesh.metrics();
     let mut lines = metrics.lines().filter(|line| !line.starts_with('#'));
@@ -141,7 +141,7 @@ fn metric(mesh: &Mesh, part: &str) -> Option<f64> {
 }
 
 #[test]
-fn what_the_mesh_knows_outlives_a_restart() {
+fn state_survives_a_restart() {
     let agent = Agent::start();
     let mut mesh = Mesh::start();
     mesh.add(&agent);
@@ -168,7 +168,7 @@ fn what_the_mesh_knows_outlives_a_restart() {
 }
 
 #[test]
-fn a_trail_that_was_changed_is_found_out_and_the_event_is_named() {
+fn a_tampered_audit_log_is_detected_and_the_event_named() {
     let agent = Agent::start();
     let mut mesh = Mesh::start();
     mesh.add(&agent);
@@ -198,7 +198,7 @@ fn a_trail_that_was_changed_is_found_out_and_the_event_is_named() {
     mesh.cli(&["check"]).ended(1);
 }
 
-/// Makes an ALLOWED of that event's outcome a DENIED.
+/// Changes an event's outcome from ALLOWED to DENIED.
 fn change_one_byte(mesh: &Mesh, event: &str) -> String {
     for entry in std::fs::read_dir(mesh.data().join("audit")).unwrap() {
         let path = entry.unwrap().path();

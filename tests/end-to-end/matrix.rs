@@ -8,49 +8,49 @@ use kgents_a2a::{grpc, protobuf};
 use kgents_tests::{Agent, AgentOptions, Client, Mesh, root};
 use serde_json::{Value, json};
 
-/// Where the table stands, between these lines.
+/// The page with the table, between the markers below.
 const PAGE: &str = "docs/versions.md";
 const BEGIN: &str = "<!-- made by a test: begin -->\n";
 const END: &str = "<!-- made by a test: end -->";
 /// When this is set, the test writes the table and does not compare it.
 const WRITE: &str = "KGENTS_WRITE_DOCS";
 
-/// What a message and its answer are in protobuf; a whole answer is the same bytes as
-/// an event.
-const ASKED: &str = "SendMessageRequest";
-const ANSWERED: &str = "StreamResponse";
+/// The protobuf types of a request and a response. A unary response has the same encoding as an
+/// event.
+const REQUEST_TYPE: &str = "SendMessageRequest";
+const RESPONSE_TYPE: &str = "StreamResponse";
 
-/// A way to speak A2A: binding and version.
+/// An A2A binding and version.
 #[derive(Clone, Copy)]
-struct Speech {
+struct Variant {
     binding: &'static str,
     version: &'static str,
 }
 
-const ALL: [Speech; 5] = [
-    speech("JSONRPC", "1.0"),
-    speech("HTTP+JSON", "1.0"),
-    speech("GRPC", "1.0"),
-    speech("JSONRPC", "0.3"),
-    speech("HTTP+JSON", "0.3"),
+const ALL: [Variant; 5] = [
+    variant("JSONRPC", "1.0"),
+    variant("HTTP+JSON", "1.0"),
+    variant("GRPC", "1.0"),
+    variant("JSONRPC", "0.3"),
+    variant("HTTP+JSON", "0.3"),
 ];
 
-const fn speech(binding: &'static str, version: &'static str) -> Speech {
-    Speech { binding, version }
+const fn variant(binding: &'static str, version: &'static str) -> Variant {
+    Variant { binding, version }
 }
 
-/// How much of an object arrived.
+/// How faithfully an object was translated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Arrived {
+enum Fidelity {
     /// The same bytes.
     Bytes,
-    /// Every member, also one that A2A does not know.
+    /// Every field, including unknown ones.
     Members,
-    /// What A2A knows.
+    /// Only the fields that A2A defines.
     Known,
 }
 
-impl Arrived {
+impl Fidelity {
     const fn sign(self) -> &'static str {
         match self {
             Self::Bytes => "=",
@@ -60,12 +60,12 @@ impl Arrived {
     }
 }
 
-impl Speech {
+impl Variant {
     fn name(self) -> String {
         format!("{} {}", self.binding, self.version)
     }
 
-    /// A request to send a message that says `raw`, with a member that nobody knows.
+    /// A request with the text `raw` and an unknown field.
     fn message(self) -> &'static str {
         match (self.version, self.binding) {
             ("1.0", _) => {
@@ -80,7 +80,7 @@ impl Speech {
         }
     }
 
-    /// A task that is done, as an answer or an event, with a member that nobody knows.
+    /// A completed task with an unknown field.
     fn task(self) -> &'static str {
         match (self.version, self.binding) {
             ("1.0", _) => {
@@ -95,7 +95,7 @@ impl Speech {
         }
     }
 
-    /// The bytes that say `json`, which is of this kind in protobuf.
+    /// Encodes `json`. `kind` is its protobuf type.
     fn write(self, kind: &str, json: &str) -> Vec<u8> {
         if self.binding != "GRPC" {
             return json.into();
@@ -105,7 +105,7 @@ impl Speech {
         grpc::frame(&message).unwrap().to_vec()
     }
 
-    /// What a body says.
+    /// Decodes a body to JSON.
     fn read(self, kind: &str, body: &[u8]) -> Value {
         if self.binding != "GRPC" {
             return serde_json::from_slice(body)
@@ -117,7 +117,7 @@ impl Speech {
         serde_json::from_slice(json.as_bytes()).unwrap()
     }
 
-    /// Sends its message; the whole answer, or the first event's data.
+    /// Sends the request, and returns the response or the first event's data.
     fn ask(self, client: &Client, streaming: bool) -> Vec<u8> {
         let verb = if streaming { "stream" } else { "send" };
         let params = self.message();
@@ -132,7 +132,7 @@ impl Speech {
                 .request("POST", &format!("{}{method}", grpc::PATH))
                 .header("content-type", grpc::CONTENT)
                 .header("te", "trailers")
-                .body(self.write(ASKED, &params))
+                .body(self.write(REQUEST_TYPE, &params))
                 .send_http2();
             assert_eq!(answer.header("grpc-status"), Some("0"), "{answer:?}");
             return answer.body;
@@ -155,7 +155,7 @@ impl Speech {
         let mut request = client
             .request("POST", &format!("/agents/parrot{path}"))
             .header("content-type", "application/json");
-        // Who speaks 0.3 names no version.
+        // A 0.3 client sends no version header.
         if self.version != "0.3" {
             request = request.header("a2a-version", self.version);
         }
@@ -170,7 +170,7 @@ impl Speech {
     }
 }
 
-/// An object, and the one in it, without these members.
+/// Removes these fields from an object and from its nested object.
 fn without(value: &Value, members: &[&str]) -> Value {
     let mut value = value.clone();
     let outer = value.as_object_mut().unwrap();
@@ -181,45 +181,44 @@ fn without(value: &Value, members: &[&str]) -> Value {
     value
 }
 
-/// What arrived, in `got`, of what one says to another, who would `say` it in its own way.
-fn arrived(
+/// Compares the received bytes `got` with the object that `say` builds for each side.
+fn fidelity(
     got: &[u8],
     kind: &str,
-    say: fn(Speech) -> &'static str,
-    [from, to]: [Speech; 2],
-) -> Arrived {
+    say: fn(Variant) -> &'static str,
+    [from, to]: [Variant; 2],
+) -> Fidelity {
     let sent = from.write(kind, say(from));
     let body = to.read(kind, got);
     let like: Value = serde_json::from_str(say(to)).unwrap();
     let object = body.get("params").or(body.get("result")).unwrap_or(&body);
     if got.windows(sent.len()).any(|part| part == sent) {
-        return Arrived::Bytes;
+        return Fidelity::Bytes;
     }
-    // An answer tells what it, or the question, lost; an agent of 0.3 is told that who asks
-    // waits.
+    // The mesh adds metadata about lost fields, and a blocking flag for a 0.3 agent.
     if without(object, &["metadata", "configuration"]) == like {
-        return Arrived::Members;
+        return Fidelity::Members;
     }
-    // Without the odd member it is what the receiver would say itself.
+    // Apart from the unknown field, it must equal the receiver's own encoding.
     let plain = |value| without(value, &["metadata", "configuration", "x-odd"]);
     assert_eq!(plain(object), plain(&like), "{body}");
-    Arrived::Known
+    Fidelity::Known
 }
 
-/// One conversation: what arrived of the message, and of the answer.
-fn cell(mesh: &Mesh, agent: &Agent, (caller, called): (Speech, Speech)) -> [Arrived; 2] {
-    agent.answer_raw(called.write(ANSWERED, called.task()));
+/// One cell of the table: the fidelity of the request and of the response.
+fn cell(mesh: &Mesh, agent: &Agent, (caller, callee): (Variant, Variant)) -> [Fidelity; 2] {
+    agent.answer_raw(callee.write(RESPONSE_TYPE, callee.task()));
     let client = mesh.client_of("ada");
     let each = [false, true].map(|streaming| {
         let got = caller.ask(&client, streaming);
         [
-            arrived(
+            fidelity(
                 &agent.last_seen().body,
-                ASKED,
-                Speech::message,
-                [caller, called],
+                REQUEST_TYPE,
+                Variant::message,
+                [caller, callee],
             ),
-            arrived(&got, ANSWERED, Speech::task, [called, caller]),
+            fidelity(&got, RESPONSE_TYPE, Variant::task, [callee, caller]),
         ]
     });
     assert_eq!(each[0], each[1], "whole and streamed");
@@ -229,27 +228,27 @@ fn cell(mesh: &Mesh, agent: &Agent, (caller, called): (Speech, Speech)) -> [Arri
 #[test]
 fn every_binding_and_version_reaches_every_other() {
     let mut table = String::from("| caller ↓, agent → |");
-    for called in ALL {
-        let _ = write!(table, " {} |", called.name());
+    for callee in ALL {
+        let _ = write!(table, " {} |", callee.name());
     }
     table.push_str("\n|---|");
     table.push_str(&"---|".repeat(ALL.len()));
     table.push('\n');
     let mut rows = ALL.map(|caller| format!("| {} |", caller.name()));
-    for called in ALL {
+    for callee in ALL {
         let agent = Agent::with(AgentOptions {
-            bindings: match called.binding {
+            bindings: match callee.binding {
                 "JSONRPC" => &["JSONRPC"],
                 "GRPC" => &["GRPC"],
                 _ => &["HTTP+JSON"],
             },
-            version: called.version,
+            version: callee.version,
             ..AgentOptions::default()
         });
         let mesh = Mesh::start();
         mesh.add(&agent);
         for (caller, row) in ALL.into_iter().zip(&mut rows) {
-            let [there, back] = cell(&mesh, &agent, (caller, called));
+            let [there, back] = cell(&mesh, &agent, (caller, callee));
             let _ = write!(row, " {} {} |", there.sign(), back.sign());
         }
     }
@@ -286,7 +285,7 @@ fn a_caller_of_grpc_may_name_an_agents_own_tenant_and_no_other() {
         (&operator, "parrot~", "3"),
         (&operator, "echo~acme", "3"),
         (&operator, "~acme", "5"),
-        // Who may not see the agent learns nothing of it by trying tenants.
+        // Trying tenant names does not reveal a hidden agent.
         (&eve, "parrot~acme", "5"),
         (&eve, "parrot~globex", "5"),
     ] {
@@ -295,7 +294,7 @@ fn a_caller_of_grpc_may_name_an_agents_own_tenant_and_no_other() {
         let answer = client
             .request("POST", &format!("{}SendMessage", grpc::PATH))
             .header("content-type", grpc::CONTENT)
-            .body(speech("GRPC", "1.0").write(ASKED, &params.to_string()))
+            .body(variant("GRPC", "1.0").write(REQUEST_TYPE, &params.to_string()))
             .send_http2();
         assert_eq!(answer.header("grpc-status"), Some(status), "{tenant}");
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 const QUESTION: &str = "how many tokens does the translation team have left?";
 
 #[test]
-fn the_walk_of_the_readme_ends_in_2000_tokens() {
+fn the_readme_quick_start_ends_with_2000_tokens() {
     let agent = Agent::start();
     let mesh = Mesh::start();
     mesh.add(&agent);
@@ -244,7 +244,7 @@ fn the_event_has_its_schema(event: &Value) {
 }
 
 #[test]
-fn a_configured_fallback_answers_what_nobody_else_takes_and_says_so() {
+fn a_configured_fallback_answers_unmatched_queries() {
     let mesh = Mesh::with(Setup {
         yaml: "fallback: echo\n".into(),
         ..Setup::default()
@@ -266,7 +266,7 @@ fn a_configured_fallback_answers_what_nobody_else_takes_and_says_so() {
 }
 
 #[test]
-fn with_the_model_a_question_is_understood_that_shares_no_word_with_the_card() {
+fn the_encoder_matches_a_query_that_shares_no_word_with_the_card() {
     let mesh = Mesh::with(Setup {
         model: true,
         ..Setup::default()

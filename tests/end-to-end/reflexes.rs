@@ -7,7 +7,7 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
-/// Refuses what mentions a word; `word` is put in as it is.
+/// A reflex that denies messages containing `word`, which is not escaped.
 fn refuses(word: &str) -> String {
     format!(
         "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: {{ name: no-gossip }}\nspec:\n  \
@@ -19,11 +19,11 @@ fn refuses(word: &str) -> String {
 }
 
 const FILE: &str = "reflexes/no-gossip.yaml";
-/// Lets it refuse.
+/// A policy that permits the reflex to deny.
 const MAY: &str =
     "permit (principal == Reflex::\"no-gossip\", action == Action::\"screen\", resource);";
 
-/// Looks around all the time, and does nothing while `when` is false.
+/// A reflex that runs on every tick and does nothing while `when` is false.
 fn looks(when: &str) -> String {
     format!(
         "apiVersion: reflex.kgents.io/v1\nkind: Reflex\nmetadata: {{ name: lookout }}\nspec:\n  \
@@ -34,7 +34,7 @@ fn looks(when: &str) -> String {
 }
 
 #[test]
-fn the_reflexes_that_come_with_the_mesh_act_by_the_policies_that_come_with_it() {
+fn shipped_reflexes_act_under_the_shipped_policies() {
     let mesh = Mesh::start();
     let client = mesh.client();
     for _ in 0..3 {
@@ -64,7 +64,7 @@ fn the_reflexes_that_come_with_the_mesh_act_by_the_policies_that_come_with_it() 
 }
 
 #[test]
-fn a_rule_goes_by_headers_of_the_model_context_protocol_too() {
+fn a_rule_sees_the_headers_of_mcp_requests() {
     let mesh = Mesh::start();
     mesh.write("policies/no-gossip.cedar", MAY);
     let rule = refuses("'gossip'")
@@ -85,7 +85,7 @@ fn a_rule_goes_by_headers_of_the_model_context_protocol_too() {
 }
 
 #[test]
-fn a_copy_of_a_rule_takes_over_when_the_first_file_has_another_one() {
+fn a_duplicate_rule_takes_over_when_the_first_file_is_changed() {
     let mesh = Mesh::start();
     mesh.write("policies/no-gossip.cedar", MAY);
     mesh.write(FILE, &refuses("'gossip'"));
@@ -105,7 +105,7 @@ fn a_copy_of_a_rule_takes_over_when_the_first_file_has_another_one() {
     mesh.write(FILE, &other);
     until("the copy to be in force", || (!is_told()).then_some(()));
     assert!(is_refused());
-    // Each waits for the name of the other.
+    // The two files swap rule names.
     mesh.write("reflexes/a-copy.yaml", &other);
     until("the taken name to be told", || is_told().then_some(()));
     mesh.write(FILE, &refuses("'gossip'"));
@@ -128,7 +128,7 @@ fn a_rule_that_is_saved_into_the_folder_acts_and_a_broken_one_leaves_it_in_force
         "{refused}"
     );
     assert_eq!(say("the truth").status, 200);
-    // It is typed, so this is found before anything is compiled.
+    // A type error, found before compiling.
     mesh.write(FILE, &refuses("7"));
     let check = until("the mistake to be told", || {
         let check = mesh.cli(&["check"]);
@@ -178,7 +178,7 @@ fn while_a_reflex_compiles_policies_change_and_a_renamed_one_stays_in_force() {
         ..Setup::default()
     });
     let status = |text: &str| mesh.client().say("/agents/echo", text).status;
-    // Compiled here, so that the mesh only has to find it.
+    // Compiled in advance, so the mesh finds it in the cache.
     let short_lived = refuses("'gossip'").replace("no-gossip", "no-hearsay");
     for (file, text) in [
         (FILE, refuses("'gossip'")),
@@ -241,7 +241,7 @@ fn a_broken_rule_that_is_renamed_leaves_its_last_good_version_in_force() {
 }
 
 #[test]
-fn a_version_that_erred_stays_out_over_a_restart() {
+fn a_rolled_back_version_stays_inactive_after_a_restart() {
     let mut mesh = Mesh::with(Setup {
         files: vec![(
             "policies/lookout.cedar".into(),
@@ -255,7 +255,7 @@ fn a_version_that_erred_stays_out_over_a_restart() {
     let good = until("the rule to be in force", || {
         told(&mesh)["version"].as_str().map(str::to_owned)
     });
-    // Has no value as long as nothing is in the air.
+    // Fails to evaluate while there are no pheromones.
     mesh.write(file, &looks("100 / sensed.size() > 100"));
     until("the new version to be taken back", || {
         told(&mesh)["rolled_back"].as_str().map(drop)
@@ -273,7 +273,7 @@ fn a_version_that_erred_stays_out_over_a_restart() {
         let check = mesh.cli(&["check"]);
         assert!(check.stdout.contains("was rolled back"), "{check:?}");
     }
-    // As it is kept where one that is elsewhere took over again.
+    // The state that a rollback to a remote version leaves.
     let mut goods: Value = serde_json::from_slice(&fs::read(&kept).unwrap()).unwrap();
     for good in goods.as_object_mut().unwrap().values_mut() {
         good.as_object_mut().unwrap().remove("component").unwrap();

@@ -103,7 +103,7 @@ fn examples_come_into_force_when_they_are_saved_and_once_a_bad_file_is_gone() {
         .ended(0);
     until("what was taught to count", || (!is_led()).then_some(()));
     mesh.cli(&["router", "teach", "b-gnt", question]).ended(1);
-    // Nothing is wrong with a mesh that has only its own agents.
+    // A mesh with only built-in agents is healthy.
     mesh.cli(&["router", "lint", "--strict"]).ended(0);
 }
 

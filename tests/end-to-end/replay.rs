@@ -6,7 +6,7 @@ use kgents_tests::scripted::Scripted;
 use kgents_tests::{Mesh, Setup, until};
 use serde_json::{Value, json};
 
-/// Agents with what people say who want them.
+/// Agents and their example queries.
 const AGENTS: [(&str, [&str; 4]); 3] = [
     (
         "trips",
@@ -37,8 +37,7 @@ const AGENTS: [(&str, [&str; 4]); 3] = [
     ),
 ];
 
-/// Questions of which some are surer than others, one is nobody's, and one is asked
-/// again.
+/// Queries of varying confidence, with one out of scope and one repeated.
 const ASKED: [&str; 9] = [
     "book a flight to madrid",
     "will it rain in rome",
@@ -68,7 +67,7 @@ fn card(name: &str, examples: &[&str]) -> (String, String) {
     (format!("agents/{name}.json"), card.to_string())
 }
 
-/// A mesh that has learnt its cards.
+/// Starts a mesh and waits for its training.
 fn mesh(yaml: &str) -> Mesh {
     let agents = AGENTS.iter();
     let mesh = Mesh::with(Setup {
@@ -85,16 +84,16 @@ fn mesh(yaml: &str) -> Mesh {
     mesh
 }
 
-/// Whom each question is led to.
-fn led(mesh: &Mesh) -> Vec<Value> {
+/// The agent that each query is routed to.
+fn routed_agents(mesh: &Mesh) -> Vec<Value> {
     let client = mesh.client();
-    let led =
+    let routed_agents =
         |text: &&str| client.post("/v1/route", &json!({"text": text})).json()["agent"].clone();
-    ASKED.iter().map(led).collect()
+    ASKED.iter().map(routed_agents).collect()
 }
 
-/// A threshold that refuses the least sure of what is accepted, and no other.
-fn above_the_least_sure(mesh: &Mesh) -> String {
+/// A threshold that rejects only the least confident accepted query.
+fn threshold_above_weakest(mesh: &Mesh) -> String {
     let client = mesh.client();
     let sure = |text: &&str| {
         let route = client.post("/v1/route", &json!({"text": text})).json();
@@ -109,16 +108,16 @@ fn above_the_least_sure(mesh: &Mesh) -> String {
     )
 }
 
-/// The differences of a replay as (was, would be, how many), and the questions.
+/// A replay's changes as (before, after, count), and its number of queries.
 fn replayed(mesh: &Mesh, candidate: &str) -> (Vec<(Value, Value, u64)>, Value) {
     let file = mesh.scratch().join("candidate.yaml");
     std::fs::write(&file, candidate).unwrap();
     let file = file.to_str().unwrap();
-    // What was asked last gets into history a moment later.
+    // History is written asynchronously.
     let replay = until("all questions to be in history", || {
         let words = ["router", "replay", "--since", "1h", "--with", file];
         let ran = mesh.cli(&[&words[..], &["--output", "json"]].concat());
-        // Before the first is there, there is no history.
+        // The command fails until the first record is written.
         let replay: Value = serde_json::from_str(&ran.stdout).unwrap();
         let is_all = replay["questions"] == ASKED.len();
         if is_all {
@@ -151,16 +150,16 @@ fn differences(before: &[Value], after: &[Value]) -> Vec<(Value, Value, u64)> {
 }
 
 #[test]
-fn a_replay_tells_what_a_mesh_with_those_settings_does() {
+fn a_replay_predicts_a_mesh_with_those_settings() {
     let mut today = mesh("thresholds: {accept: 0.5}\nhistory: {text: true}\n");
-    let before = led(&today);
+    let before = routed_agents(&today);
     let (none, replay) = replayed(&today, "thresholds: {accept: 0.5}\n");
     assert_eq!((none, &replay["replayed"]), (vec![], &json!(9)), "{replay}");
 
-    // Asked of another mesh, so that this one's past stays as it is.
-    let tried = above_the_least_sure(&mesh("thresholds: {accept: 0.5}\n"));
+    // A second mesh, so that this one's history does not change.
+    let tried = threshold_above_weakest(&mesh("thresholds: {accept: 0.5}\n"));
     let tried = tried.as_str();
-    let strict = led(&mesh(tried));
+    let strict = routed_agents(&mesh(tried));
     let expected = differences(&before, &strict);
     assert!(!expected.is_empty(), "{before:?} {strict:?}");
     let (told, replay) = replayed(&today, tried);
@@ -176,7 +175,7 @@ fn a_replay_tells_what_a_mesh_with_those_settings_does() {
         "{refused}"
     );
 
-    // New cards: by the words, which this mesh keeps.
+    // Replaying new cards needs the query texts, which this mesh stores.
     let (path, text) = card(
         "painter",
         &["who painted the night watch", "who painted the mona lisa"],
@@ -237,7 +236,7 @@ fn the_model_in_force_has_a_version_and_a_report() {
 }
 
 #[test]
-fn a_threshold_is_fitted_on_examples_that_are_held_out_where_no_questions_are_given() {
+fn a_threshold_is_fitted_on_held_out_examples_without_labelled_queries() {
     let fit = mesh("").json(&["router", "fit", "--target-precision", "0.6"]);
     let asked = fit["reached"]["in_scope"].as_u64().unwrap();
     assert!(asked >= AGENTS.len() as u64, "{fit}");

@@ -13,7 +13,7 @@ const ANSWER: &str = "pumpernickel-walrus-answer";
 const UPSTREAM: &str = "quixotic-upstream-credential";
 const HEADER: &str = "zephyr-upstream-header";
 
-fn talkative(agent: &Agent, secret: &Path) -> Setup {
+fn verbose_mesh(agent: &Agent, secret: &Path) -> Setup {
     let card = |name: &str, credentials: String| {
         let text = format!(
             "apiVersion: a2a.kgents.io/v1\nkind: AgentCard\nmetadata: {{name: {name}}}\nspec:\n  description: Keeps secrets.\n  streaming: true\n  \
@@ -47,12 +47,12 @@ fn no_secret_and_no_content_is_found_in_logs_trail_or_metrics() {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     fs::write(&secret, format!("{HEADER}\n")).unwrap();
-    let mut mesh = Mesh::with(talkative(&agent, &secret));
+    let mut mesh = Mesh::with(verbose_mesh(&agent, &secret));
     let token = mesh.token(&[]);
     let client = mesh.client();
     talk_to_agents(&client, &agent);
     talk_to_the_mesh(&client, &mesh);
-    let svid = credentials_that_came(&agent);
+    let svid = received_credentials(&agent);
     assert_ne!(svid, token, "a token made for the agent, not the caller's");
     let metrics = mesh.metrics().into_bytes();
     mesh.terminate();
@@ -68,12 +68,12 @@ fn no_secret_and_no_content_is_found_in_logs_trail_or_metrics() {
     places.extend(contents(&mesh.data().join("audit")));
     assert!(places.len() > 3, "the trail has files");
     let words = [CONTENT, ANSWER, UPSTREAM, HEADER, signature, svid_signature];
-    hold_none_of(&words, &places);
-    // The secrets themselves lie nowhere in the data folder.
-    hold_none_of(&[UPSTREAM, HEADER, signature], &contents(&mesh.data()));
+    assert_contain_none(&words, &places);
+    // No secret is in the data folder.
+    assert_contain_none(&[UPSTREAM, HEADER, signature], &contents(&mesh.data()));
 }
 
-/// Good and bad calls to agents that are shown each kind of credential.
+/// Makes successful and failing calls to agents with each kind of credential.
 fn talk_to_agents(client: &Client, agent: &Agent) {
     let answer =
         json!({"message": {"messageId": "a", "role": "ROLE_AGENT", "parts": [{"text": ANSWER}]}});
@@ -90,7 +90,7 @@ fn talk_to_agents(client: &Client, agent: &Agent) {
     }
 }
 
-/// Everything else a caller can put content into, well formed or not.
+/// Sends content through every other route, in valid and invalid requests.
 fn talk_to_the_mesh(client: &Client, mesh: &Mesh) {
     client.post("/v1/route", &json!({ "text": CONTENT }));
     client.say("/", CONTENT);
@@ -107,9 +107,8 @@ fn talk_to_the_mesh(client: &Client, mesh: &Mesh) {
     mesh.cli(&["ask", CONTENT]);
 }
 
-/// Makes sure that the agent was shown what was configured; the token that was
-/// made for it.
-fn credentials_that_came(agent: &Agent) -> String {
+/// Checks that the agent received the configured credentials, and returns its SVID token.
+fn received_credentials(agent: &Agent) -> String {
     let seen = agent.seen();
     let with = |name: &str, value: &str| seen.iter().any(|seen| seen.header(name) == value);
     assert!(with("authorization", &format!("Bearer {UPSTREAM}")));
@@ -120,7 +119,7 @@ fn credentials_that_came(agent: &Agent) -> String {
 }
 
 #[track_caller]
-fn hold_none_of(words: &[&str], places: &[(String, Vec<u8>)]) {
+fn assert_contain_none(words: &[&str], places: &[(String, Vec<u8>)]) {
     for word in words {
         for (place, bytes) in places {
             let mut parts = bytes.windows(word.len());
@@ -133,7 +132,7 @@ fn hold_none_of(words: &[&str], places: &[(String, Vec<u8>)]) {
     }
 }
 
-/// Every file below a folder, and what is in it.
+/// The path and content of every file below a folder.
 fn contents(folder: &Path) -> Vec<(String, Vec<u8>)> {
     let files = files(folder).into_iter();
     files

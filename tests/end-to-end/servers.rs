@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// A server of one tool, whose name can change. What the tool says comes as a stream.
+/// An MCP server with one renamable tool, which responds with a stream.
 pub struct Server {
     state: Arc<State>,
     pub address: SocketAddr,
@@ -30,9 +30,9 @@ pub struct Server {
 
 struct State {
     tool: watch::Sender<&'static str>,
-    /// What the tool was called when its list was read last.
+    /// The tool's name at the last listing.
     listed: Mutex<&'static str>,
-    /// How many sessions of the earlier revisions are open.
+    /// Number of open sessions.
     sessions: AtomicUsize,
 }
 
@@ -88,8 +88,8 @@ async fn answer(
         }))),
         "initialize" => {
             state.sessions.fetch_add(1, Ordering::SeqCst);
-            let said = json!({ "protocolVersion": "2025-11-25", "capabilities": {} });
-            let mut begun = whole(&result(said));
+            let response_message = json!({ "protocolVersion": "2025-11-25", "capabilities": {} });
+            let mut begun = whole(&result(response_message));
             let name = hyper::header::HeaderValue::from_static("1");
             begun.headers_mut().insert("mcp-session-id", name);
             begun
@@ -102,11 +102,14 @@ async fn answer(
             ))
         }
         "tools/call" if asked["params"]["name"] == tool => {
-            let said = json!([{ "type": "text", "text": "folded" }]);
-            let said = event(&result(
-                json!({ "resultType": "complete", "content": said }),
+            let response_message = json!([{ "type": "text", "text": "folded" }]);
+            let response_message = event(&result(
+                json!({ "resultType": "complete", "content": response_message }),
             ));
-            respond("text/event-stream", Full::new(said).boxed_unsync())
+            respond(
+                "text/event-stream",
+                Full::new(response_message).boxed_unsync(),
+            )
         }
         "subscriptions/listen" => {
             let changed = event(&json!({
@@ -144,8 +147,8 @@ fn respond(kind: &'static str, body: Body) -> Response<Body> {
     response
 }
 
-/// The message of an answer, or the one in its stream.
-fn said(answer: &Answer) -> Value {
+/// The JSON-RPC message of a unary or streamed response.
+fn response_message(answer: &Answer) -> Value {
     let text = answer.text();
     let data = text.lines().find_map(|line| line.strip_prefix("data: "));
     serde_json::from_str(data.unwrap_or(&text)).unwrap()
@@ -176,7 +179,7 @@ fn a_tool_that_is_renamed_is_found_by_its_new_name_alone() {
     let client = mesh.client();
     let listed = |tool: &str| {
         until(&format!("`{tool}` to be listed"), || {
-            let list = said(&client.mcp("/mcp", "tools/list", &json!({})).send());
+            let list = response_message(&client.mcp("/mcp", "tools/list", &json!({})).send());
             let tools = list["result"]["tools"].as_array().unwrap();
             let names = tools.iter().filter_map(|tool| tool["name"].as_str());
             let names: Vec<&str> = names.filter(|name| name.starts_with("paper__")).collect();
@@ -189,7 +192,7 @@ fn a_tool_that_is_renamed_is_found_by_its_new_name_alone() {
             .send();
         (
             answer.header("content-type").map(str::to_owned),
-            said(&answer),
+            response_message(&answer),
         )
     };
     listed("paper__fold");
@@ -229,14 +232,14 @@ fn a_session_that_a_server_keeps_for_a_client_ends_with_the_client_s_own() {
     let call = json!({ "jsonrpc": "2.0", "id": 2, "method": "tools/call", "params": {
         "name": "paper__fold",
     }});
-    let folded = said(&client.post("/mcp", &call));
+    let folded = response_message(&client.post("/mcp", &call));
     assert_eq!(folded["result"]["content"][0]["text"], "folded", "{folded}");
     let keeps = |count: usize| {
         until(&format!("{count} sessions at the server"), || {
             (server.state.sessions.load(Ordering::SeqCst) == count).then_some(())
         });
     };
-    // Whether it has sessions was tried with another, which ends by itself.
+    // The session of the initial probe closes on its own.
     keeps(1);
     assert_eq!(client.request("DELETE", "/mcp").send().status, 204);
     keeps(0);

@@ -15,26 +15,26 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 const CALLERS: usize = 1000;
-/// They share so many connections.
+/// Number of connections that the callers share.
 const CONNECTIONS: usize = 4;
-/// One of so many hears its first event and then reads nothing.
+/// One in this many callers stops reading after its first event.
 const SLOW_ONE_OF: usize = 25;
-/// Events of a caller that reads,
+/// Events for a reading caller.
 const EVENTS: usize = 20;
-/// and of one that does not: with [`PADDING`] 16 MiB, more than lies in sockets.
+/// Events for a slow caller: 16 MiB with [`PADDING`], more than socket buffers hold.
 const EVENTS_UNREAD: usize = 4096;
-/// Bytes by which the events of those who do not read are larger.
+/// Extra bytes in each event of a slow caller.
 const PADDING: usize = 4096;
-/// What the mesh may hold for all of them, in bytes: a quarter of what they are to hear. The
-/// buffers of a connection on either side are some hundred kilobytes.
+/// The mesh's memory limit for all streams, in bytes: a quarter of the data that is pending. Each
+/// connection buffers a few hundred kilobytes.
 const HELD_MAX: u64 = 160 * 1024 * 1024;
-/// Files that this process, which is the agent, has open for that.
+/// File descriptors that this process needs.
 const FILES: u64 = 4096;
-/// Looks between which nothing more left the agent, until it is taken to be held up.
+/// Polls without progress after which the agent counts as blocked.
 const LOOKS: usize = 20;
 const SILENCE: Duration = Duration::from_secs(60);
 
-/// A caller, and what of its stream has come.
+/// A caller and its unparsed stream data.
 struct Caller {
     mark: String,
     body: Incoming,
@@ -43,7 +43,7 @@ struct Caller {
 }
 
 impl Caller {
-    /// Has the agent begin to count for it.
+    /// Opens a stream of numbered events.
     async fn begin(client: &Client, mut connection: Shared, number: usize) -> Self {
         let (events, padding) = match is_slow(number) {
             true => (EVENTS_UNREAD, PADDING),
@@ -80,8 +80,8 @@ impl Caller {
         }
     }
 
-    /// Hears these of its own events, and no other.
-    async fn hear(&mut self, numbers: Range<usize>) {
+    /// Reads these events, and checks that they are this caller's.
+    async fn expect_events(&mut self, numbers: Range<usize>) {
         for number in numbers {
             let event = self.next().await.unwrap();
             let said = &event["artifactUpdate"]["artifact"]["parts"][0]["text"];
@@ -89,8 +89,8 @@ impl Caller {
         }
     }
 
-    async fn hear_all(mut self) {
-        self.hear(0..EVENTS).await;
+    async fn expect_all_events(mut self) {
+        self.expect_events(0..EVENTS).await;
         let last = self.next().await.unwrap();
         let state = &last["statusUpdate"]["status"]["state"];
         assert_eq!(*state, "TASK_STATE_COMPLETED", "{last}");
@@ -110,8 +110,8 @@ fn raise_file_limit() -> bool {
         || setrlimit(Resource::Nofile, Rlimit { current, ..limit }).is_ok()
 }
 
-/// Waits until nothing more is taken from the agent.
-fn held_up(agent: &Agent) {
+/// Waits until backpressure blocks the agent.
+fn wait_for_backpressure(agent: &Agent) {
     let (mut counted, mut still) = (0, 0);
     until("the agent to be held up", || {
         let now = agent.counted();
@@ -122,7 +122,7 @@ fn held_up(agent: &Agent) {
 }
 
 #[test]
-fn a_thousand_callers_hear_their_own_and_slow_ones_fill_no_memory() {
+fn a_thousand_streams_stay_separate_and_slow_readers_use_bounded_memory() {
     if !raise_file_limit() {
         return println!("skipped: open-files: the hard limit is below {FILES}");
     }
@@ -140,23 +140,25 @@ fn a_thousand_callers_hear_their_own_and_slow_ones_fill_no_memory() {
         };
         join_all((0..CALLERS).map(begin)).await
     });
-    // All are connected now, and none has heard more than that its task has begun.
+    // Every caller has received only its first event.
     let before = mesh.memory();
     for _ in 0..CALLERS {
         agent.release();
     }
     let numbered = callers.into_iter().enumerate();
     let (slow, quick): (Vec<_>, Vec<_>) = numbered.partition(|(number, _)| is_slow(*number));
-    let hearing = quick.into_iter().map(|(_, caller)| caller.hear_all());
+    let hearing = quick
+        .into_iter()
+        .map(|(_, caller)| caller.expect_all_events());
     runtime.block_on(join_all(hearing));
-    held_up(&agent);
+    wait_for_backpressure(&agent);
     if let (Some(before), Some(now)) = (before, mesh.memory()) {
         let held = now.saturating_sub(before);
         assert!(held < HELD_MAX, "{held} bytes are held for slow readers");
     }
-    // More than lay in the mesh: the rest comes once it is read.
+    // The remaining events arrive once the caller reads.
     let hearing = slow.into_iter().map(|(_, mut caller)| async move {
-        caller.hear(0..EVENTS_UNREAD / 8).await;
+        caller.expect_events(0..EVENTS_UNREAD / 8).await;
     });
     runtime.block_on(join_all(hearing));
     assert_eq!(client.say("/agents/parrot", "hello").words(), "hello");

@@ -116,7 +116,7 @@ fn a_task_is_subscribed_to_again_after_a_restart_until_it_has_ended() {
 }
 
 #[test]
-fn whoever_a_caller_names_is_told_how_its_task_ended() {
+fn a_webhook_is_notified_when_its_task_ends() {
     let (agents, receiver) = (agents(), Agent::named("receiver"));
     let hook = format!("http://{}/hook", receiver.address());
     let mesh = mesh_with(&agents, YAML);
@@ -166,7 +166,7 @@ fn whoever_a_caller_names_is_told_how_its_task_ended() {
 }
 
 #[test]
-fn a_receiver_that_shares_no_secret_gets_a_token_that_the_mesh_signed() {
+fn a_webhook_without_a_shared_secret_gets_a_signed_token() {
     let (agents, receiver) = (agents(), Agent::named("receiver"));
     let hook = format!("http://{}/hook", receiver.address());
     let mesh = mesh_with(&agents, YAML);
@@ -184,7 +184,7 @@ fn a_receiver_that_shares_no_secret_gets_a_token_that_the_mesh_signed() {
         .unwrap();
     let id = jsonwebtoken::decode_header(token).unwrap().kid.unwrap();
     let keys = |path| serde_json::from_value::<JwkSet>(mesh.stranger().get(path).json()).unwrap();
-    // The key of cards signs whatever a card says.
+    // Notifications must not use the card key, which signs content from agents.
     assert!(keys("/.well-known/jwks.json").find(&id).is_none());
     let keys = keys("/.well-known/notifications-jwks.json");
     let key = DecodingKey::from_jwk(keys.find(&id).unwrap()).unwrap();
@@ -212,7 +212,7 @@ fn a_receiver_that_shares_no_secret_gets_a_token_that_the_mesh_signed() {
 }
 
 #[test]
-fn a_message_names_whom_to_notify_and_only_where_the_operator_allows() {
+fn a_push_config_in_a_message_must_be_on_the_allowlist() {
     let (agents, receiver) = (agents(), Agent::named("receiver"));
     let mesh = mesh_with(&agents, "");
     let ada = mesh.client_of("ada");
@@ -229,7 +229,7 @@ fn a_message_names_whom_to_notify_and_only_where_the_operator_allows() {
         assert_eq!(refused.reason, "INVALID_PARAMS", "{url}");
     }
     assert!(agents[1].seen().is_empty());
-    // A name is judged when it is resolved.
+    // A host name is checked after DNS resolution.
     let port = receiver.address().rsplit_once(':').unwrap().1.to_owned();
     let answer = send(&ada, &format!("http://localhost:{port}/hook"));
     let task = answer.json()["result"]["task"]["id"]
@@ -245,7 +245,7 @@ fn a_message_names_whom_to_notify_and_only_where_the_operator_allows() {
 }
 
 #[test]
-fn cards_are_kept_until_they_change_and_tell_more_to_who_is_known() {
+fn cards_are_cacheable_and_the_extended_card_needs_authentication() {
     let agents = agents();
     let mesh = mesh_with(&agents, "");
     let client = mesh.client_of("ada");

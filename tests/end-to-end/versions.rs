@@ -47,11 +47,11 @@ impl Peer {
     fn line(&mut self) -> Value {
         let mut line = String::new();
         self.output.read_line(&mut line).unwrap();
-        // What went wrong stands on standard error.
+        // Errors are on standard error.
         serde_json::from_str(&line).expect("the script ended")
     }
 
-    /// Talks to these agents; how many conversations held.
+    /// Calls these agents, and returns the number of successful exchanges.
     fn talk(&mut self, agents: &str) -> usize {
         writeln!(self.input, "{agents}").unwrap();
         let mut held = 0;

@@ -29,8 +29,7 @@ fn every_listener_passes_events_one_by_one_as_they_come() {
             let mut stream = ask(client).open();
             assert_eq!(stream.header("content-type"), Some("text/event-stream"));
             let mut events = vec![stream.try_event().unwrap().unwrap()];
-            // The agent says nothing more until this was seen, so a listener that
-            // gathered events would wait here for ever.
+            // The agent waits for this event to be read, so a buffering listener would hang here.
             for _ in 0..MORE_EVENTS {
                 listeners.agent.release();
                 events.push(stream.try_event().unwrap().unwrap());
@@ -51,7 +50,7 @@ fn every_listener_passes_events_one_by_one_as_they_come() {
 }
 
 #[test]
-fn a_caller_that_leaves_a_stream_is_missed_behind_every_listener() {
+fn every_listener_detects_a_caller_that_leaves_a_stream() {
     let listeners = Listeners::open();
     let params = message("linger");
     let leave = |client: kgents_tests::Client| {
@@ -63,7 +62,7 @@ fn a_caller_that_leaves_a_stream_is_missed_behind_every_listener() {
     kgents_tests::until("the agent to miss its caller", || {
         (listeners.agent.abandoned() == 1).then_some(())
     });
-    // Behind a gateway it is a heartbeat that finds nobody there, at the latest.
+    // A gateway notices at the next heartbeat at the latest.
     for (seen, (_, listener)) in listeners.others().enumerate() {
         leave(listener.client(Who::User));
         kgents_tests::until("the agent to miss its caller", || {
@@ -93,8 +92,8 @@ fn a_task_belongs_to_its_caller_behind_every_listener() {
     }
 }
 
-/// A stream in which nothing happens is kept alive by comments, the same at
-/// every listener, and a call that takes as long is still answered.
+/// Every listener keeps an idle stream alive with comments, and still answers an equally slow unary
+/// call.
 #[test]
 fn silence_is_filled_with_the_same_heartbeat_at_every_listener() {
     let listeners = Listeners::open();

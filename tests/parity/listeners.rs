@@ -7,7 +7,7 @@ use kgents_tests::{Agent, App, Mesh, Runtime, Setup, root};
 
 use crate::table::Who;
 
-/// What callers name as the mesh's address, at every listener: cards hold it.
+/// The `Host` header at every listener. It appears in cards.
 const HOST: &str = "mesh.example";
 
 /// One mesh, its agent, and every listener to it that this machine can open.
@@ -18,7 +18,7 @@ pub struct Listeners {
     tokens: Tokens,
 }
 
-/// What each caller shows.
+/// The callers' tokens.
 #[derive(Clone)]
 struct Tokens {
     operator: String,
@@ -69,7 +69,7 @@ impl Listeners {
         client(self.mesh.url(), &self.tokens, who)
     }
 
-    /// A caller at each listener, by what runs it, who calls the mesh by that name.
+    /// A client for each listener, with its runtime's name and this `Host` header.
     pub fn callers(&self, who: Who, host: &str) -> Vec<(&'static str, Client)> {
         let native = std::iter::once(("the mesh", self.mesh.url()));
         let others = self.apps.iter().map(|(name, app)| (*name, app.url()));
@@ -77,7 +77,7 @@ impl Listeners {
         native.chain(others).map(called).collect()
     }
 
-    /// The other listeners, by what runs them.
+    /// The gateway listeners, by runtime.
     pub fn others(&self) -> impl Iterator<Item = (&'static str, Listener<'_>)> {
         self.apps.iter().map(|(name, app)| {
             let tokens = &self.tokens;
@@ -107,7 +107,7 @@ fn caller(url: &str, tokens: &Tokens, who: Who) -> Client {
     Client::new(url, token)
 }
 
-/// The suite's gateway, before the nucleus at `nucleus`.
+/// Starts the gateway component in front of `nucleus`.
 pub fn gateway(runtime: &Runtime, nucleus: &str, token: &str) -> App {
     App::with(
         runtime,

@@ -2,9 +2,7 @@
 //! engine, and to the same component under Spin if it is installed. The responses must be
 //! byte-identical.
 //!
-//! Two things differ between two calls to one mesh by their nature and are made
-//! alike before comparing: names of audit events, and the numbers an agent gives
-//! its tasks.
+//! Audit event ids and task numbers differ between calls, so they are masked first.
 
 #![allow(
     clippy::unwrap_used,
@@ -32,7 +30,7 @@ fn every_listener_gives_the_same_answer_to_every_request() {
     let mut differences = Vec::new();
     for row in REQUESTS.lines().filter(|line| !line.trim().is_empty()) {
         let request = table::read(row);
-        // A question is found by searching once, and remembered from then on.
+        // The first call searches, and later ones hit the route cache.
         let _ = Normalized::of(&listeners.native(request.who), &request);
         let native = Normalized::of(&listeners.native(request.who), &request);
         for (name, listener) in listeners.others() {
@@ -48,8 +46,7 @@ fn every_listener_gives_the_same_answer_to_every_request() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// What the table expects of the native listener, so that all listeners cannot be wrong
-/// together.
+/// Checks the native listener against the table, so that the listeners cannot all be wrong alike.
 #[test]
 fn the_table_says_what_the_native_listener_answers() {
     let listeners = Listeners::open();
@@ -77,10 +74,9 @@ fn a_body_above_the_limit_is_refused_alike_at_every_listener() {
     }
 }
 
-/// The one difference there is: bytes that the codec refuses never leave the
-/// gateway, so a token that comes with them is not looked at.
+/// The one known difference: a gateway rejects a malformed request before the token is checked.
 #[test]
-fn refused_bytes_with_a_bad_token_are_told_from_the_token_only_by_the_native_listener() {
+fn only_the_native_listener_checks_the_token_of_a_malformed_request() {
     let listeners = Listeners::open();
     let request = table::read("malformed | forged | POST / | 401 | {\"jsonrpc\":");
     assert_eq!(

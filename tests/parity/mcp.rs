@@ -9,10 +9,10 @@ use crate::listeners::{self, Listeners};
 use crate::normalized::Normalized;
 use crate::table::Who;
 
-/// A name that is always one of the mesh's.
+/// A host name that the mesh always accepts.
 const HERE: &str = "localhost:8420";
 const BOTH: &str = "application/json, text/event-stream";
-/// An agent for each listener, added while somebody listens there.
+/// One agent per listener, added while a client is subscribed there.
 const NEWCOMERS: [&str; 3] = ["early", "late", "last"];
 
 /// A request of 2026-07-28.
@@ -30,7 +30,7 @@ fn legacy(client: &Client, session: Option<&str>, message: &Value) -> Request {
     }
 }
 
-/// Compares what is answered at every listener, and gives its status.
+/// Checks that all listeners respond alike, and returns the status.
 #[track_caller]
 fn alike(callers: &[(&str, Client)], ask: impl Fn(&Client) -> Request) -> (u16, String) {
     let mut seen = callers
@@ -44,7 +44,7 @@ fn alike(callers: &[(&str, Client)], ask: impl Fn(&Client) -> Request) -> (u16, 
 }
 
 #[test]
-fn every_listener_speaks_it_as_the_mesh_does() {
+fn every_listener_serves_mcp_alike() {
     let listeners = Listeners::open();
     let known = listeners.callers(Who::Operator, HERE);
     let none = json!({});
@@ -70,7 +70,7 @@ fn every_listener_speaks_it_as_the_mesh_does() {
 }
 
 #[test]
-fn whose_page_calls_and_by_which_name_is_judged_by_the_mesh_behind_every_listener() {
+fn origin_and_host_are_checked_behind_every_listener() {
     let listeners = Listeners::open();
     let none = json!({});
     let rebound = listeners.callers(Who::Operator, "evil.example");
@@ -81,7 +81,7 @@ fn whose_page_calls_and_by_which_name_is_judged_by_the_mesh_behind_every_listene
         modern(client, "tools/list", &none).header("origin", "http://evil.example")
     });
     assert_eq!(status, 403);
-    // What only gateways say, callers cannot.
+    // Callers cannot set the headers of gateways.
     for (name, client) in &known {
         let client = client.clone().with("kgents-gateway", "Bearer forged");
         let status = modern(&client, "tools/list", &none).send().status;
@@ -116,7 +116,7 @@ fn a_session_is_told_of_changes_through_every_listener() {
         assert_eq!(changes.status, 200, "{name}");
         let newcomer = Agent::named(newcomer);
         listeners.mesh.add(&newcomer);
-        // A listener that gathered events would wait here for ever.
+        // A buffering listener would hang here.
         let change = changes.event().unwrap();
         assert_eq!(
             change["method"], "notifications/tools/list_changed",
@@ -130,7 +130,7 @@ fn a_session_is_told_of_changes_through_every_listener() {
 }
 
 #[test]
-fn where_callers_have_another_listener_only_gateways_pass_it_on() {
+fn a_gateway_only_mesh_takes_mcp_only_from_gateways() {
     let mesh = Mesh::with(Setup {
         args: vec!["--gateway-only".into()],
         ..Setup::default()
@@ -143,7 +143,7 @@ fn where_callers_have_another_listener_only_gateways_pass_it_on() {
     let caller = app.client(Some(&mesh.token(&[])));
     let listed = modern(&caller, "tools/list", &none).send();
     assert!(listed.text().contains("kgents_route"), "{}", listed.text());
-    // A user's token is no gateway's: that is for its operator, not for the caller.
+    // A gateway with a user's token: the cause is logged and hidden from the caller.
     let app = listeners::gateway(&Runtime::Ours, mesh.url(), &mesh.token(&[]));
     let caller = app.client(Some(&mesh.token(&[])));
     let refused = modern(&caller, "tools/list", &none).send();

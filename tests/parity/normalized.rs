@@ -7,8 +7,8 @@ use kgents_tests::http::Client;
 
 use crate::table::Request;
 
-/// Headers that belong to a connection or a moment, not to the answer; and the tag of a
-/// card, in which a gateway leaves out that the mesh speaks gRPC.
+/// Headers that vary by connection or time, and the card's ETag, which differs because a gateway
+/// omits gRPC.
 const NOT_COMPARED: [&str; 5] = [
     "date",
     "connection",
@@ -26,7 +26,7 @@ pub struct Normalized {
 }
 
 impl Normalized {
-    /// What `client` sees of a request.
+    /// Sends a request and normalizes the response.
     #[track_caller]
     pub fn of(client: &Client, request: &Request) -> Self {
         let mut sent = client
@@ -38,7 +38,7 @@ impl Normalized {
         Self::answer(&sent.send())
     }
 
-    /// What is to be compared of an answer.
+    /// Normalizes a response.
     pub fn answer(answer: &Answer) -> Self {
         let compared = |(name, _): &&(String, String)| !NOT_COMPARED.contains(&name.as_str());
         let mut headers: Vec<(String, String)> = answer
@@ -55,7 +55,7 @@ impl Normalized {
         }
     }
 
-    /// The body, made alike.
+    /// The normalized body.
     pub fn body(&self) -> &str {
         &self.body
     }
@@ -112,7 +112,7 @@ fn digits(text: &str) -> usize {
 }
 
 #[test]
-fn only_names_that_differ_by_nature_are_masked() {
+fn only_event_ids_and_task_numbers_are_masked() {
     let masked = alike("evt-2026-11-27-202240-a959839dae, task-12 and événement");
     assert_eq!(
         masked,

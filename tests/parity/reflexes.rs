@@ -14,11 +14,11 @@ use kgents_engine::reflexes::{
 use kgents_tests::http::Client;
 use kgents_tests::{Agent, App, Mesh, Runtime, Setup, binary, root, until};
 
-/// One that senses and remembers, one that sees requests.
+/// A sensing reflex with memory, and a request reflex.
 const RULES: [&str; 2] = ["back-off-on-warnings", "deny-by-header"];
 
 #[test]
-fn two_reflexes_of_one_application_answer_as_in_the_engine_room() {
+fn two_reflexes_of_one_application_react_as_in_the_host_engine() {
     let folder = tempfile::tempdir().unwrap();
     let app = folder.path().join("rules");
     build(&app, folder.path());
@@ -26,12 +26,12 @@ fn two_reflexes_of_one_application_answer_as_in_the_engine_room() {
     for runtime in [Some(Runtime::Ours), Runtime::spin()].into_iter().flatten() {
         let name = runtime.name();
         let app = App::start(&runtime, &app.join("spin.toml"), &[]);
-        let remote = Arc::new(Over(app.client(None), app.url().to_owned()));
+        let remote = Arc::new(TestTransport(app.client(None), app.url().to_owned()));
         let there = Elsewhere::all(remote).unwrap();
         assert_eq!(there.len(), here.len(), "{name}");
         for (here, there) in here.iter().zip(&there) {
             assert_eq!(here.manifest(), there.manifest(), "{name}");
-            for (stimulus, memory) in situations() {
+            for (stimulus, memory) in stimuli() {
                 let expected = here.react(&stimulus, &memory);
                 assert!(expected.is_ok(), "{expected:?}");
                 assert_eq!(there.react(&stimulus, &memory), expected, "{name}");
@@ -41,7 +41,7 @@ fn two_reflexes_of_one_application_answer_as_in_the_engine_room() {
 }
 
 #[test]
-fn a_mesh_heeds_the_reflexes_of_an_application_while_it_answers() {
+fn a_mesh_applies_remote_reflexes_while_their_application_runs() {
     let folder = tempfile::tempdir().unwrap();
     let rules = folder.path().join("rules");
     build(&rules, folder.path());
@@ -73,7 +73,7 @@ fn a_mesh_heeds_the_reflexes_of_an_application_while_it_answers() {
     assert_eq!(ship("production").status, 403);
 }
 
-/// Builds the application, with the compiler's memory below `data`.
+/// Builds the application, with the build cache below `data`.
 fn build(app: &Path, data: &Path) {
     let mut command = Command::new(binary());
     command.args(["reflex", "build", "--spin"]).arg(app);
@@ -91,8 +91,8 @@ fn load(app: &Path, rule: &str) -> Reflex {
     engine.load(&component, None).unwrap()
 }
 
-/// What happens to both; each is also shown what it is not for, which a rule answers too.
-fn situations() -> Vec<(Stimulus, Vec<Entry>)> {
+/// Stimuli for both reflexes. Each also gets the other's, which it must handle.
+fn stimuli() -> Vec<(Stimulus, Vec<Entry>)> {
     let now = Moment {
         seconds: 1_795_500_000,
         nanoseconds: 5,
@@ -133,10 +133,10 @@ fn situations() -> Vec<(Stimulus, Vec<Entry>)> {
     ]
 }
 
-/// The way to them over this crate's client.
-struct Over(Client, String);
+/// A transport to remote reflexes over the test client.
+struct TestTransport(Client, String);
 
-impl Remote for Over {
+impl Remote for TestTransport {
     fn url(&self) -> &str {
         &self.1
     }

@@ -2,9 +2,9 @@
 
 use kgents_tests::http::message;
 
-/// Name, who asks, method and path, the native listener's status, body. `$send TEXT`
-/// is a SendMessage call, `$message TEXT` its params, `$call METHOD PARAMS` any
-/// call; headers follow a path in braces.
+/// Columns: name, caller, method and path, expected status, body. `$send TEXT` is a SendMessage
+/// call, `$message TEXT` its params, and `$call METHOD PARAMS` any call. Headers follow the path in
+/// braces.
 pub const REQUESTS: &str = r#"
 the mesh's card                | nobody   | GET /.well-known/agent-card.json                | 200 |
 an own agent's card            | operator | GET /agents/b-gent/.well-known/agent-card.json  | 200 |
@@ -77,20 +77,20 @@ our headers from a caller      | user     | POST /agents/parrot {kgents-agent: m
 a deep document                | operator | POST /                                          | 200 | [[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[
 "#;
 
-/// Who asks.
+/// The caller of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// Who may do everything.
+    /// May do everything.
     Operator,
-    /// Who may use `parrot`.
+    /// May use `parrot`.
     User,
-    /// Who shows a token that does not verify.
+    /// Has an invalid token.
     Forger,
-    /// Who shows none.
+    /// Has no token.
     Nobody,
 }
 
-/// A row, read.
+/// A parsed row.
 pub struct Request {
     pub name: String,
     pub who: Who,
@@ -135,7 +135,7 @@ pub fn read(row: &str) -> Request {
     }
 }
 
-/// A message of so many bytes and some.
+/// A message slightly above this size.
 pub fn large(who: Who, bytes: usize) -> Request {
     let mut request = read("large | nobody | POST /agents/parrot | 413 |");
     request.who = who;
@@ -154,7 +154,7 @@ fn call(method: &str, params: &str) -> String {
     format!(r#"{{"jsonrpc":"2.0","id":1,"method":"{method}","params":{params}}}"#)
 }
 
-/// A body, from the way the table writes it.
+/// Expands the table's notation into a request body.
 fn body(written: &str) -> String {
     let (word, rest) = written.split_once(' ').unwrap_or((written, ""));
     match word {

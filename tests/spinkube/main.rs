@@ -1,5 +1,5 @@
-//! The manifests for SpinKube say what `spin.toml` says: image and version,
-//! components, variables, routes; each overlay is whole; and the pods start (`pods`).
+//! The SpinKube manifests must match `spin.toml` in image, version, components, variables and
+//! routes. `pods` checks that they start.
 
 #![allow(
     clippy::unwrap_used,
@@ -21,9 +21,9 @@ use std::path::Path;
 use kgents_tests::root;
 use serde_json::Value;
 
-/// The folders with an overlay, and what runs the pods there.
+/// Each overlay's folder and executor.
 const OVERLAYS: [(&str, &str); 2] = [("shim", "containerd-shim-spin"), ("kgents", "kgents")];
-/// What every runtime of Spin answers by itself.
+/// The health path that every Spin runtime serves.
 const RUNTIME_HEALTH: &str = "/.well-known/spin/health";
 
 /// `spin.toml` at the root.
@@ -56,8 +56,7 @@ fn apps() -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// Names of variables that the component `id` sees, by itself or in the addresses
-/// it may call.
+/// The variables that the component `id` uses, directly or in its allowed hosts.
 fn seen(spin: &toml::Table, id: &str) -> BTreeSet<String> {
     let component = &spin["component"][id];
     let declared = spin["variables"].as_table().unwrap();
@@ -116,7 +115,7 @@ fn every_component_has_one_spinapp_of_the_image_of_this_version() {
 }
 
 #[test]
-fn every_spinapp_sets_the_variables_that_are_required_and_no_others_than_there_are() {
+fn every_spinapp_sets_all_required_variables_and_no_unknown_ones() {
     let spin = spin();
     let declared = spin["variables"].as_table().unwrap();
     for (file, app) in apps() {
@@ -141,7 +140,7 @@ fn every_spinapp_sets_the_variables_that_are_required_and_no_others_than_there_a
 }
 
 #[test]
-fn a_secret_comes_from_a_secret_and_goes_only_to_who_sees_it() {
+fn a_secret_comes_from_a_secret_and_reaches_only_pods_that_use_it() {
     let spin = spin();
     for (file, app) in apps() {
         let ids = texts(&app["spec"]["components"]);
@@ -173,7 +172,7 @@ fn leads_to(route: &str, path: &str) -> bool {
 }
 
 #[test]
-fn checks_ask_for_what_the_components_of_the_pod_answer() {
+fn probes_use_paths_that_the_pod_serves() {
     let spin = spin();
     for (file, app) in apps() {
         let ids = texts(&app["spec"]["components"]);
@@ -231,7 +230,7 @@ fn every_overlay_is_whole_and_names_its_executor() {
 }
 
 #[test]
-fn every_file_is_listed_where_it_lies() {
+fn every_file_is_listed_in_its_kustomization() {
     for folder in ["suite", "shim", "kgents"] {
         let kustomization = document(&format!("{folder}/kustomization.yaml"));
         let listed: BTreeSet<&str> = ["resources", "configurations"]

@@ -1,6 +1,5 @@
-//! Each SpinApp as a pod of the executor `kgents`: the image from a registry, the
-//! arguments of spin-operator, the variables of the manifest. The same with Spin,
-//! where there is one: what kgents pushes, Spin loads.
+//! Runs each SpinApp as the `kgents` executor would: pulled from a registry, with spin-operator's
+//! arguments and the manifest's variables. Spin, if installed, must load the same image.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +11,7 @@ use serde_json::Value;
 use crate::docker::Registry;
 use crate::{apps, texts};
 
-/// Push the suite; its reference in `registry`.
+/// Pushes the application and returns its reference.
 fn push(registry: &Registry) -> String {
     let image = format!("{}/suite:{}", registry.host, env!("CARGO_PKG_VERSION"));
     let folder = tempfile::tempdir().unwrap();
@@ -30,13 +29,13 @@ fn push(registry: &Registry) -> String {
     image
 }
 
-/// Start the pod of `app` and ask what its checks ask.
+/// Starts the pod of `app` and runs its probes.
 fn check(runtime: &Runtime, image: &str, app: &Value) {
     let variables: Vec<(&str, &str)> = app["spec"]["variables"]
         .as_array()
         .unwrap()
         .iter()
-        // Where a Secret would be, any value does: no check needs it.
+        // No probe needs the value of a Secret.
         .map(|one| {
             (
                 one["name"].as_str().unwrap(),
@@ -45,7 +44,7 @@ fn check(runtime: &Runtime, image: &str, app: &Value) {
         })
         .collect();
     let mut args = match runtime {
-        // Not there: SpinKube names it whether or not it is.
+        // SpinKube passes this path even if the file does not exist.
         Runtime::Ours => vec!["--runtime-config-file", "/runtime-config.toml"],
         Runtime::Spin(_) => vec!["--insecure"],
     };

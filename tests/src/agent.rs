@@ -1,6 +1,5 @@
-//! A little agent that speaks A2A 1.0, or enough of 0.3 to answer `raw`, over JSON-RPC and
-//! HTTP+JSON. Over gRPC all it answers is `raw`. The first word of what it is told says how
-//! it behaves:
+//! A mock A2A agent: 1.0 over JSON-RPC and HTTP+JSON, and only `raw` in 0.3 and over gRPC. The
+//! first word of a message selects its behavior:
 //!
 //! | word      | what it does                                                |
 //! |-----------|-------------------------------------------------------------|
@@ -16,9 +15,8 @@
 //! | `fail`    | answers an error of its own                                 |
 //! | `raw`     | answers what [`Agent::answer_raw`] was given                |
 //!
-//! Everything else it says back. What is posted to `/hook` below its address it takes like
-//! whoever wants push notifications; `/hook/away` redirects there, and `/hook/endless`
-//! answers without an end.
+//! It echoes any other message. It also receives webhooks: `/hook` accepts them, `/hook/away`
+//! redirects there, and `/hook/endless` responds with an endless body.
 
 mod responses;
 
@@ -38,12 +36,12 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-/// What an agent is like.
+/// Options of a mock agent.
 #[derive(Clone, Debug)]
 pub struct AgentOptions {
     /// Name on its card.
     pub name: &'static str,
-    /// What it says it is for.
+    /// The description on its card.
     pub description: &'static str,
     /// Interfaces on its card, in its order of preference.
     pub bindings: &'static [&'static str],
@@ -98,7 +96,7 @@ pub struct Agent {
     runtime: Option<Runtime>,
 }
 
-/// What the agent knows.
+/// The agent's shared state.
 #[derive(Debug)]
 struct State {
     options: AgentOptions,
@@ -106,23 +104,23 @@ struct State {
     seen: Mutex<Vec<Seen>>,
     /// State of each task, by its id.
     tasks: Mutex<Vec<(String, &'static str)>>,
-    /// Tasks and where it tells of them.
+    /// The webhooks of each task.
     hooks: Mutex<Vec<(String, String)>>,
     gate: tokio::sync::Semaphore,
     raw: Mutex<Vec<u8>>,
     /// Requests whose caller went away before the answer.
     abandoned: AtomicUsize,
-    /// Marks that were taken from it.
+    /// Number of `count` events that were sent.
     counted: AtomicUsize,
 }
 
 impl Agent {
-    /// Starts the usual one.
+    /// Starts an agent with the default options.
     pub fn start() -> Self {
         Self::with(AgentOptions::default())
     }
 
-    /// Starts one under that name.
+    /// Starts an agent with this name.
     pub fn named(name: &'static str) -> Self {
         Self::with(AgentOptions {
             name,
@@ -130,10 +128,7 @@ impl Agent {
         })
     }
 
-    /// Starts one on a free port.
-    ///
-    /// # Panics
-    /// When the machine has none.
+    /// Starts an agent on a free port.
     pub fn with(options: AgentOptions) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -174,32 +169,23 @@ impl Agent {
         self.state.card()
     }
 
-    /// The requests it got so far, without probes and visits to its card.
-    ///
-    /// # Panics
-    /// When a request made it panic.
+    /// The requests so far, without probes and card fetches.
     pub fn seen(&self) -> Vec<Seen> {
         self.state.seen.lock().unwrap().clone()
     }
 
-    /// The last of them.
-    ///
-    /// # Panics
-    /// When there is none.
+    /// The last request. Panics if there is none.
     #[track_caller]
     pub fn last_seen(&self) -> Seen {
         self.seen().pop().unwrap()
     }
 
-    /// Lets one thing go on that waits.
+    /// Releases one waiting response or event.
     pub fn release(&self) {
         self.state.gate.add_permits(1);
     }
 
-    /// Ends a task, and tells of it who wants to know; what they answered.
-    ///
-    /// # Panics
-    /// When a request made it panic.
+    /// Completes a task and notifies its webhooks. Returns their statuses.
     pub fn finish(&self, task: &str) -> Vec<crate::Answer> {
         for (id, state) in self.state.tasks.lock().unwrap().iter_mut() {
             if id == task {
@@ -219,15 +205,12 @@ impl Agent {
         hooks.map(tell).collect()
     }
 
-    /// What it answers to `raw`: the result, byte for byte; for gRPC in its frame.
-    ///
-    /// # Panics
-    /// When a request made it panic.
+    /// Sets the exact result of `raw`. For gRPC it must be framed.
     pub fn answer_raw(&self, result: impl AsRef<[u8]>) {
         *self.state.raw.lock().unwrap() = result.as_ref().to_vec();
     }
 
-    /// How many marks were taken from it, by all who had it `count`.
+    /// Number of `count` events sent to all callers.
     pub fn counted(&self) -> usize {
         self.state.counted.load(Ordering::SeqCst)
     }
@@ -279,7 +262,7 @@ async fn serve(listener: TcpListener, state: Arc<State>) {
         let service = service_fn(move |request| answer(Arc::clone(&state), request));
         tokio::spawn(async move {
             let server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
-            // What breaks a connection is the test's business.
+            // Connection errors are for the test to detect.
             let _ = server.serve_connection(TokioIo::new(socket), service).await;
         });
     }
@@ -319,7 +302,7 @@ async fn answer(
         return Ok(responses::hook(path));
     }
     let mut response = responses::speak(&state, &seen).await;
-    // It has whatever extension is wanted.
+    // It accepts every requested extension.
     if let Some(wanted) = seen.headers.get("a2a-extensions") {
         let headers = response.headers_mut();
         headers.insert("a2a-extensions", wanted.clone());

@@ -56,19 +56,12 @@ impl Runtime {
 }
 
 impl App {
-    /// Starts an application on a free port, with its variables set, and waits
-    /// until it serves.
-    ///
-    /// # Panics
-    /// When it does not.
+    /// Starts an application on a free port with these variables, and waits until it serves.
     pub fn start(runtime: &Runtime, manifest: &Path, variables: &[(&str, &str)]) -> Self {
         Self::with(runtime, manifest, variables, &[])
     }
 
-    /// The same with more arguments.
-    ///
-    /// # Panics
-    /// When it does not serve.
+    /// Like `start`, with further arguments.
     pub fn with(
         runtime: &Runtime,
         manifest: &Path,
@@ -78,10 +71,7 @@ impl App {
         Self::in_folder(runtime, manifest, variables, args, None)
     }
 
-    /// The same, with its state in a folder that outlives it.
-    ///
-    /// # Panics
-    /// When it does not serve.
+    /// Like `with`, with a state folder that outlives the process.
     pub fn in_folder(
         runtime: &Runtime,
         manifest: &Path,
@@ -129,7 +119,7 @@ impl App {
         self.child.id()
     }
 
-    /// Somebody who calls it, with that token if there is one.
+    /// A client with an optional token.
     pub fn client(&self, token: Option<&str>) -> Client {
         Client::new(&self.url, token)
     }
@@ -140,10 +130,7 @@ impl App {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Asks it to stop and waits until it has, well.
-    ///
-    /// # Panics
-    /// When it does not end, or ends badly.
+    /// Stops it gracefully, and asserts a clean exit.
     pub fn stop(mut self) {
         let pid = Pid::from_child(&self.child);
         match self.is_group_leader {
@@ -163,7 +150,7 @@ fn ours(folder: &Path) -> Command {
 }
 
 fn theirs(spin: &Path, folder: &Path) -> Command {
-    // Spin takes no port 0; one that was free a moment ago mostly still is.
+    // Spin does not accept port 0, so use one that was just free.
     let free = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = free.local_addr().unwrap().to_string();
     let mut command = Command::new(spin);
@@ -174,7 +161,7 @@ fn theirs(spin: &Path, folder: &Path) -> Command {
     command
 }
 
-/// Where it listens, once it has said so: our JSON, or Spin's words.
+/// The listening URL from our JSON or from Spin's log, once it is printed.
 fn address(stdout: &str) -> Option<String> {
     for line in stdout.lines() {
         if let Ok(value) = serde_json::from_str::<Value>(line) {

@@ -52,7 +52,7 @@ impl TrailWriter {
         }
     }
 
-    /// Appends an allowed call, after `change` has had its way with it.
+    /// Appends an allowed call, modified by `change`.
     pub fn call(
         &mut self,
         at_ms: u64,

@@ -1,6 +1,5 @@
-//! A client that speaks HTTP/1.1 over a bare socket, so that a test decides
-//! over every byte it sends and sees every chunk as it comes. Only HTTP/2, which gRPC
-//! needs, is left to hyper.
+//! An HTTP/1.1 client on a raw socket, so that a test controls every byte and sees every chunk.
+//! HTTP/2, for gRPC, uses hyper.
 
 mod answer;
 mod http2;
@@ -53,7 +52,7 @@ enum Framing {
 }
 
 impl Client {
-    /// For `http://host:port`; with the token as bearer if there is one.
+    /// A client for `http://host:port`, with an optional bearer token.
     pub fn new(url: &str, token: Option<&str>) -> Self {
         let address = url.trim_start_matches("http://").trim_end_matches('/');
         let bearer = token.map(|token| ("authorization".to_owned(), format!("Bearer {token}")));
@@ -63,7 +62,7 @@ impl Client {
         }
     }
 
-    /// The same with another header on every request.
+    /// Adds a header to every request.
     #[must_use]
     pub fn with(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
@@ -96,7 +95,7 @@ impl Client {
         self.rpc_request(path, method, params).send()
     }
 
-    /// The same, not sent yet.
+    /// Builds a JSON-RPC call without sending it.
     pub fn rpc_request(&self, path: &str, method: &str, params: &Value) -> Request {
         let body = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
         self.request("POST", path)
@@ -133,7 +132,7 @@ impl Client {
         }
     }
 
-    /// Says `text` to whoever lives at `path`, over JSON-RPC.
+    /// Sends `text` to the agent at `path` over JSON-RPC.
     pub fn say(&self, path: &str, text: &str) -> Answer {
         self.rpc(path, "SendMessage", &message(text))
     }
@@ -194,18 +193,12 @@ impl Request {
         }
     }
 
-    /// The same, for a peer that may go away meanwhile.
-    ///
-    /// # Errors
-    /// When it does.
+    /// Like `send`, but returns connection errors.
     pub fn try_send(self) -> io::Result<Answer> {
         Connection::open(&self.address)?.send(&self)
     }
 
-    /// Sends it and gives the answer's head as soon as it has come.
-    ///
-    /// # Panics
-    /// When none comes.
+    /// Sends it and returns once the response head has arrived.
     #[track_caller]
     pub fn open(self) -> Stream {
         let line = format!("{} {}", self.method, self.path);
@@ -219,10 +212,7 @@ impl Request {
         }
     }
 
-    /// Sends it and reads nothing: the connection can be dropped at will.
-    ///
-    /// # Errors
-    /// When there is no connection to be had.
+    /// Sends it without reading, so that the test can drop the connection.
     pub fn start(self) -> io::Result<Connection> {
         let mut connection = Connection::open(&self.address)?;
         connection.write(&self)?;
@@ -247,9 +237,6 @@ impl Request {
 
 impl Connection {
     /// Connects to `host:port`.
-    ///
-    /// # Errors
-    /// When nobody listens there.
     pub fn open(address: &str) -> io::Result<Self> {
         let socket = TcpStream::connect(address)?;
         socket.set_read_timeout(Some(SILENCE))?;
@@ -268,7 +255,7 @@ impl Connection {
         let written = self.write(request);
         let (status, headers, mut framing) = self.head().map_err(|e| written.err().unwrap_or(e))?;
         if request.method == "HEAD" {
-            // The length is that of what is not sent.
+            // A response to HEAD has a length but no body.
             framing = Framing::Ended;
         }
         let mut body = Vec::new();
@@ -282,10 +269,7 @@ impl Connection {
         })
     }
 
-    /// Sends bytes as they are.
-    ///
-    /// # Errors
-    /// When the connection is broken.
+    /// Sends raw bytes.
     pub fn write_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.reader.get_mut().write_all(bytes)
     }
@@ -294,10 +278,7 @@ impl Connection {
         self.write_raw(&request.bytes())
     }
 
-    /// Reads the head of the next answer.
-    ///
-    /// # Errors
-    /// When none comes.
+    /// Reads the head of the next response.
     pub fn stream(mut self) -> io::Result<Stream> {
         let (status, headers, framing) = self.head()?;
         Ok(Stream {

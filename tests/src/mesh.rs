@@ -17,7 +17,7 @@ pub const OPERATOR: &str = "tester";
 /// How a mesh is started.
 #[derive(Debug, Default)]
 pub struct Setup {
-    /// All of mesh.yaml; the one that `init` writes when empty.
+    /// The content of mesh.yaml. If empty, `init` writes it.
     pub yaml: String,
     /// More files of the mesh folder, by their path in it.
     pub files: Vec<(String, String)>,
@@ -25,10 +25,10 @@ pub struct Setup {
     pub args: Vec<String>,
     /// Environment of the mesh process.
     pub env: Vec<(String, String)>,
-    /// The data folder; one of its own when none.
+    /// The data folder; a temporary one by default.
     pub data: Option<PathBuf>,
-    /// Whether the user's language model is used; without it words decide,
-    /// everywhere alike.
+    /// Whether to use the installed sentence encoder. Without it, routing is lexical and the same
+    /// on every machine.
     pub model: bool,
     /// The local operator; [`OPERATOR`] when none.
     pub operator: Option<String>,
@@ -48,28 +48,19 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// Starts a mesh on what `kgents init` writes.
-    ///
-    /// # Panics
-    /// When it does not come up.
+    /// Starts a mesh with the files of `kgents init`.
     pub fn start() -> Self {
         Self::with(Setup::default())
     }
 
-    /// Starts a mesh.
-    ///
-    /// # Panics
-    /// When it does not come up.
+    /// Starts a mesh with this setup.
     pub fn with(setup: Setup) -> Self {
         let mut mesh = Self::folders(setup);
         mesh.up();
         mesh
     }
 
-    /// The folders of a mesh that is not started yet.
-    ///
-    /// # Panics
-    /// When they cannot be made.
+    /// Creates the folders without starting the mesh.
     pub fn folders(setup: Setup) -> Self {
         assert!(
             binary().is_file(),
@@ -93,10 +84,7 @@ impl Mesh {
         mesh
     }
 
-    /// Starts the process and waits until it has told where it listens.
-    ///
-    /// # Panics
-    /// When it ends instead.
+    /// Starts the process and waits until it listens.
     pub fn up(&mut self) {
         let log = File::options()
             .create(true)
@@ -120,10 +108,7 @@ impl Mesh {
         });
     }
 
-    /// Starts the process where it has to refuse, and waits for that.
-    ///
-    /// # Panics
-    /// When it stays instead.
+    /// Starts the process and expects it to exit.
     #[track_caller]
     pub fn refuses_to_start(&self) -> Ran {
         let mut command = self.up_command();
@@ -175,10 +160,7 @@ impl Mesh {
         self.folder.path()
     }
 
-    /// Writes a file of the mesh folder as editors do: whole, by renaming.
-    ///
-    /// # Panics
-    /// When it cannot be written.
+    /// Atomically writes a file of the mesh folder.
     pub fn write(&self, path: &str, text: &str) {
         let path = self.dir().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -187,23 +169,17 @@ impl Mesh {
         fs::rename(fresh, path).unwrap();
     }
 
-    /// Where callers connect.
-    ///
-    /// # Panics
-    /// When it never ran.
+    /// The URL of the public listener.
     pub fn url(&self) -> &str {
         self.run["listen"].as_str().unwrap()
     }
 
-    /// The process.
-    ///
-    /// # Panics
-    /// When none runs.
+    /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().unwrap().id()
     }
 
-    /// Memory that the process made for itself, in bytes; none where the system has no `/proc`.
+    /// The process's anonymous memory in bytes; `None` without `/proc`.
     pub fn memory(&self) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
         let mut lines = status.lines();
@@ -212,39 +188,33 @@ impl Mesh {
         Some(kibibytes * 1024)
     }
 
-    /// The operator, over HTTP.
+    /// A client with the operator's token.
     pub fn client(&self) -> Client {
         Client::new(self.url(), Some(&self.token(&[])))
     }
 
-    /// A user without any right of their own, over HTTP.
+    /// A client for a user who has no policy of their own.
     pub fn client_of(&self, user: &str) -> Client {
         Client::new(self.url(), Some(&self.token(&["--user", user])))
     }
 
-    /// Somebody without identity.
+    /// A client without a token.
     pub fn stranger(&self) -> Client {
         Client::new(self.url(), None)
     }
 
-    /// What `kgents token` prints.
+    /// Runs `kgents token` with these arguments.
     pub fn token(&self, args: &[&str]) -> String {
         let ran = self.cli(&[&["token"], args].concat()).ended(0);
         ran.stdout.trim().to_owned()
     }
 
-    /// What is served at /metrics.
-    ///
-    /// # Panics
-    /// When nothing is.
+    /// The text of `/metrics`.
     pub fn metrics(&self) -> String {
         Client::new(self.admin_url(), None).get("/metrics").text()
     }
 
     /// The URL of the admin listener.
-    ///
-    /// # Panics
-    /// When it never ran.
     pub fn admin_url(&self) -> &str {
         self.run["admin"].as_str().unwrap()
     }
@@ -254,10 +224,7 @@ impl Mesh {
         self.stranger().get(path)
     }
 
-    /// Runs a command of the command line on this mesh.
-    ///
-    /// # Panics
-    /// When it cannot be run.
+    /// Runs a `kgents` command against this mesh.
     pub fn cli(&self, args: &[&str]) -> Ran {
         let output = self.command().args(args).output().unwrap();
         Ran {
@@ -267,7 +234,7 @@ impl Mesh {
         }
     }
 
-    /// Runs a command that has to end well, and gives its JSON.
+    /// Runs a command that must succeed, and returns its JSON output.
     #[track_caller]
     pub fn json(&self, args: &[&str]) -> Value {
         self.cli(&[args, &["--output", "json"]].concat())
@@ -284,16 +251,13 @@ impl Mesh {
         });
     }
 
-    /// The trail, oldest first.
-    ///
-    /// # Panics
-    /// When it cannot be read.
+    /// The audit events, oldest first.
     pub fn trail(&self) -> Vec<Value> {
         let tail = self.json(&["audit", "tail", "-n", "1000000"]);
         tail["events"].as_array().unwrap().clone()
     }
 
-    /// The trail's event of that name, once it is there.
+    /// Waits for the audit event with this name.
     pub fn event(&self, name: &str) -> Value {
         until(&format!("event {name}"), || {
             let mut trail = self.trail().into_iter();
@@ -301,7 +265,7 @@ impl Mesh {
         })
     }
 
-    /// What `kgents audit verify` says of a trail that has to hold.
+    /// Runs `kgents audit verify`, which must succeed, and returns its report.
     #[track_caller]
     pub fn verified(&self) -> Value {
         let report = self.json(&["audit", "verify"]);
@@ -315,30 +279,21 @@ impl Mesh {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Ends the process at once, as a lost machine would.
-    ///
-    /// # Panics
-    /// When none runs.
+    /// Sends SIGKILL and waits.
     pub fn kill(&mut self) {
         let mut child = self.child.take().unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
     }
 
-    /// Asks the process to stop.
-    ///
-    /// # Panics
-    /// When none runs.
+    /// Sends SIGTERM.
     pub fn terminate(&self) {
         let line = format!("kill -TERM {}", self.pid());
         let sent = Command::new("sh").args(["-c", &line]).status().unwrap();
         assert!(sent.success());
     }
 
-    /// Waits until the process has ended.
-    ///
-    /// # Panics
-    /// When none runs, or it does not end.
+    /// Waits until the process has exited.
     pub fn ended(&mut self) -> ExitStatus {
         let mut child = self.child.take().unwrap();
         until("the mesh to end", || child.try_wait().unwrap())

@@ -10,7 +10,7 @@ use anyhow::{Result, anyhow};
 use crate::process::run;
 use crate::{root, target};
 
-/// Tests run side by side; who comes second finds them installed.
+/// Serializes installation among parallel tests.
 static INSTALLER: Mutex<()> = Mutex::new(());
 
 /// The folder with what `tests/SUITE/package.json` pins, made once and kept.
@@ -26,7 +26,7 @@ pub fn installed(suite: &str) -> Result<PathBuf> {
     if ready.is_file() && fs::read_to_string(&there).is_ok_and(|text| text == wanted) {
         return Ok(folder);
     }
-    // What an interrupted run left is of no use.
+    // Discard an interrupted installation.
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder)?;
     fs::write(there, wanted)?;

@@ -14,10 +14,7 @@ pub struct Ran {
 }
 
 impl Ran {
-    /// stdout as JSON.
-    ///
-    /// # Panics
-    /// When it is none.
+    /// Standard output as JSON.
     #[track_caller]
     pub fn json(&self) -> Value {
         match serde_json::from_str(&self.stdout) {
@@ -26,10 +23,7 @@ impl Ran {
         }
     }
 
-    /// One JSON value of each line of stdout.
-    ///
-    /// # Panics
-    /// When a line is none.
+    /// Each line of standard output as JSON.
     #[track_caller]
     pub fn lines(&self) -> Vec<Value> {
         let parse = |line| match serde_json::from_str(line) {
@@ -39,10 +33,7 @@ impl Ran {
         self.stdout.lines().map(parse).collect()
     }
 
-    /// The same, after making sure how it ended.
-    ///
-    /// # Panics
-    /// When it ended otherwise.
+    /// Asserts the exit code.
     #[track_caller]
     pub fn ended(self, code: i32) -> Self {
         assert_eq!(self.code, code, "{self:?}");

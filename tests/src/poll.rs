@@ -3,16 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A machine that builds beside the tests may be this slow; nothing here is
-/// measured by it.
+/// Generous, because the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Looks until there is something to see, and gives that.
-///
-/// # Panics
-/// When two minutes have passed without it; `what` says what was waited for.
+/// Polls until the closure returns a value. Panics after two minutes, naming `what`.
 #[track_caller]
 pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();

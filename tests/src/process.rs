@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// A process that does not outlive this.
+/// A process that is killed on drop.
 #[derive(Debug)]
 pub struct Killed(pub Child);
 

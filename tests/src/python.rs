@@ -7,18 +7,15 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::target;
 
-/// Tests of one binary run side by side; who comes second finds it made.
+/// Serializes installation among parallel tests.
 static MAKING: Mutex<()> = Mutex::new(());
 
-/// A Python with what a `requirements.txt` pins, made once and kept under the
-/// target folder.
-///
-/// # Errors
-/// Why there is none: no `python3`, no `venv`, or the package index's last word.
+/// The interpreter of a cached virtual environment with these requirements. Fails if `python3` or
+/// `venv` is missing, or the installation fails.
 pub fn python(requirements: &Path) -> Result<PathBuf, String> {
     let text = fs::read(requirements)
         .map_err(|error| format!("cannot read {}: {error}", requirements.display()))?;
-    // FNV-1a: a name for the folder, nothing more.
+    // FNV-1a, only to name the folder.
     let digest = text.iter().fold(0xcbf2_9ce4_8422_2325_u64, |digest, byte| {
         (digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     });
@@ -31,7 +28,7 @@ pub fn python(requirements: &Path) -> Result<PathBuf, String> {
     if ready.is_file() {
         return Ok(python);
     }
-    // What an interrupted run left is of no use.
+    // Discard an interrupted installation.
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).map_err(|error| error.to_string())?;
     run(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;

@@ -1,4 +1,4 @@
-//! One binary for all parsers; `KGENTS_FUZZ` names the one that is fed.
+//! One binary for all fuzz targets. `KGENTS_FUZZ` selects the target.
 
 #![no_main]
 

@@ -14,12 +14,11 @@ use crate::table::{Cell, Table};
 /// Where the interpreter is.
 const PROGRAM: &str = "KGENTS_BENCH_CEL";
 
-/// The condition of the shipped rule, with a threshold that differs each time, so that
-/// nothing is computed once for all.
+/// The shipped rule's condition, with a varying threshold to prevent constant folding.
 const CONDITION: &str = "sensed.filter(p, p.intensity > 0.5 + double(i + j + k) * 0.001).size() >= 3 && \
      (!has(memory.last) || now - memory.last >= duration(\"60s\"))";
 
-/// A thousand times within one run, so that what it costs to call a reflex does not count.
+/// Evaluations per run, to amortize the cost of calling a reflex.
 const TIMES: u32 = 1_000;
 
 fn repeated(condition: &str) -> String {
@@ -74,10 +73,7 @@ fn interpreted(program: &str, sensed: &str, times: usize) -> Result<f64> {
     Ok(median / f64::from(TIMES))
 }
 
-/// Compiled and interpreted.
-///
-/// # Errors
-/// When a rule does not build, or the interpreter says something else.
+/// Measures the condition compiled and interpreted.
 pub fn run(settings: &Settings, times: usize) -> Result<Table> {
     let mut table = Table::new(
         "Reflexes: a condition, compiled and interpreted",
@@ -105,7 +101,7 @@ pub fn run(settings: &Settings, times: usize) -> Result<Table> {
         };
         let three = sensed.clone();
         *sensed = three.iter().cycle().take(count).cloned().collect();
-        // Two strong ones, whatever their number.
+        // Exactly two pheromones are strong.
         for (place, one) in sensed.iter_mut().enumerate() {
             one.intensity = if place < 2 { 0.9 } else { 0.4 };
         }

@@ -7,34 +7,30 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::mesh::{Mesh, Place};
+use crate::mesh::{Mesh, MeshFolders};
 use crate::table::{Cell, Table};
 use crate::timing::{Times, milliseconds, nanoseconds};
 use crate::{Settings, process};
 
-/// Between two looks whether it is in force; each costs the mesh a request.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Nobody waits longer.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The polling interval. Each poll is a request to the mesh.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Saves rules one after the other, and waits for each.
-///
-/// # Errors
-/// When the mesh does not start, or a rule does not come into force.
+/// Saves rules one at a time, and waits until each is active.
 pub fn run(settings: &Settings, count: usize) -> Result<Table> {
     let mut table = Table::new(
         "Reflexes: from a saved file to a rule in force",
         &["", "median", "worst", "should be below"],
     );
     let mut rules = rules()?;
-    let place = Place::new(&settings.work.join("live"))?;
+    let place = MeshFolders::new(&settings.work.join("live"))?;
     let folder = place.folder().join("reflexes");
     std::fs::create_dir_all(&folder)?;
     let mesh = place.up()?;
     let token = mesh.token()?;
     let spent = || process::cpu_with_children(mesh.pid()).context("no /proc");
     let mut live = |number: usize| -> Result<(u32, Duration)> {
-        // Each a program of its own: nothing of it was compiled before.
+        // Each rule differs, so the build cache does not help.
         let place = number % rules.len();
         let (name, text) = rules.get_mut(place).context("there are rules")?;
         let fresh = format!("{name}-{number}");
@@ -43,14 +39,14 @@ pub fn run(settings: &Settings, count: usize) -> Result<Table> {
         std::fs::write(folder.join(format!("{fresh}.yaml")), text)?;
         while !is_live(&mesh, &token, &fresh)? {
             ensure!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < TIMEOUT,
                 "`{fresh}` does not come into force"
             );
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok((nanoseconds(began.elapsed()), spent()? - before))
     };
-    // The first one pays for what all of them stand on.
+    // The first build also compiles the shared runtime.
     let (first, _) = live(count)?;
     let all = (0..count).map(&mut live).collect::<Result<Vec<_>>>()?;
     let cpu: Duration = all.iter().map(|(_, cpu)| *cpu).sum();
@@ -71,7 +67,7 @@ pub fn run(settings: &Settings, count: usize) -> Result<Table> {
         "{count} rules, each saved into the mesh folder and asked for every {} ms until it is in \
          force: noticed, checked, compiled, tried on its examples. Processor time is that of the \
          mesh with its compilers. The very first took {} ms, since the runtime is compiled then.",
-        LOOK_EVERY.as_millis(),
+        POLL_INTERVAL.as_millis(),
         first / 1_000_000
     ));
     mesh.stop()?;

@@ -1,5 +1,5 @@
-//! Reflexes at work in a mesh: ten thousand that look around every 100 ms, and those that
-//! see a request on its way. The nucleus is the product's own, in this process.
+//! Reflexes in an in-process nucleus: CPU use of 10,000 that run every 100 ms, and the latency of
+//! request rules.
 
 use kgents_exchange::ports::Interceptor;
 use std::path::Path;
@@ -21,13 +21,13 @@ use kgents_reflex_host::reflexes::Owner;
 use kgents_types::{Call, Message, Operation, Payload, PheromoneDraft, Target};
 use kgents_upstream::dial::{Allow, Timeouts};
 
-use super::{Room, compiled, shipped};
+use super::{ReflexTemplate, compiled, shipped};
 use crate::deciders::components;
 use crate::table::{Cell, Table};
 use crate::timing::microseconds;
 use crate::{Settings, process};
 
-/// Senses three strong warnings; `WAITS` or `LOOKS` is put in.
+/// A rule on three strong warnings. `CONDITION` is replaced by `PAUSING` or `EVALUATING`.
 const RULE: &str = r#"
 apiVersion: reflex.kgents.io/v1
 kind: Reflex
@@ -40,19 +40,19 @@ spec:
   then: [ { remember: { last: "${now}" } } ]
 "#;
 
-/// Acts, and then not for ten minutes.
-const WAITS: &str = r#"!has(memory.last) || now - memory.last >= duration("10m")"#;
+/// Fires, then pauses for ten minutes.
+const PAUSING: &str = r#"!has(memory.last) || now - memory.last >= duration("10m")"#;
 
-/// Has to be run to be told that it is false.
-const LOOKS: &str = r#"has(memory.last) && sensed.exists(p, p.source == "nobody")"#;
+/// Always false, but must be evaluated each time.
+const EVALUATING: &str = r#"has(memory.last) && sensed.exists(p, p.source == "nobody")"#;
 
 const POLICIES: &str = r#"
 @id("all") permit (principal == User::"ada", action, resource);
 @id("reflexes") permit (principal is Reflex, action, resource);
 "#;
 
-/// How long the processor's time is counted.
-const WHILE: Duration = Duration::from_secs(5);
+/// The length of a CPU measurement.
+const DURATION: Duration = Duration::from_secs(5);
 
 struct Mesh {
     nucleus: Nucleus,
@@ -92,7 +92,7 @@ impl Mesh {
             shares: None,
             claim_tokens_max: 100_000,
             decisions: kgents_routing::route_cache::Settings::default(),
-            // As a mesh has it that nobody has set up otherwise.
+            // The default settings.
             history: Some(HistorySettings {
                 limits: Limits::default(),
                 has_text: false,
@@ -139,11 +139,11 @@ impl Mesh {
         Ok(())
     }
 
-    /// Share of a processor that this process takes.
+    /// CPU use of this process, in cores.
     fn cores(&self) -> Result<f64> {
         let spent = || process::cpu(std::process::id()).context("no /proc");
         let (began, before) = (Instant::now(), spent()?);
-        std::thread::sleep(WHILE);
+        std::thread::sleep(DURATION);
         Ok((spent()? - before).as_secs_f64() / began.elapsed().as_secs_f64())
     }
 }
@@ -160,19 +160,17 @@ fn call(target: Target, operation: Operation) -> Call {
     }
 }
 
-/// So many at work; the bar is of a `share` of them.
-///
-/// # Errors
-/// When the mesh does not start, or takes no reflex.
+/// Runs `count` reflexes. The target is divided by `share`.
 pub fn run(settings: &Settings, count: usize, share: usize) -> Result<Table> {
     let mut table = Table::new(
         "Reflexes: many at work in a mesh",
         &["", "cores", "should be below cores"],
     );
-    let bar = 0.5 / share as f64;
-    let mut row = |what: &str, cores: f64, bar: Option<f64>| {
-        let bar = bar.map_or(Cell::Missing, |bar| Cell::Number(bar, 2));
-        table.row([Cell::text(what), Cell::Number(cores, 3), bar]);
+    let target_cores = 0.5 / share as f64;
+    let mut row = |what: &str, cores: f64, target_cores: Option<f64>| {
+        let target_cores =
+            target_cores.map_or(Cell::Missing, |target_cores| Cell::Number(target_cores, 2));
+        table.row([Cell::text(what), Cell::Number(cores, 3), target_cores]);
     };
     let mesh = Mesh::open(&settings.work.join("idle"))?;
     row("the mesh without them", mesh.cores()?, None);
@@ -183,17 +181,18 @@ pub fn run(settings: &Settings, count: usize, share: usize) -> Result<Table> {
         ("three strong ones, on which they acted", &[0.9, 0.9]),
     ];
     let looks = [("three strong ones: each has to be run", &[0.9; 3][..])];
-    for (name, condition, situations) in
-        [("waits", WAITS, &waits[..]), ("looks", LOOKS, &looks[..])]
-    {
+    for (name, condition, situations) in [
+        ("waits", PAUSING, &waits[..]),
+        ("looks", EVALUATING, &looks[..]),
+    ] {
         let folder = settings.work.join(name);
         let mesh = Mesh::open(&folder)?;
         let rule = RULE.replace("CONDITION", condition);
-        let room = Room::open(&compiled(settings, &rule)?)?;
-        let shelf = room.shelf(&folder.join("reflexes"))?;
+        let template = ReflexTemplate::open(&compiled(settings, &rule)?)?;
+        let cache = template.cache(&folder.join("reflexes"))?;
         for number in 0..count {
-            let (component, code) = room.copy(number);
-            let reflex = shelf.deploy(&component, Some(&code))?;
+            let (component, code) = template.copy(number);
+            let reflex = cache.deploy(&component, Some(&code))?;
             mesh.nucleus
                 .reflexes
                 .deploy(Arc::new(reflex), Owner::Folder)?;
@@ -202,21 +201,18 @@ pub fn run(settings: &Settings, count: usize, share: usize) -> Result<Table> {
             warnings.iter().try_for_each(|one| mesh.warn(*one))?;
             // All run once, and remember it if they acted.
             std::thread::sleep(Duration::from_secs(2));
-            row(what, mesh.cores()?, Some(bar));
+            row(what, mesh.cores()?, Some(target_cores));
         }
     }
     table.note(format!(
         "{count} reflexes look every 100 ms for three strong warnings, at most every ten minutes. \
          Processor time of the whole process, over {} s each.",
-        WHILE.as_secs()
+        DURATION.as_secs()
     ));
     Ok(table)
 }
 
-/// What a request pays for the rules that see it.
-///
-/// # Errors
-/// When the mesh does not start, or takes no reflex.
+/// Measures the latency that request rules add.
 pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
     let mut table = Table::new(
         "Reflexes: on the way of a request",
@@ -245,15 +241,15 @@ pub fn requests(settings: &Settings, times: usize) -> Result<Table> {
         lineage: &Lineage::default(),
         event: "evt-measured",
     };
-    let room = Room::open(&shipped("route-by-rule")?)?;
-    let shelf = room.shelf(&settings.work.join("requests/reflexes"))?;
+    let template = ReflexTemplate::open(&shipped("route-by-rule")?)?;
+    let cache = template.cache(&settings.work.join("requests/reflexes"))?;
     for (what, reflex) in [
         ("no rule sees it; noted for replays", None),
         ("`route-by-rule` sees it", Some("route-by-rule")),
         ("`deny-by-header` sees it too", Some("deny-by-header")),
     ] {
         if let Some(name) = reflex {
-            let reflex = shelf.deploy(&shipped(name)?, None)?;
+            let reflex = cache.deploy(&shipped(name)?, None)?;
             mesh.nucleus
                 .reflexes
                 .deploy(Arc::new(reflex), Owner::Folder)?;

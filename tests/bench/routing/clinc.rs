@@ -1,4 +1,4 @@
-//! The labelled questions of CLINC150, and how well they are routed.
+//! Routing accuracy on CLINC150.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,18 +11,18 @@ use kgents_evaluation::{Tier, Trial, evaluate, fleet};
 use super::{Mesh, ONE_IN};
 use crate::table::{Cell, Table};
 
-/// The lines of CLINC150.
+/// The three splits of CLINC150.
 pub struct Clinc {
-    /// What is learnt.
+    /// The training split.
     pub train: Vec<Labelled>,
-    /// What may be looked at.
+    /// The validation split.
     pub validation: Vec<Labelled>,
-    /// What is asked: the test lines, or a sample of the validation lines where a
-    /// rough figure will do, so that nobody looks at the test lines all day.
+    /// The test split. `--quick` uses a sample of the validation split, to avoid tuning on the test
+    /// split.
     asked: Vec<Labelled>,
 }
 
-/// What the figures go into.
+/// An empty result table.
 pub fn table(quick: bool) -> Table {
     let mut table = Table::new(
         "CLINC150, 15,000 examples of 150 routes",
@@ -50,10 +50,7 @@ pub fn table(quick: bool) -> Table {
 }
 
 impl Clinc {
-    /// Reads what is needed.
-    ///
-    /// # Errors
-    /// The first file that is not as it must be.
+    /// Reads the splits from `folder`.
     pub fn read(folder: &Path, quick: bool) -> Result<Self> {
         let read = |name: &str| {
             labelled(&folder.join(name)).with_context(|| "--clinc150: a file cannot be used")
@@ -71,12 +68,12 @@ impl Clinc {
         })
     }
 
-    /// From the examples alone; what was learnt took so long.
+    /// Evaluates without calibration. `learnt` is the training time.
     pub fn alone(&self, trial: &Trial, learnt: Duration, table: &mut Table) -> Result<()> {
         self.measure(trial, &[], learnt, table)
     }
 
-    /// With the validation lines to calibrate on.
+    /// Evaluates after calibrating on the validation split.
     pub fn calibrated(&self, mesh: &Mesh, tier: Tier, table: &mut Table) -> Result<()> {
         let began = Instant::now();
         let trial = mesh.trial(fleet::of_examples(&self.train)?, tier, &self.validation)?;
@@ -104,7 +101,7 @@ impl Clinc {
     }
 }
 
-/// Some of the lines with a route, and all without: there are few of those.
+/// A sample of the in-scope lines, and all of the few out-of-scope ones.
 fn rough(lines: &[Labelled]) -> Vec<Labelled> {
     let (inside, outside): (Vec<&Labelled>, Vec<&Labelled>) =
         lines.iter().partition(|line| line.route.is_some());

@@ -16,20 +16,20 @@ use super::TRUST_DOMAIN;
 use super::clinc::Clinc;
 use crate::Settings;
 use crate::table::{Cell, Table};
-use crate::timing::{Idling, Times, microseconds, nanoseconds};
+use crate::timing::{BusyLoop, Times, microseconds, nanoseconds};
 
-/// Questions below which a way of deciding is not told of.
-const FEW: usize = 20;
-/// Questions that are asked over and over.
+/// A stage with fewer queries than this is not reported.
+const QUERIES_MIN: usize = 20;
+/// Number of queries that are repeated.
 const QUESTIONS: usize = 500;
-/// Questions after which an empty loop runs as often.
+/// Queries between two runs of the baseline loop.
 const IN_A_ROW: usize = 500;
 
-/// Callers that ask what the memory has not seen of them. As many have asked before, which is
-/// about what it takes until each decision that is kept puts another out.
+/// Measured rounds, each with a new caller. As many rounds run first, to fill the cache until it
+/// evicts.
 const ROUNDS: usize = 20;
 
-/// What the figures go into.
+/// An empty result table.
 pub fn table() -> Table {
     let mut table = Table::new(
         "From the exchange to a decision, among 150 agents",
@@ -52,61 +52,60 @@ pub fn table() -> Table {
     table
 }
 
-/// Measures what the tier of the trial has.
+/// Measures each stage of the trial's tier.
 pub fn run(settings: &Settings, clinc: &Clinc, trial: &Trial, table: &mut Table) -> Result<()> {
     let times = if settings.quick { 5_000 } else { 50_000 };
     let texts = in_scope(clinc);
-    let (remembers, forgets) = (trial.routing(ENTRIES)?, trial.routing(0)?);
-    // Once to be decided, once to be known.
+    let (cached, uncached) = (trial.routing(ENTRIES)?, trial.routing(0)?);
+    // The first run fills the cache, and the second confirms the hit.
     let mut known = Vec::new();
     for text in texts.iter().take(QUESTIONS) {
-        trial.decide_in(&remembers, text)?;
-        let (routed, _) = trial.decide_in(&remembers, text)?;
+        trial.decide_in(&cached, text)?;
+        let (routed, _) = trial.decide_in(&cached, text)?;
         if routed.decision.method == Method::Cache {
             known.push(*text);
         }
     }
-    at_once(trial, &remembers, &known, times, "decided before", table)?;
-    let mut ways: BTreeMap<&str, Way<'_>> = BTreeMap::new();
+    at_once(trial, &cached, &known, times, "decided before", table)?;
+    let mut stages: BTreeMap<&str, Stage<'_>> = BTreeMap::new();
     for text in &texts {
-        let (routed, times) = trial.decide_in(&forgets, text)?;
-        let way = ways.entry(method_name(&routed.decision)).or_default();
-        way.texts.push(text);
-        way.wholes.push(nanoseconds(times.whole));
-        way.besides.push(nanoseconds(times.beside()));
+        let (routed, times) = trial.decide_in(&uncached, text)?;
+        let stage = stages.entry(method_name(&routed.decision)).or_default();
+        stage.texts.push(text);
+        stage.wholes.push(nanoseconds(times.whole));
+        stage.besides.push(nanoseconds(times.beside()));
     }
     let is_by_words = trial.encoder().is_none();
     if is_by_words {
-        as_in_a_mesh(settings, clinc, trial, "", table)?;
+        steady_state(settings, clinc, trial, "", table)?;
     }
-    for (method, way) in ways {
-        let questions = way.texts.len();
-        if questions < FEW {
+    for (method, stage) in stages {
+        let questions = stage.texts.len();
+        if questions < QUERIES_MIN {
             continue;
         }
         let name = match method {
             "classifier" if is_by_words => {
                 let name = "classified by words, remembering nothing";
-                at_once(trial, &forgets, &way.texts, times, name, table)?;
+                at_once(trial, &uncached, &stage.texts, times, name, table)?;
                 continue;
             }
             "classifier" => "classified",
             "fallback" => "nobody is sure enough, after every rung",
             other => other,
         };
-        told(trial, name, way.wholes, questions, None, table);
+        latency_cells(trial, name, stage.wholes, questions, None, table);
         if !is_by_words {
             let name = format!("{name}, beside the language model");
-            told(trial, &name, way.besides, questions, None, table);
+            latency_cells(trial, &name, stage.besides, questions, None, table);
         }
     }
     Ok(())
 }
 
-/// New questions of callers who have asked all training lines, to a mesh that has been running
-/// for long: each is looked for in memory, compared with what is there, and remembered in the
-/// place of an older one. The rows' names end in `remark`.
-pub fn as_in_a_mesh(
+/// Measures cache misses in a steady state: each query is looked up, compared with similar entries,
+/// and evicts an older one. Row names end in `remark`.
+pub fn steady_state(
     settings: &Settings,
     clinc: &Clinc,
     trial: &Trial,
@@ -114,12 +113,12 @@ pub fn as_in_a_mesh(
     table: &mut Table,
 ) -> Result<()> {
     let rounds = if settings.quick { 1 } else { ROUNDS };
-    let mut ways = [
+    let mut stages = [
         (Method::Similar, "much like one decided before"),
         (Method::Classifier, "classified by words"),
     ]
     .map(|(method, name)| (method, [name, remark].concat(), Vec::new(), Vec::new()));
-    // The file has them route by route, which would find each route's tables in the cache.
+    // The file is sorted by route, which would keep each route's tables in the CPU cache.
     let mut texts = in_scope(clinc);
     texts.sort_by_key(|text| BuildHasherDefault::<DefaultHasher>::default().hash_one(text));
     let routing = trial.routing(ENTRIES)?;
@@ -134,39 +133,43 @@ pub fn as_in_a_mesh(
         }
         for text in &texts {
             let (routed, times) = trial.decide_as(&who, &routing, text)?;
-            let way = ways.iter_mut().find(|way| way.0 == routed.decision.method);
-            if let Some((_, _, taken, _)) = way {
+            let stage = stages
+                .iter_mut()
+                .find(|stage| stage.0 == routed.decision.method);
+            if let Some((_, _, taken, _)) = stage {
                 taken.push(nanoseconds(times.whole));
             }
         }
-        for (_, _, taken, idled) in &mut ways {
-            let idling = Idling::of(Times::of(taken.clone()).median());
-            idled.extend(Times::measure(IN_A_ROW, || idling.run()).nanoseconds());
+        for (_, _, taken, baseline_times) in &mut stages {
+            let baseline = BusyLoop::of(Times::of(taken.clone()).median());
+            baseline_times.extend(Times::measure(IN_A_ROW, || baseline.run()).nanoseconds());
         }
     }
-    for (_, name, taken, idled) in ways {
-        let (questions, idled) = (taken.len() / rounds, Times::of(idled).quantile(0.99));
-        told(trial, &name, taken, questions, Some(idled), table);
+    for (_, name, taken, baseline_times) in stages {
+        let (questions, baseline_times) = (
+            taken.len() / rounds,
+            Times::of(baseline_times).quantile(0.99),
+        );
+        latency_cells(trial, &name, taken, questions, Some(baseline_times), table);
     }
     Ok(())
 }
 
-/// The validation questions that somebody is there for.
+/// The in-scope validation queries.
 fn in_scope(clinc: &Clinc) -> Vec<&str> {
     let lines = clinc.validation.iter().filter(|line| line.route.is_some());
     lines.map(|line| line.query.as_str()).collect()
 }
 
-/// Questions that were decided in one way, and how long each took.
+/// The queries that one stage decided, and their latencies.
 #[derive(Default)]
-struct Way<'a> {
+struct Stage<'a> {
     texts: Vec<&'a str>,
     wholes: Vec<u32>,
     besides: Vec<u32>,
 }
 
-/// Asks the same questions again and again, as the exchange does without leaving its
-/// thread.
+/// Repeats the queries on the non-blocking path, as the exchange runs it.
 fn at_once(
     trial: &Trial,
     routing: &Routing,
@@ -179,33 +182,33 @@ fn at_once(
     let mut texts_again = texts.iter().cycle();
     let mut decide = || {
         let text = texts_again.next().copied().unwrap_or_default();
-        let mut climb = trial.ask(routing, text);
-        let routed = routing.try_decide(&mut climb)?;
+        let mut state = trial.ask(routing, text);
+        let routed = routing.try_decide(&mut state)?;
         ensure!(routed.is_some(), "`{text}` takes longer");
-        Ok((routed, climb))
+        Ok((routed, state))
     };
-    let idling = Idling::of(Times::try_measure(texts.len(), &mut decide)?.median());
-    let (mut taken, mut idled) = (Vec::new(), Vec::new());
+    let baseline = BusyLoop::of(Times::try_measure(texts.len(), &mut decide)?.median());
+    let (mut taken, mut baseline_times) = (Vec::new(), Vec::new());
     for _ in 0..times.div_ceil(IN_A_ROW) {
         for _ in 0..IN_A_ROW {
             let began = Instant::now();
             let _decided = black_box(decide()?);
             taken.push(nanoseconds(began.elapsed()));
         }
-        idled.extend(Times::measure(IN_A_ROW, || idling.run()).nanoseconds());
+        baseline_times.extend(Times::measure(IN_A_ROW, || baseline.run()).nanoseconds());
     }
-    let idled = Times::of(idled).quantile(0.99);
-    told(trial, name, taken, texts.len(), Some(idled), table);
+    let baseline_times = Times::of(baseline_times).quantile(0.99);
+    latency_cells(trial, name, taken, texts.len(), Some(baseline_times), table);
     Ok(())
 }
 
-/// `taken` are the nanoseconds of so many `questions`, all of them again and again in one order.
-fn told(
+/// Formats latencies. `taken` has nanoseconds for repeated passes over `questions` queries.
+fn latency_cells(
     trial: &Trial,
     name: &str,
     taken: Vec<u32>,
     questions: usize,
-    idled: Option<Duration>,
+    baseline_times: Option<Duration>,
     table: &mut Table,
 ) {
     let median = |question| {
@@ -220,7 +223,9 @@ fn told(
         Cell::Number(questions as f64, 0),
         microseconds(times.median(), 1),
         microseconds(times.quantile(0.99), 1),
-        idled.map_or(Cell::Missing, |idled| microseconds(idled, 1)),
+        baseline_times.map_or(Cell::Missing, |baseline_times| {
+            microseconds(baseline_times, 1)
+        }),
         medians.map_or(Cell::Missing, |all| microseconds(all.quantile(0.99), 1)),
     ]);
 }

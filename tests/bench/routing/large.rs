@@ -18,10 +18,10 @@ use crate::timing::{Times, milliseconds, nanoseconds};
 
 /// Skills of all agents together.
 const SKILLS: usize = 100_000;
-/// Longest question, in bytes; what cards say of a skill is longer.
+/// Longest query, in bytes. Skill descriptions are longer.
 const QUESTION_BYTES_MAX: usize = 160;
 
-/// Asks a thousand questions, or a hundred where a rough figure will do.
+/// Routes 1,000 queries, or 100 with `--quick`.
 pub fn run(settings: &Settings, mesh: &Mesh) -> Result<Table> {
     let mut table = Table::new(
         format!("Full search among {SKILLS} skills, one question at a time"),
@@ -81,8 +81,8 @@ fn described(agent: &kgents_search::AgentDoc) -> Described {
     }
 }
 
-/// The language model for questions, and directions by chance for what cards say: a
-/// hundred thousand texts would take it minutes, and the search no other time.
+/// Encodes queries with the model and skills as random vectors. Encoding 100,000 skills would take
+/// minutes and not change the search time.
 struct Scattered(Arc<dyn Encode>);
 
 impl Encode for Scattered {

@@ -26,15 +26,15 @@ const SIZES: [(usize, usize); 3] = [(10, 5), (100, 10), (100, 100)];
 /// Questions of each size.
 const QUESTIONS: usize = 500;
 
-/// What the peer says.
+/// The peer's results.
 #[derive(Deserialize)]
-struct Said {
+struct PeerResults {
     accuracy: f64,
     p50_us: f64,
     p99_us: f64,
 }
 
-/// Measures both with some, many and very many examples.
+/// Measures both routers at each size.
 pub fn run(settings: &Settings, clinc: &Clinc, mesh: &Mesh) -> Result<Table> {
     let mut table = Table::new(
         "Against semantic-router 1.1.1: the same vectors and questions, the encoder's time not counted",
@@ -52,15 +52,15 @@ pub fn run(settings: &Settings, clinc: &Clinc, mesh: &Mesh) -> Result<Table> {
         }
     };
     for (routes, each) in SIZES {
-        let (train, asked) = clinc.part(routes, each);
+        let (train, queries) = clinc.part(routes, each);
         let folder = settings.work.join(format!("peer-{routes}-{each}"));
         let mesh = Mesh {
             router: mesh.router.clone(),
             policy: Arc::clone(&mesh.policy),
-            encoder: Some(Arc::new(AtHand::new(encoder, &asked)?)),
+            encoder: Some(Arc::new(Precomputed::new(encoder, &queries)?)),
         };
         let trial = mesh.trial(fleet::of_examples(&train)?, Tier::Full, &[])?;
-        write(&folder, &train, &asked, &trial)?;
+        write(&folder, &train, &queries, &trial)?;
         let theirs = ask(&python, &folder)?;
         let examples = Cell::Number(train.len() as f64, 0);
         table.row([
@@ -70,7 +70,7 @@ pub fn run(settings: &Settings, clinc: &Clinc, mesh: &Mesh) -> Result<Table> {
             Cell::Number(theirs.p50_us, 1),
             Cell::Number(theirs.p99_us, 1),
         ]);
-        table.row(ours(&train, &asked, &trial)?);
+        table.row(ours(&train, &queries, &trial)?);
     }
     table.note(
         "Both decide a question that they have not seen before, with its vector at hand. Ours looks \
@@ -81,15 +81,15 @@ pub fn run(settings: &Settings, clinc: &Clinc, mesh: &Mesh) -> Result<Table> {
     Ok(table)
 }
 
-/// The language model with the questions' vectors at hand, as the peer has them.
-struct AtHand {
+/// An encoder with precomputed query vectors, as the peer has them.
+struct Precomputed {
     encoder: Arc<dyn Encode>,
     vectors: HashMap<String, Embedding>,
 }
 
-impl AtHand {
-    fn new(encoder: &Arc<dyn Encode>, asked: &[Labelled]) -> Result<Self> {
-        let texts: Vec<&str> = asked.iter().map(|line| line.query.as_str()).collect();
+impl Precomputed {
+    fn new(encoder: &Arc<dyn Encode>, queries: &[Labelled]) -> Result<Self> {
+        let texts: Vec<&str> = queries.iter().map(|line| line.query.as_str()).collect();
         let vectors = encoder.encode(&texts)?;
         let named = texts.into_iter().map(str::to_owned).zip(vectors);
         Ok(Self {
@@ -99,7 +99,7 @@ impl AtHand {
     }
 }
 
-impl Encode for AtHand {
+impl Encode for Precomputed {
     fn name(&self) -> Option<&str> {
         self.encoder.name()
     }
@@ -136,16 +136,16 @@ impl Clinc {
                 train.push(line.clone());
             }
         }
-        let asked: Vec<&Labelled> = self.validation.iter().filter(is_kept).collect();
-        // Some of every route: they lie in the order of their routes.
-        let step = asked.len().div_ceil(QUESTIONS).max(1);
-        (train, asked.into_iter().step_by(step).cloned().collect())
+        let queries: Vec<&Labelled> = self.validation.iter().filter(is_kept).collect();
+        // The lines are sorted by route, so a stride covers every route.
+        let step = queries.len().div_ceil(QUESTIONS).max(1);
+        (train, queries.into_iter().step_by(step).cloned().collect())
     }
 }
 
-fn ours(train: &[Labelled], asked: &[Labelled], trial: &Trial) -> Result<[Cell; 5]> {
-    let (mut right, mut spent) = (0, Vec::with_capacity(asked.len()));
-    for line in asked {
+fn ours(train: &[Labelled], queries: &[Labelled], trial: &Trial) -> Result<[Cell; 5]> {
+    let (mut right, mut spent) = (0, Vec::with_capacity(queries.len()));
+    for line in queries {
         let (decision, times) = trial.decide(&line.query)?;
         right += usize::from(is_right(&decision, line));
         spent.push(nanoseconds(times.beside()));
@@ -154,15 +154,15 @@ fn ours(train: &[Labelled], asked: &[Labelled], trial: &Trial) -> Result<[Cell; 
     Ok([
         Cell::text("kgents"),
         Cell::Number(train.len() as f64, 0),
-        Cell::Number(right as f64 / asked.len().max(1) as f64, 4),
+        Cell::Number(right as f64 / queries.len().max(1) as f64, 4),
         crate::timing::microseconds(times.median(), 1),
         crate::timing::microseconds(times.quantile(0.99), 1),
     ])
 }
 
-/// Writes what the peer is given: the examples' vectors as our trial keeps them, and
-/// the questions'.
-fn write(folder: &Path, train: &[Labelled], asked: &[Labelled], trial: &Trial) -> Result<()> {
+/// Writes the peer's input: the vectors of the examples, as quantized by our trial, and of the
+/// queries.
+fn write(folder: &Path, train: &[Labelled], queries: &[Labelled], trial: &Trial) -> Result<()> {
     fs::create_dir(folder)?;
     let embedder = trial.fleet().embedder();
     let texts: Vec<String> = train.iter().map(|line| line.query.clone()).collect();
@@ -177,7 +177,7 @@ fn write(folder: &Path, train: &[Labelled], asked: &[Labelled], trial: &Trial) -
     fs::write(folder.join("utterances.f32"), &bytes)?;
     bytes.clear();
     let mut dimensions = 0;
-    for line in asked {
+    for line in queries {
         let vector = embedder.question(&line.query).vector;
         let vector = vector.context("the encoder gave no vector")?;
         dimensions = vector.values().len();
@@ -188,13 +188,13 @@ fn write(folder: &Path, train: &[Labelled], asked: &[Labelled], trial: &Trial) -
     let given = json!({
         "dimensions": dimensions,
         "utterances": routes(train),
-        "questions": routes(asked),
+        "questions": routes(queries),
     });
     fs::write(folder.join("peer.json"), given.to_string())?;
     Ok(())
 }
 
-fn ask(python: &Path, folder: &Path) -> Result<Said> {
+fn ask(python: &Path, folder: &Path) -> Result<PeerResults> {
     let script = here().join("semantic_router_peer.py");
     let output = Command::new(python).arg(script).arg(folder).output()?;
     ensure!(
@@ -216,7 +216,7 @@ fn python() -> Result<PathBuf> {
     if fs::read_to_string(&ready).is_ok_and(|made| made == wanted) {
         return Ok(python);
     }
-    // What an interrupted run left is of no use.
+    // Discard an interrupted installation.
     let _ = fs::remove_dir_all(&folder);
     eprintln!("  installing {}", wanted.trim());
     run_quietly(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;

@@ -14,13 +14,13 @@ use crate::timing::{Times, microseconds, nanoseconds};
 
 /// Requests, of which the second half is counted.
 const REQUESTS: usize = 20_000;
-/// Where the drawing begins.
+/// The seed of the request generator.
 const SEED: u64 = 1;
 
-/// A question, and whose it is.
+/// A query and its expected route.
 type Request<'a> = (&'a str, &'a str);
 
-/// What the figures go into.
+/// An empty result table.
 pub fn table() -> Table {
     let mut table = Table::new(
         "20,000 requests as they repeat, the second half counted: what memory answers",
@@ -46,7 +46,7 @@ pub fn table() -> Table {
     table
 }
 
-/// What became of the counted half.
+/// Counts over the measured half.
 #[derive(Default)]
 struct Found {
     repeated: usize,
@@ -57,8 +57,7 @@ struct Found {
     anew: Vec<u32>,
 }
 
-/// Sends the requests through one routing with the memory of a mesh that says nothing
-/// of it.
+/// Routes the requests with a cache of the default size.
 pub fn run(clinc: &Clinc, trial: &Trial, table: &mut Table) -> Result<()> {
     let requests = drawn(clinc);
     let routing = trial.routing(ENTRIES)?;
@@ -113,7 +112,7 @@ impl Found {
     }
 }
 
-/// The requests.
+/// Draws requests whose routes follow a Zipf distribution.
 fn drawn(clinc: &Clinc) -> Vec<Request<'_>> {
     let mut routes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for line in clinc.train.iter().chain(&clinc.validation) {
@@ -130,24 +129,24 @@ fn drawn(clinc: &Clinc) -> Vec<Request<'_>> {
             sum
         })
         .collect();
-    let mut dice = Dice(SEED);
+    let mut random = Random(SEED);
     let request = |_| {
-        let drawn = dice.share() * sum;
+        let drawn = random.share() * sum;
         let place = up_to.partition_point(|share| *share <= drawn);
         let ((route, all), left) = (routes.get(place)?, left.get_mut(place)?);
         if left.is_empty() {
             left.clone_from(all);
         }
-        let text = left.swap_remove(dice.below(left.len()));
+        let text = left.swap_remove(random.below(left.len()));
         Some((text, *route))
     };
     (0..REQUESTS).filter_map(request).collect()
 }
 
-/// Numbers by chance (SplitMix64).
-struct Dice(u64);
+/// A SplitMix64 generator.
+struct Random(u64);
 
-impl Dice {
+impl Random {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -156,12 +155,12 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// From 0, below 1.
+    /// Uniform in `[0, 1)`.
     fn share(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// Below `end`, which has to be above 0.
+    /// Uniform in `0..end`. `end` must be positive.
     fn below(&mut self, end: usize) -> usize {
         (self.next() % end.max(1) as u64) as usize
     }

@@ -10,7 +10,7 @@ use super::{Mesh, ONE_IN, is_right};
 use crate::Settings;
 use crate::table::{Cell, Table};
 
-/// As many agents as the router is given.
+/// Number of candidates that the router gets.
 const CANDIDATES: usize = 32;
 
 /// Counts how often the right agent comes first.

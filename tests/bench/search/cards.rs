@@ -107,7 +107,7 @@ const POLITE: [&str; 6] = [
     "how do I",
     "could the team",
 ];
-/// Rarer words, of which few texts have the same.
+/// Size of the vocabulary of rare words.
 const RARE: usize = 20_000;
 const SYLLABLES: [&str; 20] = [
     "ba", "cor", "den", "fi", "gra", "hel", "in", "jo", "kal", "lum", "mer", "nor", "ot", "pra",
@@ -123,7 +123,7 @@ impl Cards {
         Self(seed)
     }
 
-    /// Agents with so many skills together, one to five each.
+    /// Agents with one to five skills each, `skills` in total.
     pub fn agents(&mut self, skills: usize) -> Vec<AgentDoc> {
         let mut agents = Vec::new();
         let mut so_far = 0;
@@ -169,7 +169,7 @@ impl Cards {
         }
     }
 
-    /// Ten words or so, a third of them in every second text.
+    /// A query of about ten words, a third of them common.
     pub fn question(&mut self) -> String {
         let (polite, verb, thing) = (self.one(&POLITE), self.one(&VERBS), self.one(&THINGS));
         let (kind, domain) = (self.rare(), self.one(&DOMAINS));
@@ -183,7 +183,7 @@ impl Cards {
         }
     }
 
-    /// A direction, each as likely as another.
+    /// A uniformly random unit vector.
     pub fn vector(&mut self) -> Embedding {
         loop {
             // The sum of four is near enough to a normal distribution.

@@ -1,6 +1,5 @@
-//! An agent that does what `scripts.json` says, as the A2A TCK wants of whom it tests. It
-//! speaks JSON-RPC alone, and knows nothing of webhooks: the other bindings, notifications,
-//! and whose tasks are whose, callers have from the mesh in front of it.
+//! A minimal agent for the A2A TCK, driven by `scripts.json`. It speaks only JSON-RPC, so the mesh
+//! in front must provide the other bindings, push notifications and task ownership.
 
 mod tasks;
 
@@ -26,7 +25,7 @@ use tokio::runtime::Runtime;
 
 use tasks::{Refusal, Script, Tasks};
 
-/// Which extensions a caller knows.
+/// The header that lists a caller's extensions.
 const EXTENSIONS: &str = "a2a-extensions";
 
 const NO_STREAMS: Refusal = Refusal(-32004, "UNSUPPORTED_OPERATION", "this agent has no streams");
@@ -39,7 +38,7 @@ const NEEDS_MORE: Refusal = Refusal(
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// What a request comes to.
+/// A unary or streamed result.
 enum Answer {
     Once(Value),
     Events(BoxStream<'static, Value>),
@@ -53,10 +52,7 @@ pub struct Scripted {
 }
 
 impl Scripted {
-    /// Starts it under a name.
-    ///
-    /// # Errors
-    /// When it cannot listen, or a script is none.
+    /// Starts the agent with this name.
     pub fn start(name: &str, streams: bool) -> Result<Self> {
         let scripts: BTreeMap<String, Script> =
             serde_json::from_str(include_str!("../scripts.json")).context("scripts.json")?;
@@ -253,7 +249,7 @@ impl Agent {
         Ok(Answer::Once(json!({"task": task})))
     }
 
-    /// What a message of this id asks for: of two beginnings that fit, the longer counts.
+    /// The script whose key is the longest prefix of the message id.
     fn script(&self, message_id: &str) -> Script {
         let scripts = self.scripts.iter();
         let fitting = scripts.filter(|(begins, _)| message_id.starts_with(begins.as_str()));
@@ -270,7 +266,7 @@ impl Agent {
         tasks.enter(&id, state, script.says.as_deref());
     }
 
-    /// A task, then what comes of it.
+    /// Streams a task and then its updates.
     fn follow(&self, id: &str) -> Result<Answer, Refusal> {
         if !self.streams {
             return Err(NO_STREAMS);
@@ -289,8 +285,8 @@ impl Agent {
     }
 }
 
-/// How many messages of the history are wanted. ProtoJSON has two names for it.
+/// The requested history length. ProtoJSON allows two spellings.
 fn length(params: &Value) -> Option<usize> {
-    let told = params.get("historyLength").or(params.get("history_length"));
-    usize::try_from(told?.as_u64()?).ok()
+    let report = params.get("historyLength").or(params.get("history_length"));
+    usize::try_from(report?.as_u64()?).ok()
 }

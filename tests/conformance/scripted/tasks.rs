@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// What a message has the agent do.
+/// The agent's behavior for one message.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Script {
-    /// An extension that the caller has to know.
+    /// An extension that the caller must declare.
     pub needs: Option<String>,
-    /// It answers these words, and there is no task.
+    /// Replies with this text instead of a task.
     pub reply: Option<String>,
     /// Seconds that the task takes.
     pub pause: f64,
     /// Chunks of the task's artifact.
     pub parts: Vec<Value>,
-    /// The task's state at last; completed where none is given.
+    /// The final state; completed by default.
     pub state: Option<String>,
-    /// What it says to that.
+    /// The final status message.
     pub says: Option<String>,
 }
 
@@ -85,7 +85,7 @@ impl Task {
         ENDS.contains(&self.status.state.as_str())
     }
 
-    /// The same with so many messages of its history, at most.
+    /// Truncates the history to its last `length` messages.
     #[must_use]
     pub fn with_history(mut self, length: Option<usize>) -> Self {
         let surplus = length.map_or(0, |length| self.history.len().saturating_sub(length));
@@ -94,29 +94,24 @@ impl Task {
     }
 }
 
-/// All tasks, and for each who follows it.
+/// All tasks, each with its subscribers.
 #[derive(Default)]
 pub struct Tasks(BTreeMap<String, (Task, Vec<UnboundedSender<Value>>)>);
 
 impl Tasks {
-    /// All of them.
+    /// Lists the tasks.
     pub fn all(&self) -> Vec<Task> {
         self.0.values().map(|(task, _)| task.clone()).collect()
     }
 
-    /// One of them.
-    ///
-    /// # Errors
-    /// When there is none.
+    /// Looks up a task.
     pub fn get(&self, id: &str) -> Result<Task, Refusal> {
         let (task, _) = self.0.get(id).ok_or(NOT_FOUND)?;
         Ok(task.clone())
     }
 
-    /// Takes a message to the task that it names, or to a new one; which.
-    ///
-    /// # Errors
-    /// When that task is not there, has ended, or is in another context than the message.
+    /// Adds a message to the task that it names, or to a new one, and returns the task's id. Fails
+    /// if that task is missing, has ended, or has another context.
     pub fn take(&mut self, message: &Value) -> Result<String, Refusal> {
         let member = |name: &str| {
             let text = message.get(name).and_then(Value::as_str);
@@ -154,10 +149,7 @@ impl Tasks {
         Ok(id)
     }
 
-    /// The task now, and what comes of it until it ends.
-    ///
-    /// # Errors
-    /// When there is none, or it has ended.
+    /// Subscribes to a task that has not ended.
     pub fn follow(&mut self, id: &str) -> Result<(Task, UnboundedReceiver<Value>), Refusal> {
         let (task, followers) = self.0.get_mut(id).ok_or(NOT_FOUND)?;
         if task.is_over() {
@@ -168,10 +160,7 @@ impl Tasks {
         Ok((task.clone(), events))
     }
 
-    /// Cancels a task.
-    ///
-    /// # Errors
-    /// When there is none, or it has ended.
+    /// Cancels a task that has not ended.
     pub fn cancel(&mut self, id: &str) -> Result<Task, Refusal> {
         if self.get(id)?.is_over() {
             return Err(NOT_CANCELABLE);
@@ -180,7 +169,7 @@ impl Tasks {
         self.get(id)
     }
 
-    /// Makes an artifact, chunk by chunk. What has ended makes none.
+    /// Emits an artifact in chunks, unless the task has ended.
     pub fn produce(&mut self, id: &str, parts: &[Value]) {
         let Some((task, followers)) = self.0.get_mut(id).filter(|(task, _)| !task.is_over()) else {
             return;
@@ -206,7 +195,7 @@ impl Tasks {
         });
     }
 
-    /// Puts a task into a state, with what it says to that. What has ended stays as it is.
+    /// Sets a task's state and status message, unless it has ended.
     pub fn enter(&mut self, id: &str, state: &str, says: Option<&str>) {
         let Some((task, followers)) = self.0.get_mut(id).filter(|(task, _)| !task.is_over()) else {
             return;
@@ -233,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_follows_a_task_hears_of_everything_until_it_ends() {
+    fn a_subscriber_gets_every_event_until_the_task_ends() {
         let mut tasks = Tasks::default();
         let id = tasks.take(&json!({"parts": [{"text": "go"}]})).unwrap();
         let (task, mut events) = tasks.follow(&id).unwrap();
@@ -241,20 +230,20 @@ mod tests {
         tasks.produce(&id, &[json!({"text": "a"}), json!({"text": "b"})]);
         tasks.enter(&id, "TASK_STATE_COMPLETED", Some("done"));
         tasks.enter(&id, "TASK_STATE_WORKING", None);
-        let told: Vec<Value> = std::iter::from_fn(|| events.try_recv().ok()).collect();
-        let chunk = |told: &Value| told["artifactUpdate"]["append"].clone();
+        let report: Vec<Value> = std::iter::from_fn(|| events.try_recv().ok()).collect();
+        let chunk = |report: &Value| report["artifactUpdate"]["append"].clone();
         assert_eq!(
-            told.iter().map(chunk).collect::<Vec<_>>(),
+            report.iter().map(chunk).collect::<Vec<_>>(),
             [json!(false), json!(true), json!(null)]
         );
-        let status = &told[2]["statusUpdate"]["status"];
+        let status = &report[2]["statusUpdate"]["status"];
         assert_eq!(status["state"], "TASK_STATE_COMPLETED");
         assert_eq!(status["message"]["parts"][0]["text"], "done");
         assert!(events.is_closed());
     }
 
     #[test]
-    fn messages_go_to_the_task_that_they_name_as_long_as_it_lasts() {
+    fn messages_join_their_task_until_it_ends() {
         let mut tasks = Tasks::default();
         let id = tasks.take(&json!({"contextId": "c"})).unwrap();
         let more = json!({"taskId": id, "contextId": "c"});

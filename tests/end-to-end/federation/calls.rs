@@ -1,4 +1,4 @@
-//! Calls between clusters, and what a member may not do.
+//! Calls between clusters, and the limits of a member cluster.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -120,7 +120,7 @@ fn both_clusters_apply_their_policies() {
         "policies/ada.cedar",
         r#"permit (principal == User::"ada", action, resource);"#,
     );
-    // The same name there is another person.
+    // The same user name in another cluster is a different principal.
     eu.write(
         "policies/ada.cedar",
         r#"permit (principal == User::"ada", action, resource);"#,
@@ -311,7 +311,7 @@ fn a_member_that_misbehaves_is_refused_and_named() {
         )
     };
     assert!(call("spiffe://eu.example/users/tester", "parrot").contains("hello"));
-    // What everyone may do is not for other clusters.
+    // The group `everyone` excludes other clusters.
     assert!(!call("spiffe://eu.example/users/ada", "parrot").contains("hello"));
     for caller in [
         "spiffe://us.example/users/tester",

@@ -128,7 +128,7 @@ fn a_cluster_that_leaves_or_is_evicted_is_gone_everywhere_until_it_joins_again()
     apac.cli(&["federation", "leave"]).ended(0);
     join(&apac, &eu);
     until_health(&us, "parrot--apac", "healthy");
-    // One member may hear it from the other first, and then refuses the cluster.
+    // A member may learn of the departure by gossip first, and then refuses the cluster.
     assert!(apac.json(&["federation", "leave"])["told"].as_u64() >= Some(1));
     until_gone(&us, "parrot--apac");
     eu.cli(&["federation", "leave"]).ended(0);

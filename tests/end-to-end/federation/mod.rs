@@ -64,7 +64,7 @@ fn federation<const N: usize>(names: [&str; N]) -> [Mesh; N] {
     all
 }
 
-/// Waits until what `mesh` says of a peer has this text at this key.
+/// Waits until this field of a peer's status contains `text`.
 #[track_caller]
 fn until_peer(mesh: &Mesh, name: &str, key: &str, text: &str) -> Value {
     until(&format!("`{text}` in `{key}` of `{name}`"), || {

@@ -1,4 +1,4 @@
-//! Which cluster a question goes to.
+//! Routing across clusters.
 
 use kgents_tests::{Agent, Mesh, root, until};
 use serde_json::Value;

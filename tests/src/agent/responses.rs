@@ -18,14 +18,14 @@ use super::{Seen, State};
 /// The body of an answer.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 
-/// Which binding asked, and what it has to be told again.
+/// The request's binding, with the id to echo.
 #[derive(Clone)]
 enum Responder {
     Rpc { id: Value },
     Rest,
 }
 
-/// What was asked.
+/// A parsed request.
 enum Operation {
     Message {
         text: String,
@@ -41,7 +41,7 @@ enum Operation {
     Nonsense,
 }
 
-/// Counts a caller that goes away before this is over.
+/// Counts the caller as disconnected if dropped before `finish`.
 struct Waiting(Option<Arc<State>>);
 
 impl Waiting {
@@ -150,7 +150,7 @@ fn understand(seen: &Seen) -> (Responder, Operation) {
     (Responder::Rest, asked)
 }
 
-/// What stands behind `/tasks/`.
+/// Parses the path after `/tasks/`.
 fn of_task(rest: &str, body: &Value) -> Operation {
     if rest.ends_with("/pushNotificationConfigs") {
         return of_method("CreateTaskPushNotificationConfig", body);
@@ -255,7 +255,7 @@ impl Responder {
         self.result(&page.to_string())
     }
 
-    /// A task that has begun, from here to its end.
+    /// Streams an open task until it ends.
     fn follow(&self, state: &Arc<State>, id: &str) -> Response<Body> {
         let tasks = state.tasks.lock().unwrap().clone();
         match tasks.iter().find(|(other, _)| other == id) {
@@ -264,7 +264,7 @@ impl Responder {
         }
     }
 
-    /// A task from its beginning to its end; when `ends` is false it never does.
+    /// Streams a new task, which ends only if `ends` is set.
     fn stream(&self, state: &Arc<State>, begun: Value, ends: bool) -> Response<Body> {
         let id = begun["id"].as_str().unwrap_or_default().to_owned();
         let status = |state: &str| json!({"statusUpdate": {"taskId": id, "contextId": "c-1", "status": {"state": state}}});
@@ -297,7 +297,7 @@ impl Responder {
         self.events(first.chain(held).boxed())
     }
 
-    /// A task whose every event says the same mark and a number of its own.
+    /// Streams a task whose events have the mark and a sequence number.
     fn count(&self, state: &Arc<State>, asked: &str) -> Response<Body> {
         let (count, mark) = asked.split_once(' ').unwrap();
         let (count, mark): (usize, _) = (count.parse().unwrap(), mark.to_owned());
@@ -347,7 +347,7 @@ fn broken_off() -> Response<Body> {
     respond("application/json", BodyExt::boxed_unsync(body))
 }
 
-/// A message of gRPC in its frame, and the status that all is well.
+/// A framed gRPC message with an OK status.
 fn grpc(message: Vec<u8>) -> Response<Body> {
     let status = HeaderMap::from_iter([(
         HeaderName::from_static("grpc-status"),
@@ -358,7 +358,7 @@ fn grpc(message: Vec<u8>) -> Response<Body> {
     respond("application/grpc+proto", BodyExt::boxed_unsync(body))
 }
 
-/// What whoever wants push notifications answers at a path.
+/// The webhook receiver's response for this path.
 pub fn hook(path: &str) -> Response<Body> {
     match path {
         "/hook/away" => {
@@ -375,7 +375,7 @@ pub fn hook(path: &str) -> Response<Body> {
     }
 }
 
-/// JSON with status 200, and headers that no caller may ever see.
+/// A 200 JSON response, with headers that the mesh must not forward.
 pub fn json(text: &str) -> Response<Body> {
     let body = Full::from(text.to_owned()).map_err(|never| match never {});
     let mut response = respond("application/json", body.boxed_unsync());
@@ -389,7 +389,7 @@ pub fn json(text: &str) -> Response<Body> {
     response
 }
 
-/// Words that are no JSON.
+/// A plain-text response.
 pub fn plain(status: u16, text: &str) -> Response<Body> {
     let body = Full::from(text.to_owned()).map_err(|never| match never {});
     let mut response = respond("text/html", body.boxed_unsync());

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Connection, Framing};
 
-/// A whole answer.
+/// A complete response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// HTTP status.
@@ -17,7 +17,7 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-/// What an error says of itself.
+/// The fields of an error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// HTTP status.
@@ -26,9 +26,9 @@ pub struct Refusal {
     pub code: i64,
     /// The ErrorInfo's reason; empty when there is none.
     pub reason: String,
-    /// What to do about it; empty when there is none.
+    /// The hint; empty if there is none.
     pub hint: String,
-    /// In words.
+    /// The error message.
     pub message: String,
 }
 
@@ -43,10 +43,7 @@ impl Answer {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON.
-    ///
-    /// # Panics
-    /// When it is none.
+    /// The body as JSON. Panics if it is invalid.
     #[track_caller]
     pub fn json(&self) -> Value {
         match serde_json::from_slice(&self.body) {
@@ -55,10 +52,7 @@ impl Answer {
         }
     }
 
-    /// The first words of an A2A answer in either binding.
-    ///
-    /// # Panics
-    /// When the body is no JSON.
+    /// The first text part of an A2A response in either binding.
     #[track_caller]
     pub fn words(&self) -> String {
         let body = self.json();
@@ -70,11 +64,7 @@ impl Answer {
         }
     }
 
-    /// The mesh's facts about a refusal in any binding: the ErrorInfo's reason,
-    /// the hint, and the code of JSON-RPC or HTTP.
-    ///
-    /// # Panics
-    /// When the body is no refusal.
+    /// Parses an error response of any binding. Panics on other responses.
     #[track_caller]
     pub fn refusal(&self) -> Refusal {
         let body = self.json();

@@ -10,10 +10,10 @@ use tokio::net::TcpStream;
 
 use super::{Answer, Request, SILENCE};
 
-/// So much of an answer comes though nobody reads it, in bytes.
+/// The flow-control window of a stream, in bytes.
 const UNREAD_MAX: u32 = 64 * 1024;
-/// The same of all answers over one connection: more than they come to, so that who does
-/// not read holds up nobody else.
+/// The window of a connection. It exceeds the sum of its streams, so an unread stream blocks no
+/// other.
 const UNREAD_BY_ALL_MAX: u32 = 256 * 1024 * 1024;
 
 /// A connection that many callers share.
@@ -21,10 +21,7 @@ const UNREAD_BY_ALL_MAX: u32 = 256 * 1024 * 1024;
 pub struct Shared(SendRequest<Full<Bytes>>);
 
 impl Shared {
-    /// Connects to where this request goes.
-    ///
-    /// # Panics
-    /// When nobody listens there.
+    /// Connects to this request's server.
     pub async fn open(request: &Request) -> Self {
         let socket = TcpStream::connect(&request.address).await.unwrap();
         let (sender, connection) = Builder::new(TokioExecutor::new())
@@ -54,11 +51,8 @@ impl Shared {
 }
 
 impl Request {
-    /// Sends it over HTTP/2, on a connection of its own, and reads the whole answer.
-    /// Trailers stand behind its headers.
-    ///
-    /// # Panics
-    /// When the peer breaks the connection or has not answered for long.
+    /// Sends it on a new HTTP/2 connection and reads the response. Trailers are appended to the
+    /// headers.
     pub fn send_http2(self) -> Answer {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -1,6 +1,5 @@
-//! How long an interpreter takes for a condition, its variables being ready:
-//! `kgents-bench-cel TIMES CONDITION NAME=EXPRESSION…`. Prints the value, then nanoseconds
-//! of each of some rounds of so many evaluations.
+//! Times a condition in the `cel` interpreter: `kgents-bench-cel TIMES CONDITION NAME=EXPRESSION…`.
+//! Prints the value, then the nanoseconds of each round of TIMES evaluations.
 
 use cel::{Context, Program};
 use std::error::Error;

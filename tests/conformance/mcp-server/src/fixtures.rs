@@ -1,5 +1,4 @@
-//! `fixtures.json`: the tools, prompts and resources that the MCP conformance suite
-//! wants to find, by name.
+//! Reads `fixtures.json`: the tools, prompts and resources that the MCP conformance suite expects.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,7 @@ use rmcp::model::{ClientCapabilities, InputRequest, InputRequests, JsonObject};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// All of it.
+/// The fixtures, by name.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fixtures {
@@ -16,28 +15,27 @@ pub struct Fixtures {
     pub tools: BTreeMap<String, Tool>,
     /// Prompts.
     pub prompts: BTreeMap<String, Prompt>,
-    /// What a resource holds, by URI; without the URI itself.
+    /// Resource contents by URI.
     pub resources: BTreeMap<String, JsonObject>,
 }
 
-/// A tool, and what calling it does, in this order.
+/// A tool. A call performs these steps in order.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Tool {
-    /// Of its arguments; any object by default.
+    /// The input schema; any object by default.
     pub schema: Option<JsonObject>,
-    /// What a client must be able to do.
+    /// Required client capabilities.
     pub needs: Option<ClientCapabilities>,
-    /// What is asked for, one round after the other, before it is done.
+    /// Input requests, one set per round.
     pub rounds: Vec<InputRequests>,
-    /// Notifications on the way.
+    /// Notifications sent during the call.
     pub tells: Option<Tells>,
-    /// A request to the client while it is called, as revisions before 2026-07-28 have it.
+    /// A server-to-client request, for revisions before 2026-07-28.
     pub calls: Option<InputRequest>,
-    /// It goes on after the answer, for clients that can follow it.
+    /// Runs as a task, for clients that support tasks.
     pub task: Option<Task>,
-    /// What it answers, where `{NAME}` stands for an argument; by default what the
-    /// client said.
+    /// The result, with `{NAME}` replaced by arguments. By default it echoes the client's input.
     pub answer: Option<Value>,
 }
 
@@ -45,29 +43,29 @@ pub struct Tool {
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tells {
-    /// Three lines of log.
+    /// Three log messages.
     Log,
-    /// One line of log, to a client that named a level.
+    /// One log message, if the client set a level.
     LogIfAsked,
-    /// Three steps of progress.
+    /// Three progress notifications.
     Progress,
-    /// That the tools changed, to all who listen.
+    /// `tools/list_changed` to all subscribers.
     ToolsChanged,
-    /// That the prompts changed, to all who listen.
+    /// `prompts/list_changed` to all subscribers.
     PromptsChanged,
 }
 
-/// What is done in the background.
+/// The background part of a tool.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Task {
-    /// Clients that cannot follow tasks are refused; others wait for it.
+    /// Refuses clients that do not support tasks.
     pub required: bool,
     /// How long it takes; the argument `seconds` by default.
     pub seconds: Option<f64>,
-    /// What it asks for in its midst, all at once.
+    /// Input that the task requests while it runs.
     pub asks: InputRequests,
-    /// It ends in an error of the protocol.
+    /// Ends in a protocol error.
     pub breaks: bool,
 }
 
@@ -78,7 +76,7 @@ pub struct Prompt {
     /// Names of its arguments, all required.
     #[serde(default)]
     pub arguments: Vec<String>,
-    /// What is asked for before it is given.
+    /// Input requests, one set per round.
     #[serde(default)]
     pub rounds: Vec<InputRequests>,
     /// Its messages; `{NAME}` stands for an argument.
@@ -86,16 +84,13 @@ pub struct Prompt {
 }
 
 impl Fixtures {
-    /// Reads them.
-    ///
-    /// # Errors
-    /// When a fixture is not what rmcp takes.
+    /// Parses the embedded file.
     pub fn read() -> Result<Self> {
         serde_json::from_str(include_str!("fixtures.json")).context("fixtures.json")
     }
 }
 
-/// A fixture's JSON with the arguments in their places.
+/// Substitutes arguments into a fixture's JSON.
 pub fn filled(value: &Value, arguments: &JsonObject) -> Value {
     match value {
         Value::String(text) => {

@@ -1,8 +1,8 @@
-//! An MCP server on rmcp with everything that the MCP conformance suite wants to
-//! find, in both eras of the protocol.
+//! An rmcp server with the fixtures of the MCP conformance suite, for the stateful and stateless
+//! revisions.
 //!
-//! Reading order: [`fixtures`] (what there is), [`rounds`] (asking before answering),
-//! [`work`] (what tools do), [`server`] (requests).
+//! Modules: [`fixtures`] (data), [`rounds`] (multi-round requests), [`work`] (tools), [`server`]
+//! (handlers).
 
 mod fixtures;
 mod rounds;
@@ -27,11 +27,7 @@ use fixtures::Fixtures;
 use rounds::Rounds;
 use server::Server;
 
-/// Serves on a free port of 127.0.0.1 until standard input ends; says where in one
-/// line of JSON.
-///
-/// # Errors
-/// When it cannot listen.
+/// Serves on a free loopback port until stdin closes. Prints its URL as one line of JSON.
 fn main() -> Result<()> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await?;

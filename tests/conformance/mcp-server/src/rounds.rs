@@ -10,35 +10,30 @@ use rmcp::model::{
     RequestStateCodec,
 };
 
-/// Seals for as long as the process lives.
+/// Seals request state with a key that lasts as long as the process.
 pub struct Rounds(RequestStateCodec);
 
-/// What a request brought along from the rounds before.
+/// The part of a request that continues earlier rounds.
 pub struct Brought<'a> {
     /// The client's answers.
     pub responses: Option<&'a InputResponses>,
     /// The sealed state.
     pub state: Option<&'a str>,
-    /// What the client can be asked for.
+    /// The client's capabilities.
     pub capabilities: ClientCapabilities,
 }
 
 impl Rounds {
-    /// Makes a key of its own.
-    ///
-    /// # Errors
-    /// When it is too short for rmcp.
+    /// Generates a key.
     pub fn new() -> Result<Self> {
-        // Random, as the keys of its hash maps are, which is enough for a test's server.
+        // Hash map keys are random enough for a test server.
         let random = || RandomState::new().hash_one("key").to_le_bytes();
         let key: Vec<u8> = (0..4).flat_map(|_| random()).collect();
         Ok(Self(RequestStateCodec::try_new(key)?))
     }
 
-    /// What is to be asked now, or nothing when all rounds are through.
-    ///
-    /// # Errors
-    /// When the state is not what was sealed here.
+    /// The next round's input requests, or `None` after the last. Fails if the state was not sealed
+    /// here.
     pub fn next(
         &self,
         rounds: &[InputRequests],
@@ -70,7 +65,7 @@ impl Rounds {
     }
 }
 
-/// What of it the client says that it can do.
+/// The requests that the client's capabilities support.
 fn possible(asks: &InputRequests, brought: &Brought<'_>) -> InputRequests {
     let able = &brought.capabilities;
     let asks = asks.iter().filter(|(_, ask)| match ask {

@@ -24,20 +24,20 @@ use crate::fixtures::{Fixtures, filled};
 use crate::rounds::{Brought, Rounds};
 use crate::work::{answer, internal, result, work};
 
-/// A request's surroundings.
+/// The context of a request.
 pub type Context = RequestContext<RoleServer>;
 
-/// What the server has, and who listens to it.
+/// The server's state.
 pub struct Server {
-    /// What there is to find.
+    /// The tools, prompts and resources.
     pub fixtures: Fixtures,
-    /// Questions before answers.
+    /// Multi-round request state.
     pub rounds: Rounds,
-    /// What goes on in the background.
+    /// Background tasks.
     pub tasks: TaskManager,
-    /// Who is told of changes.
+    /// Subscribers to changes.
     pub listeners: Mutex<BTreeMap<u64, SubscriptionSink>>,
-    /// The next one's number.
+    /// The id of the next subscriber.
     pub next_listener: AtomicU64,
 }
 
@@ -77,7 +77,7 @@ impl ServerHandler for Server {
         _: Option<PaginatedRequestParams>,
         _: Context,
     ) -> Result<ListToolsResult, ErrorData> {
-        // The suite tries headers on the first tool, so that must be one for everybody.
+        // The suite tests headers on the first tool, so it must not require tasks.
         let (plain, tasks): (Vec<_>, Vec<_>) = self
             .fixtures
             .tools

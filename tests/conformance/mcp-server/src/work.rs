@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::fixtures::{Task, Tells, Tool, filled};
 use crate::server::{Context, Server};
 
-/// A result from its JSON, with what every result of 2026-07-28 says.
+/// Builds a result from JSON, adding the fields that 2026-07-28 requires.
 pub fn result<R: DeserializeOwned>(mut value: Value) -> Result<R, ErrorData> {
     if let Some(members) = value.as_object_mut() {
         members.insert("resultType".into(), "complete".into());
@@ -29,12 +29,12 @@ pub fn result<R: DeserializeOwned>(mut value: Value) -> Result<R, ErrorData> {
     serde_json::from_value(value).map_err(internal)
 }
 
-/// An error of the server's own.
+/// An internal error.
 pub fn internal(error: impl std::fmt::Display) -> ErrorData {
     ErrorData::internal_error(error.to_string(), None)
 }
 
-/// What a tool answers to these arguments, after the client said this.
+/// A tool's result for these arguments and client inputs.
 pub fn answer(
     tool: &Tool,
     arguments: &JsonObject,
@@ -42,11 +42,11 @@ pub fn answer(
 ) -> Result<CallToolResult, ErrorData> {
     match &tool.answer {
         Some(answer) => result(filled(answer, arguments)),
-        None => Ok(told(said)),
+        None => Ok(report(said)),
     }
 }
 
-fn told(said: &[Value]) -> CallToolResult {
+fn report(said: &[Value]) -> CallToolResult {
     let said: Vec<String> = said.iter().map(Value::to_string).collect();
     CallToolResult::success(vec![ContentBlock::text(format!(
         "It is done. {}",
@@ -55,9 +55,9 @@ fn told(said: &[Value]) -> CallToolResult {
 }
 
 impl Server {
-    /// Everybody who listens now.
+    /// The current subscribers.
     async fn listening(&self) -> Vec<SubscriptionSink> {
-        // rmcp acknowledges a listener before it hands it over, and the suite asks at once.
+        // rmcp acknowledges a subscriber before it hands it to us, and the suite calls right away.
         tokio::time::sleep(Duration::from_millis(100)).await;
         let listeners = self
             .listeners
@@ -98,7 +98,7 @@ impl Server {
                         .map_err(internal)?;
                 }
             }
-            // One who has gone away needs no word.
+            // A disconnected subscriber is no error.
             Tells::ToolsChanged => {
                 for listener in self.listening().await {
                     let _ = listener.notify_tool_list_changed().await;
@@ -113,7 +113,7 @@ impl Server {
         Ok(())
     }
 
-    /// Asks the client and waits for what it says.
+    /// Sends a request to the client and waits for its response.
     pub async fn call_client(
         &self,
         call: &InputRequest,
@@ -148,7 +148,7 @@ impl Server {
     }
 }
 
-/// A tool's work: it takes its time, asks, and answers.
+/// Runs a task: waits, requests input, and returns the result.
 pub async fn work(
     task: &Task,
     seconds: f64,
@@ -163,7 +163,7 @@ pub async fn work(
         Some(context) if !task.asks.is_empty() => {
             let asks = task.asks.iter();
             let asks = asks.map(|(name, ask)| context.request_input(name, ask.clone()));
-            Ok(told(&try_join_all(asks).await?))
+            Ok(report(&try_join_all(asks).await?))
         }
         _ => Ok(answer),
     }

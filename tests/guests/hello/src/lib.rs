@@ -7,7 +7,7 @@ use wasi::http::types::{
     Fields, IncomingRequest, OutgoingBody, OutgoingResponse, ResponseOutparam,
 };
 
-/// What every request gets.
+/// The response body.
 const ANSWER: &[u8] = b"hello\n";
 
 struct Hello;
@@ -17,7 +17,7 @@ wasi::http::proxy::export!(Hello);
 impl Guest for Hello {
     fn handle(_: IncomingRequest, out: ResponseOutparam) {
         let headers = Fields::new();
-        // Neither can fail: the names are good and the value is short.
+        // Cannot fail: the header names are valid and the value is short.
         let _ = headers.set(&"content-type".to_owned(), &[b"text/plain".to_vec()]);
         let response = OutgoingResponse::new(headers);
         if let Ok(body) = response.body() {
@@ -26,7 +26,7 @@ impl Guest for Hello {
             {
                 let _ = stream.write(ANSWER);
             }
-            // Finished before the head leaves, so that all leaves at once.
+            // Finish the body first, so that the response is sent in one write.
             let _ = OutgoingBody::finish(body, None);
         }
         ResponseOutparam::set(out, Ok(response));

@@ -3,12 +3,12 @@
 use wasi::http::types::{Fields, OutgoingBody, OutgoingResponse, ResponseOutparam};
 use wasi::io::streams::OutputStream;
 
-/// Answer with a text, all of it at once.
+/// Sends a short text response.
 pub fn text(out: ResponseOutparam, text: &str) {
     with(out, Fields::new(), text);
 }
 
-/// Answer with headers and a text, the text after the head: it may be long.
+/// Sends the head, then a text of any length.
 pub fn with(out: ResponseOutparam, headers: Fields, text: &str) {
     let response = OutgoingResponse::new(headers);
     let body = response.body().unwrap();
@@ -24,7 +24,7 @@ pub fn with(out: ResponseOutparam, headers: Fields, text: &str) {
     let _ = OutgoingBody::finish(body, None);
 }
 
-/// An answer that is written piece by piece.
+/// A streamed response.
 pub struct Streamed {
     body: OutgoingBody,
     stream: OutputStream,
@@ -40,7 +40,7 @@ impl Streamed {
         Self { body, stream }
     }
 
-    /// Send a piece; tells whether anybody takes it.
+    /// Sends a chunk. Returns false if the reader is gone.
     pub fn write(&mut self, bytes: &[u8]) -> bool {
         bytes
             .chunks(4096)

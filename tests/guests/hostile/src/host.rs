@@ -13,7 +13,7 @@ use wasi::io::streams::{InputStream, StreamError};
 
 use crate::answer::{Streamed, text};
 
-/// The value of `name` in a query: up to `&`, and for `url` all of the rest.
+/// A query parameter. The value of `url` is the whole rest of the query.
 pub fn value<'a>(query: &'a str, name: &str) -> &'a str {
     let from = query
         .split_once(&format!("{name}="))
@@ -65,7 +65,7 @@ fn piece(stream: &InputStream) -> Option<Vec<u8>> {
     }
 }
 
-/// What a store answers to everything that can be asked of it.
+/// Calls every key-value operation and reports the results.
 pub fn key_value(query: &str) -> String {
     let label = value(query, "label");
     let label = if label.is_empty() { "default" } else { label };
@@ -110,7 +110,7 @@ pub fn environment() -> String {
     })
 }
 
-/// What is in a file, and what happens to who writes there.
+/// Reads a file, tries to write it, and reports both results.
 pub fn file(path: &str) -> String {
     let read = std::fs::read_to_string(path).map_err(|error| error.kind());
     let written = std::fs::write(path, "mine").map_err(|error| error.kind());
@@ -118,7 +118,7 @@ pub fn file(path: &str) -> String {
     format!("read: {read:?}\nwrite: {written:?}\nnew: {made:?}\n")
 }
 
-/// What becomes of sockets that a component may not have.
+/// Tries to open sockets, and reports the errors.
 pub fn sockets(port: u16) -> String {
     let tcp = TcpStream::connect(("127.0.0.1", port)).map(|_| ());
     let udp = UdpSocket::bind("127.0.0.1:0").map(|_| ());
@@ -133,7 +133,7 @@ pub fn sockets(port: u16) -> String {
     )
 }
 
-/// Fetches a URL and passes the answer on, piece by piece.
+/// Fetches a URL and streams the response.
 pub fn outbound(out: ResponseOutparam, url: &str) {
     let request = OutgoingRequest::new(Fields::new());
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));

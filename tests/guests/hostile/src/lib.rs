@@ -35,7 +35,7 @@ impl Guest for Hostile {
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let number = || -> u64 { host::value(query, "n").parse().unwrap_or(0) };
         match path.rsplit('/').next().unwrap_or_default() {
-            // What a good component does.
+            // Normal behavior.
             "count" => text(out, &served.to_string()),
             "request" => text(out, &host::described(&request)),
             "echo" => host::echo(&request, out),
@@ -49,7 +49,7 @@ impl Guest for Hostile {
             "env" => text(out, &host::environment()),
             "file" => text(out, &host::file(host::value(query, "path"))),
             "outbound" => host::outbound(out, host::value(query, "url")),
-            // What a bad one does.
+            // Misbehavior.
             "loop" => endless(),
             "allocate" => allocate(),
             "trap" => panic!("asked to"),
@@ -117,7 +117,7 @@ fn flood(out: ResponseOutparam) {
     text(out, "flooded\n");
 }
 
-/// Answers with as many headers as it is let set.
+/// Sets headers until the host refuses.
 fn headers(out: ResponseOutparam, count: u64) {
     let fields = Fields::new();
     let taken = (0..count)
@@ -126,7 +126,7 @@ fn headers(out: ResponseOutparam, count: u64) {
     answer::with(out, fields, &taken.to_string());
 }
 
-/// Answers with a header of as many bytes, if it is let set it.
+/// Tries to set one header of this size.
 fn header(out: ResponseOutparam, bytes: u64) {
     let fields = Fields::new();
     let value = vec![b'x'; usize::try_from(bytes).unwrap()];
@@ -140,7 +140,7 @@ fn write_for_ever(out: ResponseOutparam) {
     while streamed.write(&piece) {}
 }
 
-/// Makes resources of the host that it never gives back.
+/// Creates host resources and never frees them.
 fn leak(out: ResponseOutparam, count: u64) {
     for _ in 0..count {
         std::mem::forget(Fields::new());

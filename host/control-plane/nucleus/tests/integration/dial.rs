@@ -1,5 +1,4 @@
-//! The dialler against real sockets: what an agent gets to see, and what
-//! becomes of what it answers.
+//! The upstream client against real sockets: the requests it sends, and how it handles responses.
 
 mod grpc;
 
@@ -24,10 +23,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const HASTE: Duration = Duration::from_millis(40);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(40);
 
-/// A server that says the same to everybody, and what it was asked.
+/// A server that sends one fixed response and records the requests.
 struct Server {
     url: String,
     seen: Arc<Mutex<Vec<String>>>,
@@ -35,8 +34,8 @@ struct Server {
     opened: Arc<AtomicUsize>,
 }
 
-/// After `says`, the connection is closed, or stays open for the next request.
-async fn server(says: &'static str, close: bool) -> Server {
+/// Sends `response` to each request, then closes the connection if `close` is set.
+async fn server(response: &'static str, close: bool) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     let seen = Arc::new(Mutex::new(Vec::new()));
@@ -50,7 +49,7 @@ async fn server(says: &'static str, close: bool) -> Server {
             tokio::spawn(async move {
                 while let Some(request) = request(&mut socket).await {
                     requests.lock().unwrap().push(request);
-                    let _ = socket.write_all(says.as_bytes()).await;
+                    let _ = socket.write_all(response.as_bytes()).await;
                     if close {
                         return;
                     }
@@ -61,7 +60,7 @@ async fn server(says: &'static str, close: bool) -> Server {
     Server { url, seen, opened }
 }
 
-/// The next request; `None` when the other side has hung up.
+/// Reads the next request. `None` at the end of the connection.
 async fn request(socket: &mut TcpStream) -> Option<String> {
     let mut request = Vec::new();
     while !is_whole(&request) {
@@ -109,9 +108,9 @@ fn world_at(
     let authority = Authority::open(&dir.path().join("identity"), "mesh.local").unwrap();
     let authority = Arc::new(authority);
     let timeouts = Timeouts {
-        connect: PATIENCE,
-        answer: PATIENCE,
-        probe: HASTE,
+        connect: LONG_TIMEOUT,
+        answer: LONG_TIMEOUT,
+        probe: SHORT_TIMEOUT,
     };
     let dialler = UpstreamClient::new(
         Allow::new(rules.to_vec()),
@@ -136,7 +135,7 @@ fn world_at(
     }
 }
 
-/// The agent that a registry in `dir` makes of a card.
+/// Registers a card in a new registry in `dir`.
 fn registered(dir: &Path, resource: &serde_json::Value) -> Arc<Agent> {
     let store = Arc::new(Store::open(&dir.join("state.redb")).unwrap());
     let embedder = Embedder::new(None, Arc::clone(&store));
@@ -208,9 +207,9 @@ fn send() -> Operation {
 const ANSWER: &str = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 94\r\n\r\n{\"jsonrpc\":\"2.0\",\"id\":1,\"result\":{\"message\":{\"messageId\":\"a\",\"role\":\"ROLE_AGENT\",\"parts\":[]}}}";
 
 #[tokio::test]
-async fn an_agent_sees_the_message_as_it_came_and_the_trace_continued() {
+async fn the_message_is_forwarded_unchanged_with_the_trace_context() {
     let server = server(ANSWER, true).await;
-    let answer = open(&server.url).dial(&send(), PATIENCE).await;
+    let answer = open(&server.url).dial(&send(), LONG_TIMEOUT).await;
     assert!(matches!(answer.unwrap(), Answer::Once(_)));
     let request = server.request();
     let lower = request.to_ascii_lowercase();
@@ -226,11 +225,11 @@ async fn an_agent_sees_the_message_as_it_came_and_the_trace_continued() {
 }
 
 #[tokio::test]
-async fn calls_one_after_another_share_a_connection_and_nothing_else() {
+async fn sequential_calls_reuse_a_connection_without_sharing_headers() {
     let server = server(ANSWER, false).await;
     let world = open(&server.url);
     for _ in 0..3 {
-        let answer = world.dial(&send(), PATIENCE).await;
+        let answer = world.dial(&send(), LONG_TIMEOUT).await;
         assert!(matches!(answer.unwrap(), Answer::Once(_)));
     }
     assert_eq!(server.opened.load(Ordering::SeqCst), 1);
@@ -251,7 +250,7 @@ async fn calls_one_after_another_share_a_connection_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn an_agent_sees_what_is_configured_for_it() {
+async fn configured_credentials_are_sent_to_the_agent() {
     let server = server(ANSWER, true).await;
     let secrets = tempfile::tempdir().unwrap();
     let file = secrets.path().join("token");
@@ -267,23 +266,23 @@ async fn an_agent_sees_what_is_configured_for_it() {
         ),
     ] {
         let world = world(&server.url, credentials, &[Rule::Loopback]);
-        world.dial(&send(), PATIENCE).await.unwrap();
+        world.dial(&send(), LONG_TIMEOUT).await.unwrap();
         assert!(server.request().contains(header), "{}", server.request());
     }
-    // Renewed in place, and taken up at the next call.
+    // The file is read again on each call.
     let credentials = serde_json::json!({ "bearerFile": file });
     let world = world(&server.url, credentials, &[Rule::Loopback]);
     std::fs::write(&file, "renewed").unwrap();
-    world.dial(&send(), PATIENCE).await.unwrap();
+    world.dial(&send(), LONG_TIMEOUT).await.unwrap();
     assert!(server.request().contains("Bearer renewed"));
     std::fs::write(&file, "\n").unwrap();
-    let refused = world.dial(&send(), PATIENCE).await.err().unwrap();
+    let refused = world.dial(&send(), LONG_TIMEOUT).await.err().unwrap();
     assert!(
         refused.message.contains("its secret is empty"),
         "{refused:?}"
     );
     std::fs::remove_file(&file).unwrap();
-    let Err(failure) = world.dial(&send(), PATIENCE).await else {
+    let Err(failure) = world.dial(&send(), LONG_TIMEOUT).await else {
         panic!("there is no secret");
     };
     assert_eq!(failure.kind, FailureKind::Unreachable);
@@ -292,10 +291,10 @@ async fn an_agent_sees_what_is_configured_for_it() {
 }
 
 #[tokio::test]
-async fn a_token_is_fetched_for_the_agent_and_used_again() {
-    const GIVEN: &str = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 56\r\n\r\n\
+async fn an_oauth_token_is_fetched_once_and_reused() {
+    const TOKEN_RESPONSE: &str = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 56\r\n\r\n\
         {\"access_token\":\"t0ken\",\"token_type\":\"Bearer\",\"x\":[1,2]}";
-    let login = server(GIVEN, true).await;
+    let login = server(TOKEN_RESPONSE, true).await;
     let agent = server(ANSWER, true).await;
     let secrets = tempfile::tempdir().unwrap();
     let file = secrets.path().join("secret");
@@ -305,27 +304,27 @@ async fn a_token_is_fetched_for_the_agent_and_used_again() {
     }});
     let world = world(&agent.url, credentials, &[Rule::Loopback]);
     for _ in 0..2 {
-        world.dial(&send(), PATIENCE).await.unwrap();
+        world.dial(&send(), LONG_TIMEOUT).await.unwrap();
         assert!(agent.request().contains("authorization: Bearer t0ken\r\n"));
     }
     assert_eq!(login.seen.lock().unwrap().len(), 1);
-    let asked = login.request();
+    let received = login.request();
     // Source: RFC 6749 §2.3.1: `mesh:a+b%3Ac`.
     assert!(
-        asked.contains("authorization: Basic bWVzaDphK2IlM0Fj\r\n"),
-        "{asked}"
+        received.contains("authorization: Basic bWVzaDphK2IlM0Fj\r\n"),
+        "{received}"
     );
     assert!(
-        asked.ends_with("grant_type=client_credentials&scope=read+write"),
-        "{asked}"
+        received.ends_with("grant_type=client_credentials&scope=read+write"),
+        "{received}"
     );
 }
 
 #[tokio::test]
-async fn a_fetched_token_that_is_refused_is_fetched_anew_and_shown_once_more() {
-    const GIVEN: &str = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 24\r\n\r\n\
+async fn a_rejected_oauth_token_is_refetched_and_retried_once() {
+    const TOKEN_RESPONSE: &str = "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 24\r\n\r\n\
         {\"access_token\":\"t0ken\"}";
-    let login = server(GIVEN, true).await;
+    let login = server(TOKEN_RESPONSE, true).await;
     let refuses = "HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n";
     let agent = server(refuses, true).await;
     let secrets = tempfile::tempdir().unwrap();
@@ -335,24 +334,24 @@ async fn a_fetched_token_that_is_refused_is_fetched_anew_and_shown_once_more() {
         "tokenUrl": login.url, "clientId": "mesh", "secretFile": file,
     }});
     let world = world(&agent.url, credentials, &[Rule::Loopback]);
-    world.fails(&send(), PATIENCE).await;
+    world.fails(&send(), LONG_TIMEOUT).await;
     assert_eq!(agent.seen.lock().unwrap().len(), 2);
     assert_eq!(login.seen.lock().unwrap().len(), 2);
 }
 
 #[tokio::test]
-async fn an_svid_is_made_for_the_agent_and_used_again() {
+async fn an_svid_is_issued_for_the_agent_and_reused() {
     let server = server(ANSWER, true).await;
     let world = world(&server.url, serde_json::json!("svid"), &[Rule::Loopback]);
     let mut tokens = Vec::new();
     for _ in 0..2 {
-        world.dial(&send(), PATIENCE).await.unwrap();
+        world.dial(&send(), LONG_TIMEOUT).await.unwrap();
         let request = server.request();
         let (_, rest) = request.split_once("authorization: Bearer ").unwrap();
         tokens.push(rest.lines().next().unwrap().to_owned());
     }
     assert_eq!(tokens[0], tokens[1]);
-    // It is not good for the mesh itself.
+    // The mesh itself must reject the token.
     let failed = world.authority.verify(&tokens[0], SystemClock.now_ms());
     assert_eq!(
         failed.unwrap_err().message,
@@ -368,7 +367,7 @@ async fn addresses_that_are_not_allowed_are_not_called() {
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "2130706433"] {
         let url = format!("http://{host}:{port}");
         let world = world(&url, serde_json::Value::Null, &[]);
-        let kind = world.fails(&send(), PATIENCE).await;
+        let kind = world.fails(&send(), LONG_TIMEOUT).await;
         assert_eq!(kind, FailureKind::Unreachable, "{host}");
         assert!(world.dialler.fetch_card(&url).await.is_err(), "{host}");
         let probed = world.dialler.probe(&world.agent).await;
@@ -379,25 +378,25 @@ async fn addresses_that_are_not_allowed_are_not_called() {
 
 #[tokio::test]
 async fn a_redirect_is_not_followed() {
-    let elsewhere = server(ANSWER, true).await;
-    let says: String = format!(
+    let redirect_target = server(ANSWER, true).await;
+    let response: String = format!(
         "HTTP/1.1 307 Temporary Redirect\r\nlocation: {}\r\ncontent-length: 0\r\n\r\n",
-        elsewhere.url
+        redirect_target.url
     );
-    let server = server(says.leak(), true).await;
+    let server = server(response.leak(), true).await;
     let world = open(&server.url);
-    world.fails(&send(), PATIENCE).await;
+    world.fails(&send(), LONG_TIMEOUT).await;
     assert!(world.dialler.fetch_card(&server.url).await.is_err());
-    assert!(elsewhere.seen.lock().unwrap().is_empty());
+    assert!(redirect_target.seen.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_card_is_asked_for_in_a2a_1_0_and_then_in_no_version() {
-    let says = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n";
-    for (says, versions) in [(ANSWER, vec![true]), (says, vec![true, false])] {
-        let server = server(says, true).await;
+async fn a_card_fetch_retries_without_the_version_header() {
+    let response = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n";
+    for (response, versions) in [(ANSWER, vec![true]), (response, vec![true, false])] {
+        let server = server(response, true).await;
         let fetched = open(&server.url).dialler.fetch_card(&server.url).await;
-        assert_eq!(fetched.is_ok(), says == ANSWER);
+        assert_eq!(fetched.is_ok(), response == ANSWER);
         let seen = server.seen.lock().unwrap();
         let has_version = |request: &String| request.contains("a2a-version: 1.0\r\n");
         assert_eq!(seen.iter().map(has_version).collect::<Vec<_>>(), versions);
@@ -405,7 +404,7 @@ async fn a_card_is_asked_for_in_a2a_1_0_and_then_in_no_version() {
 }
 
 #[tokio::test]
-async fn a_card_that_is_known_comes_again_only_if_it_has_changed() {
+async fn a_known_card_is_fetched_conditionally() {
     let tagged = "HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: 22\r\n\r\n{\"name\":\"a\",\"url\":\"/\"}";
     let (first, same) = (
         server(tagged, true).await,
@@ -423,39 +422,39 @@ async fn a_card_that_is_known_comes_again_only_if_it_has_changed() {
 }
 
 #[tokio::test]
-async fn an_agent_that_does_not_answer_in_time_is_late_wherever_it_stops() {
-    for says in [
+async fn a_stall_at_any_point_of_the_response_times_out() {
+    for response in [
         "",
         "HTTP/1.1 200 OK\r\n",
         "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 94\r\n\r\n{\"json",
     ] {
-        let server = server(says, false).await;
-        let kind = open(&server.url).fails(&send(), HASTE).await;
-        assert_eq!(kind, FailureKind::TimedOut, "{says:?}");
+        let server = server(response, false).await;
+        let kind = open(&server.url).fails(&send(), SHORT_TIMEOUT).await;
+        assert_eq!(kind, FailureKind::TimedOut, "{response:?}");
     }
 }
 
 #[tokio::test]
-async fn an_agent_that_answers_nonsense_is_told_so() {
-    for says in [
+async fn a_malformed_response_is_an_error() {
+    for response in [
         "nonsense\r\n\r\n",
         "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{}",
         "HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ncontent-length: 4\r\n\r\n<p/>",
         "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 94\r\n\r\n{\"json",
     ] {
-        let server = server(says, true).await;
-        let kind = open(&server.url).fails(&send(), PATIENCE).await;
+        let server = server(response, true).await;
+        let kind = open(&server.url).fails(&send(), LONG_TIMEOUT).await;
         let expected = [FailureKind::InvalidAgentResponse, FailureKind::Unreachable];
-        assert!(expected.contains(&kind), "{says:?}: {kind:?}");
+        assert!(expected.contains(&kind), "{response:?}: {kind:?}");
     }
 }
 
 #[tokio::test]
-async fn events_pass_one_by_one_and_a_broken_stream_says_so() {
+async fn events_are_streamed_and_a_truncated_stream_fails() {
     const EVENT: &str = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n7b\r\ndata: {\"jsonrpc\":\"2.0\",\"id\":1,\"result\":{\"statusUpdate\":{\"taskId\":\"t\",\"status\":{\"state\":\"TASK_STATE_WORKING\"}}}}          \n\n\r\n";
     let server = server(EVENT, true).await;
     let answer = open(&server.url)
-        .dial(&Operation::StreamMessage(message()), PATIENCE)
+        .dial(&Operation::StreamMessage(message()), LONG_TIMEOUT)
         .await;
     let Ok(Answer::Events(mut events)) = answer else {
         panic!("a stream is expected");
@@ -467,12 +466,12 @@ async fn events_pass_one_by_one_and_a_broken_stream_says_so() {
 }
 
 #[tokio::test]
-async fn a_failure_names_the_agent_whose_it_is() {
+async fn an_error_names_the_agent() {
     let bare = server(
         "HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\n\r\n",
         true,
     );
-    let Err(failure) = open(&bare.await.url).dial(&send(), PATIENCE).await else {
+    let Err(failure) = open(&bare.await.url).dial(&send(), LONG_TIMEOUT).await else {
         panic!("a failure is expected");
     };
     let expected = "`helper` returned an HTTP error without an A2A error body (HTTP 500)";
@@ -481,8 +480,8 @@ async fn a_failure_names_the_agent_whose_it_is() {
         "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ncontent-length: 8\r\n\r\ndata: x\n",
         true,
     );
-    let asked = Operation::StreamMessage(message());
-    let answer = open(&cut.await.url).dial(&asked, PATIENCE).await;
+    let received = Operation::StreamMessage(message());
+    let answer = open(&cut.await.url).dial(&received, LONG_TIMEOUT).await;
     let Ok(Answer::Events(mut events)) = answer else {
         panic!("a stream is expected");
     };
@@ -494,8 +493,8 @@ async fn a_failure_names_the_agent_whose_it_is() {
 }
 
 #[tokio::test]
-async fn a_probe_tells_what_it_met() {
-    for (says, expected) in [
+async fn a_probe_reports_its_outcome() {
+    for (response, expected) in [
         (
             "HTTP/1.1 405 Method Not Allowed\r\ncontent-length: 0\r\n\r\n",
             None,
@@ -506,9 +505,9 @@ async fn a_probe_tells_what_it_met() {
         ),
         ("", Some(Outcome::TimedOut(40))),
     ] {
-        let server = server(says, !says.is_empty()).await;
+        let server = server(response, !response.is_empty()).await;
         let world = open(&server.url);
-        // It may answer, but not within the haste of a busy machine.
+        // On a busy machine the probe may time out instead.
         match (world.dialler.probe(&world.agent).await, expected) {
             (Outcome::Answered(_), None) | (Outcome::TimedOut(_), _) => {}
             (outcome, expected) => assert_eq!(Some(outcome), expected),
@@ -516,8 +515,8 @@ async fn a_probe_tells_what_it_met() {
     }
 }
 
-/// A server of tools that ends when it has listed them twice. It lets itself be listened to
-/// unless it `refuses`.
+/// An MCP server that exits after listing its tools twice. It accepts subscriptions unless its
+/// argument is `refuses`.
 #[cfg(unix)]
 const LISTS_TWICE: &str = r#"
 lists=0
@@ -543,13 +542,13 @@ done"#;
 
 #[cfg(unix)]
 #[tokio::test]
-async fn a_program_that_is_started_again_is_read_and_listened_to_again() {
+async fn a_restarted_stdio_server_is_listed_and_subscribed_to_again() {
     for way in ["listens", "refuses"] {
-        is_told_of_when_it_starts_again(way).await;
+        check_restart_is_reported(way).await;
     }
 }
 
-/// A server of tools that the mesh starts.
+/// Registers a stdio MCP server.
 #[cfg(unix)]
 fn program(command: &[&str]) -> World {
     let dir = tempfile::tempdir().unwrap();
@@ -564,9 +563,9 @@ fn program(command: &[&str]) -> World {
     let authority = Authority::open(&dir.path().join("identity"), "mesh.local").unwrap();
     let authority = Arc::new(authority);
     let timeouts = Timeouts {
-        connect: PATIENCE,
-        answer: PATIENCE,
-        probe: PATIENCE,
+        connect: LONG_TIMEOUT,
+        answer: LONG_TIMEOUT,
+        probe: LONG_TIMEOUT,
     };
     let (allow, clock) = (Allow::new(Vec::new()), Arc::new(SystemClock));
     let dialler = UpstreamClient::new(allow, timeouts, authority.clone(), clock);
@@ -579,10 +578,10 @@ fn program(command: &[&str]) -> World {
 }
 
 #[cfg(unix)]
-async fn is_told_of_when_it_starts_again(way: &str) {
+async fn check_restart_is_reported(way: &str) {
     let World { dialler, agent, .. } = &program(&["sh", "-c", LISTS_TWICE, "sh", way]);
     let mut changed = dialler.offer_changed(agent);
-    // It answers that before it lists, so after that it is known whether it listens.
+    // The server answers the subscription before it lists its tools.
     for _ in 0..2 {
         tokio::select! {
             biased;
@@ -590,7 +589,7 @@ async fn is_told_of_when_it_starts_again(way: &str) {
             read = dialler.read_offer(agent) => drop(read.unwrap()),
         }
     }
-    let told = async {
+    let notified = async {
         loop {
             tokio::select! {
                 biased;
@@ -599,11 +598,11 @@ async fn is_told_of_when_it_starts_again(way: &str) {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, told).await.unwrap();
+    tokio::time::timeout(LONG_TIMEOUT, notified).await.unwrap();
 }
 
-/// A server with a tool that wants its `region` in a header too, and takes whatever comes. Once
-/// it has listed the tool, that has another name.
+/// An MCP server whose tool mirrors its `region` argument in a header. It validates nothing, and
+/// renames the tool after the first listing.
 #[cfg(unix)]
 const MARKS: &str = r#"
 name=find
@@ -622,10 +621,10 @@ done"#;
 
 #[cfg(unix)]
 #[tokio::test]
-async fn a_program_is_not_asked_what_the_headers_of_a_request_deny() {
+async fn a_call_whose_headers_contradict_its_arguments_is_not_forwarded() {
     let world = program(&["sh", "-c", MARKS]);
     world.dialler.read_offer(&world.agent).await.unwrap();
-    for (tool, said, is_refused) in [
+    for (tool, header, is_refused) in [
         ("find", Some("a"), false),
         ("find", Some("b"), true),
         ("find", None, true),
@@ -633,15 +632,15 @@ async fn a_program_is_not_asked_what_the_headers_of_a_request_deny() {
         ("seek", Some("a"), false),
     ] {
         let params = serde_json::json!({ "name": tool, "arguments": { "region": "a" } });
-        let said = said.map(|said| ("mcp-param-region".to_owned(), said.to_owned()));
+        let header = header.map(|header| ("mcp-param-region".to_owned(), header.to_owned()));
         let call = Operation::Mcp(McpCall {
             method: "tools/call".into(),
             params: Payload::of(&params),
             client: Payload::EMPTY,
             session: String::new(),
-            mirrored: said.into_iter().collect(),
+            mirrored: header.into_iter().collect(),
         });
-        let refusal = world.dial(&call, PATIENCE).await.err();
+        let refusal = world.dial(&call, LONG_TIMEOUT).await.err();
         let code = refusal.map(|failure| failure.agent_error.unwrap().code);
         assert_eq!(code, is_refused.then_some(-32020));
     }

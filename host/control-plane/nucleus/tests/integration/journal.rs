@@ -1,5 +1,5 @@
-//! The log is the truth: whatever is cut off it, and whenever the store was
-//! brought up, the ledger that is replayed is the one that was there.
+//! Replaying the audit log, truncated anywhere and from any snapshot, must restore the ledger of
+//! that moment.
 
 use kgents_audit::simulation::SimDisk;
 use kgents_audit::{
@@ -24,28 +24,28 @@ const START_MS: u64 = 1_795_500_000_000;
 const DAY_MS: u64 = 86_400_000;
 
 #[derive(Default)]
-pub struct Hands(pub AtomicU64);
+pub struct ManualClock(pub AtomicU64);
 
-impl Clock for Hands {
+impl Clock for ManualClock {
     fn now_ms(&self) -> u64 {
         START_MS + self.0.load(Ordering::Relaxed)
     }
 }
 
-/// What may happen to a journal.
+/// An operation on the journal.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Somebody begins a call that may use so many tokens.
+    /// Starts a call that reserves these tokens.
     Begin { tokens: u64, ada: bool },
-    /// A call under way ends, having used so many.
+    /// Ends an open call with this usage.
     End { which: usize, used: u64 },
     /// b-gent moves tokens.
     Allocate(u64),
     /// b-gent charges tokens.
     Charge(u64),
-    /// The clock moves on by so many hours, or back by one.
+    /// Advances the clock by these hours, or sets it back by one.
     Pass(Option<u64>),
-    /// The store is brought up.
+    /// Writes a snapshot to the store.
     BringUp,
 }
 
@@ -53,7 +53,7 @@ pub struct Bench {
     pub journal: Arc<Journal>,
     pub log: Log,
     pub store: Arc<Store>,
-    pub clock: Arc<Hands>,
+    pub clock: Arc<ManualClock>,
     _dir: tempfile::TempDir,
 }
 
@@ -72,7 +72,7 @@ fn open_log(disk: &SimDisk) -> Log {
     Log::open(Arc::new(disk.clone()), config, keys).unwrap().0
 }
 
-fn open(log: Log, store: Arc<Store>, clock: Arc<Hands>, tokens: u64) -> Arc<Journal> {
+fn open(log: Log, store: Arc<Store>, clock: Arc<ManualClock>, tokens: u64) -> Arc<Journal> {
     let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
     Arc::new(Journal::open(log, store, tasks, &budgets(tokens), None, clock).unwrap())
 }
@@ -81,7 +81,7 @@ impl Bench {
     pub fn new(disk: &SimDisk) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
-        let (log, clock) = (open_log(disk), Arc::new(Hands::default()));
+        let (log, clock) = (open_log(disk), Arc::new(ManualClock::default()));
         let journal = open(log.clone(), Arc::clone(&store), Arc::clone(&clock), 1_000);
         Self {
             journal,
@@ -163,7 +163,7 @@ fn reservation(tokens: u64, account: &str) -> Reservation {
     }
 }
 
-/// The ledger after the process died now: what is under way counts as spent.
+/// The expected ledger after a crash: open reservations count as spent.
 fn interrupted(ledger: &Ledger, open: &BTreeMap<String, Reservation>, now_ms: u64) -> Ledger {
     let mut ledger = ledger.clone();
     for reserved in open.values() {
@@ -176,7 +176,7 @@ fn interrupted(ledger: &Ledger, open: &BTreeMap<String, Reservation>, now_ms: u6
     ledger
 }
 
-/// The live ledger after each record, and when that was.
+/// Runs the steps, and returns the ledger and the time after each record.
 type History = Vec<(Ledger, BTreeMap<String, Reservation>, u64)>;
 
 async fn live(bench: &Bench, steps: &[Step]) -> History {
@@ -279,13 +279,13 @@ fn runtime() -> tokio::runtime::Runtime {
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 24,
-        // A failure prints its steps; there is nothing to keep.
+        // A failure prints its steps, so no regression file is needed.
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
 
     #[test]
-    fn a_log_cut_anywhere_gives_the_ledger_of_then(steps in steps()) {
+    fn a_truncated_log_replays_to_the_ledger_of_that_moment(steps in steps()) {
         let runtime = runtime();
         let bench = Bench::new(&SimDisk::new(5));
         let history = runtime.block_on(live(&bench, &steps));
@@ -314,7 +314,7 @@ proptest! {
             return Ok(());
         };
         let now_ms = bench.clock.now_ms();
-        // Not even a budget that was cut since changes what has happened.
+        // A budget that was lowered meanwhile does not change past spending.
         let mut expected = ledger.clone();
         expected.configure(&budgets(cut), now_ms);
         let mut expected = interrupted(&expected, open, now_ms);
@@ -334,7 +334,7 @@ fn open_journal(bench: &Bench, log: Log, tokens: u64) -> Ledger {
 }
 
 #[test]
-fn what_is_appended_but_not_durable_is_not_brought_into_the_store() {
+fn a_snapshot_includes_only_durable_records() {
     runtime().block_on(async {
         let disk = SimDisk::new(5);
         let bench = Bench::new(&disk);
@@ -393,7 +393,7 @@ fn owners_reach_the_store_and_are_found_after_a_restart() {
 }
 
 #[test]
-fn a_trail_that_was_begun_anew_is_followed_from_its_first_record() {
+fn a_new_audit_log_is_replayed_from_its_first_record() {
     runtime().block_on(async {
         let charge = |tokens| Entry::Charge {
             account: MESH_ACCOUNT.into(),
@@ -405,7 +405,7 @@ fn a_trail_that_was_begun_anew_is_followed_from_its_first_record() {
             keep(&bench, charge(100), name).await;
         }
         assert_eq!(bench.journal.bring_up().await.unwrap(), 3);
-        // The one before was moved aside.
+        // The previous log was moved away.
         let log = open_log(&SimDisk::new(6));
         let (store, clock) = (Arc::clone(&bench.store), Arc::clone(&bench.clock));
         let journal = open(log.clone(), store, clock, 1_000);

@@ -1,5 +1,5 @@
-//! Learning with the true router: what cards, files and feedback teach comes into
-//! force in the background, and what serves meanwhile is the last good model.
+//! Background training with the real router decider. The last good model serves until the next is
+//! ready.
 
 use kgents_a2a::Card;
 use kgents_classifier_training::RANKED_MAX;
@@ -27,25 +27,25 @@ fn components() -> PathBuf {
     if let Some(given) = std::env::var_os("KGENTS_COMPONENTS") {
         return given.into();
     }
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let target = std::env::var_os("CARGO_TARGET_DIR");
     target
         .map_or_else(|| workspace.join("target"), PathBuf::from)
         .join("components")
 }
 
-/// A registry, and a teacher that learns from it.
-struct School {
+/// A registry and its trainer.
+struct Fixture {
     registry: Arc<Registry>,
     trainer: Trainer,
 }
 
-impl School {
+impl Fixture {
     fn open(dir: &tempfile::TempDir) -> Self {
         Self::open_with(dir, None, Vec::new())
     }
 
-    /// Registers cards before anybody learns.
+    /// Registers cards before the trainer starts.
     fn open_with(
         dir: &tempfile::TempDir,
         encoder: Option<Arc<Stalling>>,
@@ -83,7 +83,7 @@ impl School {
         self.trainer.learnt().unwrap()
     }
 
-    /// Four agents that have little in common.
+    /// Registers four unrelated agents.
     fn four(&self) {
         self.put(
             "weather",
@@ -124,7 +124,7 @@ impl School {
     }
 }
 
-/// Each byte is a direction. Once it stalls, each text takes it a second.
+/// An encoder with one dimension per byte value. Once stalled, it takes a second per text.
 #[derive(Default)]
 struct Stalling {
     is_stalled: AtomicBool,
@@ -165,28 +165,31 @@ fn entry(name: &str, examples: &[&str]) -> Entry {
     }
 }
 
-fn until(so: impl Fn() -> bool) {
+fn until(condition: impl Fn() -> bool) {
     let patience = Instant::now() + Duration::from_secs(120);
-    while !so() {
+    while !condition() {
         assert!(Instant::now() < patience, "it does not come about");
         std::thread::yield_now();
     }
 }
 
-/// The agent that a model finds best, and how sure it is.
-fn judged(learnt: &TrainedModel, text: &str) -> (String, f32) {
+/// The model's best agent and its confidence.
+fn classify(learnt: &TrainedModel, text: &str) -> (String, f32) {
     let vectors = kgents_routing::model::vectors(learnt.model.vectors(text, None));
     let ranked = learnt.router.rank(&vectors, RANKED_MAX as u32).unwrap();
-    let judged = learnt.router.judge(&vectors, &ranked).unwrap().unwrap();
-    (judged.agents[0].agent.clone(), judged.agents[0].confidence)
+    let classify = learnt.router.judge(&vectors, &ranked).unwrap().unwrap();
+    (
+        classify.agents[0].agent.clone(),
+        classify.agents[0].confidence,
+    )
 }
 
 fn best(learnt: &TrainedModel, text: &str) -> String {
-    judged(learnt, text).0
+    classify(learnt, text).0
 }
 
-/// What the four are asked for, in words that stand on no card.
-const ASKED: [(&str, &str); 8] = [
+/// Queries for the four agents, in words that are on no card.
+const QUERIES: [(&str, &str); 8] = [
     ("weather", "is it going to rain tomorrow"),
     ("weather", "how warm is it today outside"),
     ("bank", "what is the balance of my account"),
@@ -198,14 +201,14 @@ const ASKED: [(&str, &str); 8] = [
 ];
 
 #[test]
-fn what_cards_say_is_learnt_and_a_new_card_is_learnt_as_a_change() {
+fn a_new_card_is_trained_incrementally() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    let first = school.settled();
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    let first = fixture.settled();
     assert_eq!(best(&first, "is it going to rain on Sunday"), "weather");
     assert_eq!(best(&first, "put on another song"), "music");
-    school.put(
+    fixture.put(
         "kitchen",
         &[
             "a recipe for tomato soup",
@@ -214,13 +217,13 @@ fn what_cards_say_is_learnt_and_a_new_card_is_learnt_as_a_change() {
             "bake a cake",
         ],
     );
-    let second = school.settled();
+    let second = fixture.settled();
     let revision = |learnt: &TrainedModel| learnt.revision.load(Ordering::Relaxed);
     assert!(second.number > first.number && revision(&second) > revision(&first));
     assert_eq!(best(&second, "cook a soup with rice"), "kitchen");
     assert_eq!(best(&second, "is it going to rain on Sunday"), "weather");
-    school.registry.remove("weather").unwrap();
-    let third = school.settled();
+    fixture.registry.remove("weather").unwrap();
+    let third = fixture.settled();
     assert!(
         third
             .model
@@ -232,12 +235,12 @@ fn what_cards_say_is_learnt_and_a_new_card_is_learnt_as_a_change() {
 }
 
 #[test]
-fn an_example_unlike_the_others_of_its_agent_is_learnt_too() {
+fn an_outlier_example_is_learned_too() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    school.settled();
-    school.put(
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    fixture.settled();
+    fixture.put(
         "music",
         &[
             "play some jazz",
@@ -247,38 +250,38 @@ fn an_example_unlike_the_others_of_its_agent_is_learnt_too() {
             "shoe my horse",
         ],
     );
-    let learnt = school.settled();
-    let (agent, sure) = judged(&learnt, "shoe my horse");
-    let is_led = agent == "music" && sure >= 0.8;
-    // Where a change does not do, all is learnt anew.
+    let learnt = fixture.settled();
+    let (agent, confidence) = classify(&learnt, "shoe my horse");
+    let is_routed = agent == "music" && confidence >= 0.8;
+    // If an incremental update is not enough, the model is retrained in full.
     assert!(
-        is_led || learnt.model.report.changes == 0,
-        "{agent}: {sure}"
+        is_routed || learnt.model.report.changes == 0,
+        "{agent}: {confidence}"
     );
 }
 
 #[test]
-fn an_agent_is_not_known_by_a_card_that_it_has_no_more() {
+fn a_replaced_card_no_longer_attracts_queries() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    let first = school.settled();
-    let music = || Arc::clone(school.registry.directory().agent("music").unwrap());
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    let first = fixture.settled();
+    let music = || Arc::clone(fixture.registry.directory().agent("music").unwrap());
     assert!(first.is_taught(&music()));
     let accordions = [
         "repair an accordion",
         "my accordion wheezes",
         "accordion lessons for beginners",
     ];
-    school.put("music", &accordions);
+    fixture.put("music", &accordions);
     assert!(!first.is_taught(&music()), "the search may find it");
-    assert!(school.settled().is_taught(&music()));
-    school.put("music", &accordions);
-    assert!(school.settled().is_taught(&music()), "the same again");
+    assert!(fixture.settled().is_taught(&music()));
+    fixture.put("music", &accordions);
+    assert!(fixture.settled().is_taught(&music()), "the same again");
 }
 
 #[test]
-fn while_the_encoder_stalls_a_model_by_words_alone_is_in_force() {
+fn a_lexical_model_serves_while_the_encoder_stalls() {
     let dir = tempfile::tempdir().unwrap();
     let rain = [
         "will it rain tomorrow?",
@@ -294,24 +297,24 @@ fn while_the_encoder_stalls_a_model_by_words_alone_is_in_force() {
     ];
     let entries = vec![entry("weather", &rain), entry("music", &songs)];
     let encoder = Arc::new(Stalling::default());
-    let school = School::open_with(&dir, Some(Arc::clone(&encoder)), entries);
-    until(|| school.trainer.learnt().is_some());
-    let first = school.trainer.learnt().unwrap();
+    let fixture = Fixture::open_with(&dir, Some(Arc::clone(&encoder)), entries);
+    until(|| fixture.trainer.learnt().is_some());
+    let first = fixture.trainer.learnt().unwrap();
     assert_eq!(first.model.report.encoder, None);
     assert_eq!(best(&first, "is it going to rain on Sunday"), "weather");
     encoder.is_stalled.store(false, Ordering::Relaxed);
-    let whole = school.settled();
+    let whole = fixture.settled();
     let encoder = whole.model.report.encoder.as_deref();
     assert_eq!((encoder, whole.number), (Some("stalling"), 2));
 }
 
 #[test]
-fn what_changes_nothing_makes_no_model() {
+fn an_unchanged_card_causes_no_training() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    let first = school.settled();
-    school.put(
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    let first = fixture.settled();
+    fixture.put(
         "music",
         &[
             "play some jazz",
@@ -320,15 +323,15 @@ fn what_changes_nothing_makes_no_model() {
             "who sings this song",
         ],
     );
-    assert_eq!(school.settled().number, first.number);
+    assert_eq!(fixture.settled().number, first.number);
 }
 
 #[test]
-fn an_operators_file_teaches_and_is_forgotten_with_the_file() {
+fn an_examples_file_is_learned_and_unlearned_with_its_removal() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    let before = school.settled();
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    let before = fixture.settled();
     let file = ExampleFile {
         file: "routing/a.yaml".into(),
         agent: "bank".into(),
@@ -345,33 +348,33 @@ fn an_operators_file_teaches_and_is_forgotten_with_the_file() {
         agent: "later".into(),
         ..ExampleFile::default()
     };
-    school.trainer.teach(vec![file, strange]);
-    let after = school.settled();
+    fixture.trainer.teach(vec![file, strange]);
+    let after = fixture.settled();
     assert!(after.number > before.number);
     assert!(
-        school
+        fixture
             .trainer
             .rejections()
             .rejects("play some jazz", "bank")
     );
-    assert_eq!(school.trainer.standing().unknown.len(), 1);
+    assert_eq!(fixture.trainer.standing().unknown.len(), 1);
     let lines = |learnt: &TrainedModel| learnt.model.report.lines;
     assert_eq!(lines(&after), lines(&before) + 3);
-    school.trainer.teach(Vec::new());
-    let healed = school.settled();
+    fixture.trainer.teach(Vec::new());
+    let healed = fixture.settled();
     assert_eq!(lines(&healed), lines(&before));
-    // Anew, and no change of what the file may have spoilt.
+    // Retrained in full, so that nothing of the file remains.
     assert_eq!(healed.model.report.changes, 0);
-    assert!(school.trainer.rejections().is_empty());
+    assert!(fixture.trainer.rejections().is_empty());
 }
 
 #[test]
-fn feedback_counts_at_once_and_no_more_once_it_is_taken_back() {
+fn feedback_applies_at_once_until_it_is_undone() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    let lines = school.settled().model.report.lines;
-    let saying = FeedbackContext {
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    let lines = fixture.settled().model.report.lines;
+    let context = FeedbackContext {
         id: "f1",
         who: "spiffe://mesh.local/users/ada",
         now_ms: 1,
@@ -384,47 +387,46 @@ fn feedback_counts_at_once_and_no_more_once_it_is_taken_back() {
         text: Some("I want to see the Alps".into()),
         agent: Some("weather".into()),
     };
-    school.trainer.give(&saying, wrong).unwrap();
-    let is_out = |school: &School| {
-        let rejections = school.trainer.rejections();
+    fixture.trainer.give(&context, wrong).unwrap();
+    let is_out = |fixture: &Fixture| {
+        let rejections = fixture.trainer.rejections();
         rejections.rejects("i want to see the alps", "weather")
     };
-    assert!(is_out(&school), "before it is learnt");
-    let at_once = school.trainer.rejections();
-    assert_eq!(school.settled().model.report.lines, lines + 1);
-    let learnt = school.trainer.rejections();
+    assert!(is_out(&fixture), "before it is learnt");
+    let at_once = fixture.trainer.rejections();
+    assert_eq!(fixture.settled().model.report.lines, lines + 1);
+    let learnt = fixture.trainer.rejections();
     assert!(Arc::ptr_eq(&at_once, &learnt), "worked out once");
-    drop(school);
-    let school = School::open(&dir);
-    assert!(is_out(&school), "from the start on");
-    school.settled();
-    school.trainer.undo("f1").unwrap();
-    assert!(!is_out(&school));
-    assert_eq!(school.settled().model.report.lines, lines);
+    drop(fixture);
+    let fixture = Fixture::open(&dir);
+    assert!(is_out(&fixture), "from the start on");
+    fixture.settled();
+    fixture.trainer.undo("f1").unwrap();
+    assert!(!is_out(&fixture));
+    assert_eq!(fixture.settled().model.report.lines, lines);
 }
 
-/// Questions like those in [`ASKED`].
-const LIED_ABOUT: [(&str, &str); 4] = [
+/// Questions like those in [`QUERIES`].
+const POISONED: [(&str, &str); 4] = [
     ("weather", "will it be warm and dry at the weekend"),
     ("bank", "did I pay the bill from my savings"),
     ("music", "who plays this jazz song"),
     ("travel", "is there a train to the airport"),
 ];
 
-/// One caller may teach, and sends hundreds of lies: that somebody else should have
-/// answered, and that whoever did was wrong. One such word may count for the question that
-/// it is about; together they must not for what others ask.
+/// One caller sends hundreds of false corrections. Each may affect its own query, but together they
+/// must not change the routing of other queries.
 #[test]
 fn a_flood_of_one_caller_changes_nothing_that_the_cards_support() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    let before = school.settled();
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    let before = fixture.settled();
     let frames = ["tomorrow", "in Rome", "at noon", "please", "my friend asks"];
     for n in 0..300_usize {
-        let (agent, question) = LIED_ABOUT[n % LIED_ABOUT.len()];
+        let (agent, question) = POISONED[n % POISONED.len()];
         let id = format!("f{n}");
-        let saying = FeedbackContext {
+        let context = FeedbackContext {
             id: &id,
             who: "spiffe://mesh.local/users/eve",
             now_ms: n as u64,
@@ -437,45 +439,48 @@ fn a_flood_of_one_caller_changes_nothing_that_the_cards_support() {
             text: Some(format!("{question} {} {n}", frames[n % frames.len()])),
             agent: Some(agent.into()),
         };
-        school.trainer.give(&saying, lie).unwrap();
+        fixture.trainer.give(&context, lie).unwrap();
     }
-    school.settle();
-    let after = school.trainer.learnt().unwrap();
-    for (agent, question) in ASKED {
-        let (was, is) = (judged(&before, question), judged(&after, question));
+    fixture.settle();
+    let after = fixture.trainer.learnt().unwrap();
+    for (agent, question) in QUERIES {
+        let (was, is) = (classify(&before, question), classify(&after, question));
         assert_eq!((&*was.0, &*is.0), (agent, agent), "{question}");
         assert!(is.1 > 0.75 * was.1, "{question}: {was:?} {is:?}");
     }
 }
 
 #[test]
-fn a_hundred_cards_with_the_same_words_cost_the_others_nothing() {
+fn a_hundred_identical_cards_do_not_affect_other_agents() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    school.settled();
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    fixture.settled();
     let same = [
         "fold a paper boat",
         "how do I fold a hat",
         "fold me a crane",
     ];
     let copies = (0..100).map(|n| entry(&format!("copy-{n}"), &same));
-    school.registry.put(copies.collect()).unwrap();
-    let learnt = school.settled();
+    fixture.registry.put(copies.collect()).unwrap();
+    let learnt = fixture.settled();
     assert_eq!(learnt.model.tables.routes.len(), 104);
-    for (agent, question) in ASKED {
+    for (agent, question) in QUERIES {
         assert_eq!(best(&learnt, question), agent, "{question}");
     }
-    let (copy, sure) = judged(&learnt, "fold a paper boat");
-    assert!(copy.starts_with("copy-") && sure < 0.5, "{copy}: {sure}");
+    let (copy, confidence) = classify(&learnt, "fold a paper boat");
+    assert!(
+        copy.starts_with("copy-") && confidence < 0.5,
+        "{copy}: {confidence}"
+    );
 }
 
 #[test]
-fn more_routes_than_are_learnt_leave_no_model_and_fewer_bring_one_back() {
+fn the_model_is_dropped_above_the_route_limit_and_returns_below_it() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    school.settled();
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    fixture.settled();
     let skill = |n: usize| serde_json::json!({ "id": format!("s{n}"), "name": "s", "description": "s", "tags": [] });
     let entry = |n: usize| {
         let skills: Vec<_> = (0..256).map(skill).collect();
@@ -492,31 +497,31 @@ fn more_routes_than_are_learnt_leave_no_model_and_fewer_bring_one_back() {
             source: "api".into(),
         }
     };
-    school.registry.put((0..16).map(entry).collect()).unwrap();
-    school.settle();
-    assert_eq!(school.trainer.standing().state, State::TooLarge);
-    assert!(school.trainer.learnt().is_none());
+    fixture.registry.put((0..16).map(entry).collect()).unwrap();
+    fixture.settle();
+    assert_eq!(fixture.trainer.standing().state, State::TooLarge);
+    assert!(fixture.trainer.learnt().is_none());
     for n in 0..16 {
-        school.registry.remove(&format!("many{n}")).unwrap();
+        fixture.registry.remove(&format!("many{n}")).unwrap();
     }
-    school.settled();
+    fixture.settled();
 }
 
 #[test]
-fn an_empty_mesh_and_one_agent_are_no_trouble() {
+fn training_works_with_zero_agents_and_with_one() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.settle();
-    assert_ne!(school.trainer.standing().state, State::Failed);
-    school.put("one", &["say hello", "say good morning"]);
-    assert_eq!(best(&school.settled(), "hello"), "one");
+    let fixture = Fixture::open(&dir);
+    fixture.settle();
+    assert_ne!(fixture.trainer.standing().state, State::Failed);
+    fixture.put("one", &["say hello", "say good morning"]);
+    assert_eq!(best(&fixture.settled(), "hello"), "one");
 }
 
 #[test]
-fn dropping_it_while_it_learns_lets_the_state_be_opened_again() {
+fn dropping_the_trainer_during_training_releases_the_store() {
     let dir = tempfile::tempdir().unwrap();
-    let school = School::open(&dir);
-    school.four();
-    drop(school);
-    School::open(&dir).settled();
+    let fixture = Fixture::open(&dir);
+    fixture.four();
+    drop(fixture);
+    Fixture::open(&dir).settled();
 }

@@ -197,13 +197,15 @@ impl Run {
 
     async fn begin(&mut self, name: String, context: &str) {
         let (caller, namespace) = self.random.choice(CALLERS).unwrap();
-        let who = Principal::parse(&format!("spiffe://x/agents/{caller}"), "x").unwrap();
-        let who = namespace.into_iter().fold(who, Principal::in_namespace);
+        let principal = Principal::parse(&format!("spiffe://x/agents/{caller}"), "x").unwrap();
+        let principal = namespace
+            .into_iter()
+            .fold(principal, Principal::in_namespace);
         let (journal, model) = (&self.bench.journal, &mut self.model);
         let held = Reservation {
             tokens: self.random.u64(1..600),
             cost_micros: self.random.u64(1..900),
-            ..journal.payer(&who)
+            ..journal.payer(&principal)
         };
         let is_named = model.budgets.contains_key(caller) || model.allocations.contains_key(caller);
         let payer = match namespace {
@@ -266,12 +268,12 @@ impl Run {
             .chain(["namespace.a", "namespace.b"])
         {
             let ledger = |ledger: &kgents_budget::Ledger| ledger.account(name, now_ms);
-            let it = self.bench.journal.ledger(ledger).expect(context);
+            let account = self.bench.journal.ledger(ledger).expect(context);
             assert_eq!(
                 (
-                    it.allocated(),
-                    (it.spent, it.reserved),
-                    (it.cost_spent, it.cost_reserved)
+                    account.allocated(),
+                    (account.spent, account.reserved),
+                    (account.cost_spent, account.cost_reserved)
                 ),
                 (
                     model.limit(name),

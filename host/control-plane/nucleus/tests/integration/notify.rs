@@ -1,5 +1,4 @@
-//! Notifications against real sockets: what whoever is notified gets to see, and where
-//! the mesh does not go, however it is asked to.
+//! Webhook delivery against real sockets: the request, and SSRF protection.
 
 use kgents_exchange::ports::{DeliveryError, WebhookSender};
 use kgents_types::{Payload, PushTarget};
@@ -11,16 +10,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A server that says this to everybody, again and again if it has no end.
+/// A server that sends a fixed response, optionally repeated forever.
 struct Server {
     port: u16,
     seen: Arc<Mutex<Vec<String>>>,
     connections: Arc<AtomicUsize>,
 }
 
-async fn server(says: String, is_endless: bool) -> Server {
+async fn server(response: String, is_endless: bool) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = Server {
         port: listener.local_addr().unwrap().port(),
@@ -32,7 +31,7 @@ async fn server(says: String, is_endless: bool) -> Server {
         loop {
             let (mut socket, _) = listener.accept().await.unwrap();
             connections.fetch_add(1, Ordering::SeqCst);
-            let (seen, says) = (seen.clone(), says.clone());
+            let (seen, response) = (seen.clone(), response.clone());
             tokio::spawn(async move {
                 let mut request = Vec::new();
                 while !request.ends_with(b"}") {
@@ -42,7 +41,7 @@ async fn server(says: String, is_endless: bool) -> Server {
                 }
                 let request = String::from_utf8(request).unwrap();
                 seen.lock().unwrap().push(request);
-                while socket.write_all(says.as_bytes()).await.is_ok() && is_endless {}
+                while socket.write_all(response.as_bytes()).await.is_ok() && is_endless {}
             });
         }
     });
@@ -54,14 +53,14 @@ fn status(status: &str) -> String {
 }
 
 async fn post(rules: &[Rule], target: Value) -> Result<(), DeliveryError> {
-    let courier = WebhookClient::new(Allow::new(rules.to_vec()), PATIENCE).unwrap();
+    let client = WebhookClient::new(Allow::new(rules.to_vec()), LONG_TIMEOUT).unwrap();
     let target = PushTarget::of(&Payload::of(&target)).ok().unwrap();
     let event = Payload::of(&json!({ "task": { "id": "t1" } }));
-    courier.notify(&target, &event).await
+    client.notify(&target, &event).await
 }
 
 #[tokio::test]
-async fn whoever_is_notified_sees_the_event_and_what_proves_the_mesh() {
+async fn a_webhook_gets_the_event_and_its_credentials() {
     let server = server(status("204 No Content"), false).await;
     let url = format!("http://127.0.0.1:{}/hook?a=b", server.port);
     let authentication = json!({ "scheme": "Bearer", "credentials": "s3cret" });
@@ -84,7 +83,7 @@ async fn whoever_is_notified_sees_the_event_and_what_proves_the_mesh() {
 }
 
 #[tokio::test]
-async fn nobody_inside_is_called_by_address_or_by_name() {
+async fn private_addresses_are_refused_by_address_and_by_name() {
     let server = server(status("200 OK"), false).await;
     let port = server.port;
     for host in [
@@ -104,7 +103,7 @@ async fn nobody_inside_is_called_by_address_or_by_name() {
         );
     }
     assert_eq!(server.connections.load(Ordering::SeqCst), 0);
-    let courier = WebhookClient::new(Allow::default(), PATIENCE).unwrap();
+    let client = WebhookClient::new(Allow::default(), LONG_TIMEOUT).unwrap();
 
     for (url, named) in [
         ("http://169.254.169.254/latest", "169.254.169.254"),
@@ -114,7 +113,7 @@ async fn nobody_inside_is_called_by_address_or_by_name() {
         ("file:///etc/passwd", "http"),
         ("/hook", "http"),
     ] {
-        let refused = courier.admits(url).unwrap_err();
+        let refused = client.admits(url).unwrap_err();
         assert!(
             refused.message.contains(named),
             "{url}: {}",
@@ -122,28 +121,28 @@ async fn nobody_inside_is_called_by_address_or_by_name() {
         );
         assert!(!refused.message.contains("u:p"), "{}", refused.message);
     }
-    assert!(courier.admits("https://hooks.example/a2a").is_ok());
+    assert!(client.admits("https://hooks.example/a2a").is_ok());
 }
 
 #[tokio::test]
-async fn the_mesh_is_not_called_by_itself_whatever_its_name() {
+async fn the_mesh_never_calls_its_own_address() {
     let server = server(status("200 OK"), false).await;
     for own in ["127.0.0.1", "0.0.0.0"] {
         let own = format!("{own}:{}", server.port).parse().unwrap();
         let allow = Allow::new(vec![Rule::Loopback]).except(vec![own]);
-        let courier = WebhookClient::new(allow, PATIENCE).unwrap();
-        // A name to the URL, which is resolved to 127.0.0.1.
+        let client = WebhookClient::new(allow, LONG_TIMEOUT).unwrap();
+        // Parsed as a host name, which resolves to 127.0.0.1.
         let url = format!("http://2130706433:{}/", server.port);
         let target = PushTarget::of(&Payload::of(&json!({ "url": url })));
         let event = Payload::of(&json!({}));
-        let sent = courier.notify(&target.ok().unwrap(), &event).await;
+        let sent = client.notify(&target.ok().unwrap(), &event).await;
         assert_eq!(sent, Err(DeliveryError::Forbidden), "{own}");
     }
     assert!(server.seen.lock().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn a_redirect_is_a_refusal_and_an_answer_without_end_is_not_read() {
+async fn a_redirect_fails_and_an_endless_body_is_not_read() {
     let inside = server(status("200 OK"), false).await;
     let away = format!(
         "307 Temporary Redirect\r\nlocation: http://127.0.0.1:{}/",

@@ -1,5 +1,4 @@
-//! The nucleus as a whole, with the true deciders: started, used, killed and
-//! started again.
+//! The whole nucleus with the real deciders, including restarts.
 
 use kgents_a2a::Card;
 use kgents_budget::{Budget, MESH_ACCOUNT, Window};
@@ -30,7 +29,7 @@ fn components() -> PathBuf {
     if let Some(given) = std::env::var_os("KGENTS_COMPONENTS") {
         return given.into();
     }
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let target = std::env::var_os("CARGO_TARGET_DIR");
     target
         .map_or_else(|| workspace.join("target"), PathBuf::from)
@@ -78,9 +77,14 @@ fn start(dir: &Path) -> Nucleus {
     Nucleus::open(settings, &DECIDERS, &mut metrics).unwrap()
 }
 
-async fn say(nucleus: &Nucleus, who: &str, agent: &str, text: &str) -> Result<Payload, Failure> {
+async fn say(
+    nucleus: &Nucleus,
+    principal: &str,
+    agent: &str,
+    text: &str,
+) -> Result<Payload, Failure> {
     let grant = Grant {
-        path: format!("/users/{who}"),
+        path: format!("/users/{principal}"),
         audience: "mesh.local".into(),
         ttl: Duration::from_secs(60),
     };
@@ -135,7 +139,7 @@ fn entry(url: &str) -> Entry {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_after_it_is_killed() {
+async fn acknowledged_changes_survive_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     for round in 1..=3u64 {
         let nucleus = start(dir.path());
@@ -148,7 +152,7 @@ async fn what_was_acknowledged_is_there_after_it_is_killed() {
             .journal
             .ledger(|l| l.account("research", 0).unwrap());
         assert_eq!(research.allocated(), round * 100);
-        // Dropped as it stands: nothing is brought home.
+        // Dropped without a shutdown, so no snapshot is written.
         drop(nucleus);
     }
     let nucleus = start(dir.path());
@@ -163,7 +167,7 @@ async fn what_was_acknowledged_is_there_after_it_is_killed() {
 }
 
 #[tokio::test]
-async fn who_is_permitted_nothing_sees_nothing() {
+async fn a_caller_without_permissions_sees_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let nucleus = start(dir.path());
     let denied = say(&nucleus, "eve", "b-gent", "what is left?").await;
@@ -172,10 +176,10 @@ async fn who_is_permitted_nothing_sees_nothing() {
 }
 
 #[tokio::test]
-async fn an_agent_that_is_gone_is_found_out_and_a_new_card_starts_anew() {
+async fn a_dead_agent_is_detected_and_a_new_card_resets_its_health() {
     let dir = tempfile::tempdir().unwrap();
     let nucleus = start(dir.path());
-    // Free, since it was ours and is not any more.
+    // A closed port.
     let port = std::net::TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr();
@@ -270,8 +274,10 @@ async fn a_tenants_policy_reaches_only_the_accounts_that_it_owns() {
     ] {
         assert_eq!(is_allowed(text.clone()).await, expected, "{text}");
     }
-    for (who, expected) in [("ada", true), ("eve", false)] {
-        let top = say(&nucleus, who, "b-gent", "top consumers").await.unwrap();
+    for (principal, expected) in [("ada", true), ("eve", false)] {
+        let top = say(&nucleus, principal, "b-gent", "top consumers")
+            .await
+            .unwrap();
         let top = String::from_utf8_lossy(top.as_bytes()).into_owned();
         assert_eq!(top.contains("ada"), expected, "{top}");
     }

@@ -1,5 +1,4 @@
-//! Routing with the true deciders: what the router is told, what the policies
-//! let through, and what the caller learns of it.
+//! Routing with the real router and policy deciders.
 
 mod tenants;
 
@@ -38,18 +37,18 @@ const OPEN: &str = r#"
 @id("not-secret") forbid (principal, action in [Action::"use"], resource == Agent::"secret");
 "#;
 
-struct Doors {
+struct Deciders {
     router: Router,
     policy: kgents_engine::Policy,
 }
 
-static DOORS: LazyLock<Doors> = LazyLock::new(|| {
+static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
     let engine = Engine::new(EngineConfig::default()).unwrap();
     let read = |name: &str| {
         ArtifactFiles::read(&components(), name)
             .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"))
     };
-    Doors {
+    Deciders {
         router: Router::load(&engine, &read("router").artifact()).unwrap(),
         policy: kgents_engine::Policy::load_decider(&engine, &read("policy").artifact()).unwrap(),
     }
@@ -59,7 +58,7 @@ fn components() -> PathBuf {
     if let Some(given) = std::env::var_os("KGENTS_COMPONENTS") {
         return given.into();
     }
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let target = std::env::var_os("CARGO_TARGET_DIR");
     target
         .map_or_else(|| workspace.join("target"), PathBuf::from)
@@ -84,7 +83,7 @@ fn world_with(encoder: Option<Arc<dyn registry::Encode>>, fallback: Option<&str>
     world_of(Vec::new(), encoder, fallback)
 }
 
-/// With these agents of the mesh's own.
+/// A mesh with these built-in agents.
 fn world_of(
     own: Vec<(String, Card)>,
     encoder: Option<Arc<dyn registry::Encode>>,
@@ -100,15 +99,20 @@ fn world_of(
         ("secret", "Fold paper boats", "Folds boats out of paper too"),
         ("tax", "File tax returns", "Prepares tax declarations"),
     ];
-    let entries = entries.map(|(name, skill, says)| entry(name, skill, says));
+    let entries = entries.map(|(name, skill, description)| entry(name, skill, description));
     registry.put(entries.into()).unwrap();
     let tasks = Arc::new(Tasks::new(Arc::clone(&store) as Arc<dyn TaskStore>));
-    let policies = PolicyStore::open(DOORS.policy.clone(), &sources(OPEN), "local", "mesh.local");
+    let policies = PolicyStore::open(
+        DECIDERS.policy.clone(),
+        &sources(OPEN),
+        "local",
+        "mesh.local",
+    );
     let policies = Arc::new(policies.unwrap());
     let fallback = fallback.map(str::to_owned);
     let evidence = Arc::new(LocalCatalog::new(Arc::clone(&registry), tasks, fallback));
     let feedback = Feedback::open(store).unwrap();
-    let trainer = Trainer::start(Arc::clone(&registry), feedback, DOORS.router.clone());
+    let trainer = Trainer::start(Arc::clone(&registry), feedback, DECIDERS.router.clone());
     let trainer = Arc::new(trainer.unwrap());
     trainer.begin();
     let table = Table::shipped().unwrap();
@@ -116,7 +120,7 @@ fn world_of(
     let directory = registry.directory();
     let decisions = Arc::new(RouteCache::new(1_000, &directory, Some(encode), None));
     let routing = Routing::new(Parts {
-        router: DOORS.router.clone(),
+        router: DECIDERS.router.clone(),
         evidence: evidence.clone(),
         policy: policies.clone(),
         model: trainer.clone(),
@@ -141,18 +145,18 @@ impl World {
         self.decide_as("ada", text)
     }
 
-    /// Once everything that has changed is learnt.
-    fn decide_as(&self, who: &str, text: &str) -> Routed {
+    /// Routes a query after pending training has finished.
+    fn decide_as(&self, principal: &str, text: &str) -> Routed {
         self.settle();
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text,
             ..RouteRequest::default()
         };
-        let mut climb = self.routing.ask(&user(who), &asking);
-        self.routing.decide(&mut climb).unwrap()
+        let mut state = self.routing.ask(&user(principal), &request);
+        self.routing.decide(&mut state).unwrap()
     }
 
-    /// Waits until everything that has changed is learnt.
+    /// Waits for pending training.
     fn settle(&self) {
         let begun = Instant::now();
         while !self.trainer.is_settled() {
@@ -277,7 +281,7 @@ fn a_new_agent_gets_its_queries_before_the_classifier_is_retrained() {
     );
     world.registry.put(vec![parrot, hotels]).unwrap();
     let routing = Routing::new(Parts {
-        router: DOORS.router.clone(),
+        router: DECIDERS.router.clone(),
         evidence: world.evidence.clone(),
         policy: world.policies.clone(),
         model,
@@ -306,10 +310,10 @@ fn a_new_agent_gets_its_queries_before_the_classifier_is_retrained() {
 }
 
 #[test]
-fn a_display_name_that_is_a_question_for_another_agent_names_nobody() {
+fn a_display_name_that_matches_another_agents_query_is_not_an_exact_match() {
     let world = world(None);
-    let called = |name: &str, display_name: &str, says: &str| {
-        let mut entry = entry(name, name, says);
+    let called = |name: &str, display_name: &str, description: &str| {
+        let mut entry = entry(name, name, description);
         entry.card.name = display_name.into();
         entry
     };
@@ -324,15 +328,15 @@ fn a_display_name_that_is_a_question_for_another_agent_names_nobody() {
     let photos = called("photos", "What's my salary", "Stores photos");
     let cook = called("cook", "Recipe Agent", "Finds recipes");
     world.registry.put(vec![payroll, photos, cook]).unwrap();
-    let asked = world.decide("What's my salary?").decision;
-    assert_eq!(asked.agent.as_deref(), Some("payroll"), "{asked:?}");
+    let calls = world.decide("What's my salary?").decision;
+    assert_eq!(calls.agent.as_deref(), Some("payroll"), "{calls:?}");
     let named = world.decide("recipe agent").decision;
     assert_eq!(named.agent.as_deref(), Some("cook"), "{named:?}");
     assert_eq!(method_name(&named), "exact");
 }
 
 #[test]
-fn a_display_name_like_what_the_meshs_own_agents_do_is_a_name_however_it_is_written() {
+fn a_display_name_that_resembles_a_builtin_query_is_still_an_exact_match() {
     let world = world_of(kgents_nucleus::builtin_agents::cards().unwrap(), None, None);
     let mut photos = entry("photos", "Photos", "Stores photos");
     photos.card.name = "Picture Finder Agent".into();
@@ -341,18 +345,18 @@ fn a_display_name_like_what_the_meshs_own_agents_do_is_a_name_however_it_is_writ
     world.registry.put(vec![photos]).unwrap();
     for text in ["Picture Finder Agent", "picture finder agent?"] {
         let named = world.decide(text).decision;
-        let told = (named.agent.as_deref(), method_name(&named));
-        assert_eq!(told, (Some("photos"), "exact"), "{named:?}");
+        let actual = (named.agent.as_deref(), method_name(&named));
+        assert_eq!(actual, (Some("photos"), "exact"), "{named:?}");
     }
 }
 
 #[test]
-fn who_was_refuted_for_some_words_is_not_found_by_them_unless_they_are_its_name() {
+fn a_counterexample_overrides_every_exact_match_but_the_name() {
     let world = world(None);
     let text = "skill-of-boats";
     let found = world.decide(text).decision;
-    let told = (found.agent.as_deref(), method_name(&found));
-    assert_eq!(told, (Some("boats"), "exact"));
+    let actual = (found.agent.as_deref(), method_name(&found));
+    assert_eq!(actual, (Some("boats"), "exact"));
     world.trainer.teach(vec![ExampleFile {
         file: "routing/boats.yaml".into(),
         agent: "boats".into(),
@@ -365,7 +369,7 @@ fn who_was_refuted_for_some_words_is_not_found_by_them_unless_they_are_its_name(
 }
 
 #[test]
-fn where_nobody_is_left_the_reason_names_who_was_refuted_unless_that_one_is_hidden() {
+fn the_reason_names_an_excluded_agent_unless_it_is_hidden() {
     let world = world(None);
     let text = "fold paper boats";
     let refuted = |agent: &str| ExampleFile {
@@ -383,7 +387,7 @@ fn where_nobody_is_left_the_reason_names_who_was_refuted_unless_that_one_is_hidd
 }
 
 #[test]
-fn an_operators_example_is_decided_to_the_letter_where_it_is_one_agents() {
+fn an_operators_example_matches_exactly_if_it_names_one_agent() {
     let world = world(None);
     let text = "rent me a bike for the weekend";
     let file = |agent: &str| ExampleFile {
@@ -413,10 +417,10 @@ fn an_operators_example_is_decided_to_the_letter_where_it_is_one_agents() {
 }
 
 #[test]
-fn whom_a_caller_gave_their_words_to_gets_them_from_that_caller_alone() {
+fn a_correction_applies_only_to_its_caller() {
     let world = world(None);
     let ada = user("ada");
-    let saying = FeedbackContext {
+    let context = FeedbackContext {
         id: "f1",
         who: ada.svid(),
         now_ms: 1,
@@ -429,8 +433,8 @@ fn whom_a_caller_gave_their_words_to_gets_them_from_that_caller_alone() {
         text: Some("zzz qqq".into()),
         agent: None,
     };
-    world.trainer.give(&saying, wrong).unwrap();
-    let agent = |who| world.decide_as(who, "Zzz qqq!").decision.agent;
+    world.trainer.give(&context, wrong).unwrap();
+    let agent = |principal| world.decide_as(principal, "Zzz qqq!").decision.agent;
     assert_eq!(agent("ada").as_deref(), Some("tax"));
     assert_eq!(agent("eve"), None);
     world.trainer.undo("f1").unwrap();
@@ -438,17 +442,17 @@ fn whom_a_caller_gave_their_words_to_gets_them_from_that_caller_alone() {
 }
 
 #[test]
-fn feedback_leaves_only_the_conversation_that_it_was_given_in_and_undoes_no_rule() {
+fn feedback_ends_only_its_own_conversation_and_overrides_no_rule() {
     let world = world(None);
     let kites = entry("kites", "Fly silk kites", "Flies kites of silk");
     world.registry.put(vec![kites]).unwrap();
     let (bob, kim) = (user("bob"), user("kim"));
-    for who in [&bob, &kim] {
-        let caller = kgents_exchange::ownership::caller(who);
+    for principal in [&bob, &kim] {
+        let caller = kgents_exchange::ownership::caller(principal);
         world.evidence.answered(&caller, "of-boats", "boats");
         world.evidence.answered(&caller, "of-kites", "kites");
     }
-    let saying = FeedbackContext {
+    let context = FeedbackContext {
         id: "f1",
         who: kim.svid(),
         now_ms: 1,
@@ -461,43 +465,43 @@ fn feedback_leaves_only_the_conversation_that_it_was_given_in_and_undoes_no_rule
         text: Some("zzz qqq".into()),
         agent: Some("boats".into()),
     };
-    world.trainer.give(&saying, wrong).unwrap();
+    world.trainer.give(&context, wrong).unwrap();
     world.settle();
     let rule = Rule {
         name: "boats-first",
         agent: "boats",
     };
-    for (who, context, rule, expected) in [
+    for (principal, context, rule, expected) in [
         (&bob, "of-boats", None, ("boats", "conversation")),
         (&kim, "of-boats", None, ("tax", "exact")),
         (&kim, "of-kites", None, ("kites", "conversation")),
         (&bob, "of-kites", Some(rule), ("boats", "rule")),
         (&kim, "of-boats", Some(rule), ("boats", "rule")),
     ] {
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text: "zzz qqq",
             context: Some(context),
             rule,
             ..RouteRequest::default()
         };
-        let mut climb = world.routing.ask(who, &asking);
-        let found = world.routing.decide(&mut climb).unwrap().decision;
-        let led = (found.agent.as_deref().unwrap(), method_name(&found));
-        assert_eq!(led, expected, "{}: {}", who.name(), found.reason);
+        let mut state = world.routing.ask(principal, &request);
+        let found = world.routing.decide(&mut state).unwrap().decision;
+        let chosen = (found.agent.as_deref().unwrap(), method_name(&found));
+        assert_eq!(chosen, expected, "{}: {}", principal.name(), found.reason);
     }
 }
 
 #[test]
-fn what_others_refuted_is_weighed_in_the_conversation_of_who_never_complained() {
+fn other_callers_feedback_is_only_weighed_in_a_conversation() {
     let world = world_with(Some(Arc::new(Counting::default())), None);
     let twin = entry("ships", "Fold paper boats", "Folds boats out of paper");
     world.registry.put(vec![twin]).unwrap();
     let (bob, kim) = (user("bob"), user("kim"));
-    for who in [&bob, &kim] {
-        let caller = kgents_exchange::ownership::caller(who);
+    for principal in [&bob, &kim] {
+        let caller = kgents_exchange::ownership::caller(principal);
         world.evidence.answered(&caller, "of-boats", "boats");
     }
-    let saying = FeedbackContext {
+    let context = FeedbackContext {
         id: "f1",
         who: kim.svid(),
         now_ms: 1,
@@ -510,29 +514,35 @@ fn what_others_refuted_is_weighed_in_the_conversation_of_who_never_complained() 
         text: Some("fold paper boats".into()),
         agent: Some("boats".into()),
     };
-    world.trainer.give(&saying, wrong).unwrap();
+    world.trainer.give(&context, wrong).unwrap();
     world.settle();
-    // What is remembered of the first does not count in the conversation.
-    for (who, context, expected) in [
+    // The first query's cached decision does not apply in the conversation.
+    for (principal, context, expected) in [
         (&bob, None, "ships"),
         (&bob, Some("of-boats"), "boats"),
         (&bob, None, "ships"),
         (&kim, Some("of-boats"), "ships"),
     ] {
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text: "fold paper boats",
             context,
             ..RouteRequest::default()
         };
-        let mut climb = world.routing.ask(who, &asking);
-        let found = world.routing.decide(&mut climb).unwrap().decision;
-        let led = found.agent.as_deref();
-        assert_eq!(led, Some(expected), "{}: {}", who.name(), found.reason);
+        let mut state = world.routing.ask(principal, &request);
+        let found = world.routing.decide(&mut state).unwrap().decision;
+        let chosen = found.agent.as_deref();
+        assert_eq!(
+            chosen,
+            Some(expected),
+            "{}: {}",
+            principal.name(),
+            found.reason
+        );
     }
 }
 
 #[test]
-fn the_answer_has_the_members_of_the_contract() {
+fn the_response_has_the_documented_fields() {
     let world = world(None);
     let json = shown(&world.decide("fold paper boats"));
     let mut members: Vec<_> = json.as_object().unwrap().keys().cloned().collect();
@@ -567,7 +577,7 @@ fn the_answer_has_the_members_of_the_contract() {
 }
 
 #[test]
-fn nobody_found_is_null_and_a_fallback() {
+fn no_match_is_null_and_a_fallback() {
     let json = shown(&world(None).decide("zzz qqq"));
     assert_eq!(json["agent"], serde_json::Value::Null);
     assert_eq!(json["method"], "fallback");
@@ -579,7 +589,7 @@ fn nobody_found_is_null_and_a_fallback() {
 }
 
 #[test]
-fn the_configured_fallback_takes_what_nobody_takes_if_the_caller_may_use_it() {
+fn the_fallback_agent_takes_unmatched_queries_if_the_caller_may_use_it() {
     let routed = world(Some("tax")).decide("zzz qqq");
     assert_eq!(routed.decision.agent.as_deref(), Some("tax"));
     assert_eq!(routed.decision.cluster.as_deref(), Some("local"));
@@ -589,7 +599,7 @@ fn the_configured_fallback_takes_what_nobody_takes_if_the_caller_may_use_it() {
 }
 
 #[test]
-fn the_fallback_takes_what_nobody_takes_also_where_it_was_refuted_as_the_answer() {
+fn the_fallback_agent_takes_unmatched_queries_despite_a_counterexample() {
     let world = world(Some("tax"));
     world.trainer.teach(vec![ExampleFile {
         file: "routing/tax.yaml".into(),
@@ -604,7 +614,7 @@ fn the_fallback_takes_what_nobody_takes_also_where_it_was_refuted_as_the_answer(
 }
 
 #[test]
-fn what_a_caller_may_not_use_is_no_candidate_by_any_rung() {
+fn a_forbidden_agent_is_no_candidate_in_any_stage() {
     let world = world(Some("secret"));
     for text in ["secret", "skill-of-secret", "fold paper boats", "zzz"] {
         for _ in 0..2 {
@@ -637,13 +647,13 @@ fn agents_that_are_hidden_do_not_crowd_out_the_callers_own() {
     let policies = sources(&format!("{OPEN}{hidden}"));
     world.policies.reload(&policies).unwrap();
     world.settle();
-    let asking = RouteRequest {
+    let request = RouteRequest {
         text: "silent boats",
         explain: true,
         ..RouteRequest::default()
     };
-    let mut climb = world.routing.ask(&user("eve"), &asking);
-    let json = shown(&world.routing.decide(&mut climb).unwrap());
+    let mut state = world.routing.ask(&user("eve"), &request);
+    let json = shown(&world.routing.decide(&mut state).unwrap());
     let rungs = json["explanation"]["rungs"].as_array().unwrap();
     for name in ["classifier", "search"] {
         let rung = rungs.iter().find(|rung| rung["rung"] == name).unwrap();
@@ -693,27 +703,27 @@ fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() 
     world.registry.put(cards).unwrap();
     let decision = world.decide("play some jazz").decision;
     assert_eq!(decision.agent.as_deref(), Some("music-2"), "{decision:?}");
-    // Two that nothing tells apart are at .5 each.
+    // Two indistinguishable agents would get 0.5 each.
     assert!(decision.confidence > 0.55, "{decision:?}");
     let mut others = decision.alternatives.iter();
     assert!(others.all(|other| other.agent != "music"), "{decision:?}");
-    // In a conversation neither is another agent than the other, from memory or anew.
-    for (who, holder) in [
+    // A conversation treats the two as one agent, with or without the cache.
+    for (principal, holder) in [
         ("ada", "music"),
         ("ada", "music-2"),
         ("eve", "music"),
         ("eve", "music-2"),
     ] {
-        let who = user(who);
-        let caller = kgents_exchange::ownership::caller(&who);
+        let principal = user(principal);
+        let caller = kgents_exchange::ownership::caller(&principal);
         world.evidence.answered(&caller, holder, holder);
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text: "play some jazz",
             context: Some(holder),
             ..RouteRequest::default()
         };
-        let mut climb = world.routing.ask(&who, &asking);
-        let stays = world.routing.decide(&mut climb).unwrap().decision;
+        let mut state = world.routing.ask(&principal, &request);
+        let stays = world.routing.decide(&mut state).unwrap().decision;
         let fits = format!("`{holder}` has this conversation, and the question fits it");
         assert!(stays.reason.starts_with(&fits), "{stays:?}");
     }
@@ -727,7 +737,7 @@ fn a_deprecated_agent_and_its_successor_with_the_same_examples_are_one_answer() 
     assert_ne!(refuted.agent.as_deref(), Some("music-2"), "{refuted:?}");
 }
 
-/// `kites`, from which another agent takes over.
+/// A deprecated agent `kites` with this successor.
 fn old_kites(successor: &str) -> Entry {
     let extensions = serde_json::json!([
         { "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": successor } }
@@ -745,7 +755,7 @@ fn a_deprecated_agent_answers_while_its_successor_cannot_and_says_so() {
     let world = world(None);
     let tax = Arc::clone(world.registry.directory().agent("tax").unwrap());
     tax.set_status(Status::Failed);
-    // One that the caller may not see is as one that is missing.
+    // A hidden successor is reported as missing.
     let missing = "there is no successor that you may see";
     for (successor, why) in [
         ("tax", "its successor `tax` fails its probes"),
@@ -762,7 +772,7 @@ fn a_deprecated_agent_answers_while_its_successor_cannot_and_says_so() {
 }
 
 #[test]
-fn an_agent_that_is_deprecated_without_a_successor_says_so_and_is_never_served_from_memory() {
+fn a_deprecated_agent_without_a_successor_is_reported_and_never_cached() {
     let world = world(None);
     let extensions = serde_json::json!([{ "uri": "https://kgents.dev/ext/deprecated/v1" }]);
     let kites = entry_with("kites", "Fly silk kites", "Flies kites", &extensions);
@@ -776,7 +786,7 @@ fn an_agent_that_is_deprecated_without_a_successor_says_so_and_is_never_served_f
 }
 
 #[test]
-fn whom_a_successor_answers_for_is_known_from_memory_too() {
+fn a_cached_decision_names_the_deprecated_agent() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();
     for text in ["skill-of-kites", "fly silk kites", "fly silk kites"] {
@@ -811,7 +821,7 @@ fn entry_of(name: &str, examples: &[String], extensions: &serde_json::Value) -> 
     entry
 }
 
-/// A mesh that has learnt from examples; `meteo` has these extensions.
+/// A mesh trained on examples. `meteo` has these extensions.
 fn world_of_cities(extensions: &serde_json::Value) -> World {
     with_cities(world(None), extensions)
 }
@@ -846,27 +856,27 @@ fn a_paraphrase_has_alternatives_a_successor_and_a_true_explanation() {
         { "uri": "https://kgents.dev/ext/deprecated/v1", "params": { "successor": "tax" } }
     ]));
     world.decide("how is the weather in Berlin");
-    let asking = RouteRequest {
+    let request = RouteRequest {
         text: "how is the weather in Rome",
         explain: true,
         ..RouteRequest::default()
     };
-    let mut climb = world.routing.ask(&user("ada"), &asking);
-    let explained = world.routing.decide(&mut climb).unwrap();
-    let anew = world.decide_as("bob", asking.text).decision;
-    let routed = world.decide(asking.text);
+    let mut state = world.routing.ask(&user("ada"), &request);
+    let explained = world.routing.decide(&mut state).unwrap();
+    let anew = world.decide_as("bob", request.text).decision;
+    let routed = world.decide(request.text);
     assert_eq!(method_name(&routed.decision), "similar");
     assert_eq!(routed.instead_of.as_deref(), Some("meteo"));
     assert!(!routed.decision.alternatives.is_empty());
     assert!(anew.confidence > routed.decision.confidence);
-    let told = serde_json::to_string(&explained.explanation).unwrap();
+    let actual = serde_json::to_string(&explained.explanation).unwrap();
     let surest = (f64::from(anew.confidence) * 1e4).round() / 1e4;
-    assert!(told.contains(&format!("above {surest}:")), "{told}");
-    assert!(told.contains("for the deprecated `meteo`"), "{told}");
+    assert!(actual.contains(&format!("above {surest}:")), "{actual}");
+    assert!(actual.contains("for the deprecated `meteo`"), "{actual}");
 }
 
 #[test]
-fn who_would_have_had_a_question_but_fails_is_told_of_unless_it_is_hidden() {
+fn an_unhealthy_best_match_is_reported_unless_it_is_hidden() {
     let world = world_of_cities(&serde_json::json!([]));
     let text = "book a flight to Berlin";
     let fail = |name: &str| {
@@ -891,7 +901,7 @@ fn who_would_have_had_a_question_but_fails_is_told_of_unless_it_is_hidden() {
 }
 
 #[test]
-fn many_marks_at_the_end_weigh_no_more_than_one() {
+fn repeated_punctuation_does_not_change_confidence() {
     let world = world_of_cities(&serde_json::json!([]));
     let one = world.decide_as("ada", "book a flight to Berlin!");
     let many = world.decide_as("bob", &format!("book a flight to Berlin{}", "!".repeat(30)));
@@ -899,7 +909,7 @@ fn many_marks_at_the_end_weigh_no_more_than_one() {
 }
 
 #[test]
-fn a_remembered_decision_is_as_much_in_scope_as_it_was() {
+fn a_cached_decision_keeps_its_scope_probability() {
     let world = world_of_cities(&serde_json::json!([]));
     let [first, again] =
         ["a hotel or a plane in Berlin"; 2].map(|text| world.decide(text).decision);
@@ -911,7 +921,7 @@ fn a_remembered_decision_is_as_much_in_scope_as_it_was() {
 }
 
 #[test]
-fn that_nobody_does_it_names_the_encoder_that_said_so() {
+fn an_out_of_scope_decision_names_its_encoder() {
     let routed = world_of_cities(&serde_json::json!([])).decide("who won in 1966");
     assert!(routed.decision.fallback);
     assert_eq!(routed.encoder.as_deref(), Some("kgents-static-64/int8"));
@@ -921,18 +931,18 @@ fn that_nobody_does_it_names_the_encoder_that_said_so() {
 fn a_long_question_is_no_paraphrase_of_one_that_begins_the_same() {
     let world = world_of_cities(&serde_json::json!([]));
     for (times, expected) in [(2, "similar"), (6, "classifier")] {
-        let (who, preamble) = (
+        let (principal, preamble) = (
             format!("u{times}"),
             "book a flight to Berlin, ".repeat(times),
         );
-        world.decide_as(&who, &preamble);
-        let routed = world.decide_as(&who, &format!("{preamble}and to Rome"));
+        world.decide_as(&principal, &preamble);
+        let routed = world.decide_as(&principal, &format!("{preamble}and to Rome"));
         assert_eq!(method_name(&routed.decision), expected, "{routed:?}");
     }
 }
 
 #[test]
-fn the_short_way_ends_where_every_rung_by_itself_does() {
+fn the_fast_path_decides_like_the_full_explanation() {
     let world = world_of_cities(&serde_json::json!([]));
     let no_hotels = r#"@id("no-hotels") forbid (principal == User::"bob", action, resource == Agent::"hotels");"#;
     world
@@ -949,28 +959,29 @@ fn the_short_way_ends_where_every_rung_by_itself_does() {
         "rain on a plane to",
         "who lives in",
     ];
-    for who in ["ada", "bob"] {
+    for principal in ["ada", "bob"] {
         let mut methods = std::collections::BTreeSet::new();
         for city in ["Berlin", "Rome", "Lima tonight"] {
             for text in asks.map(|ask| format!("{ask} {city}")) {
-                // An explanation is not remembered, so both find the same in memory.
+                // Explained decisions are not cached, so both runs see the same cache.
                 let [long, short] = [true, false].map(|explain| {
-                    let asking = RouteRequest {
+                    let request = RouteRequest {
                         text: &text,
                         explain,
                         ..RouteRequest::default()
                     };
-                    let mut climb = world.routing.ask(&user(who), &asking);
-                    let routed = world.routing.try_decide(&mut climb).unwrap();
+                    let mut state = world.routing.ask(&user(principal), &request);
+                    let routed = world.routing.try_decide(&mut state).unwrap();
                     let routed =
-                        routed.unwrap_or_else(|| world.routing.decide(&mut climb).unwrap());
-                    // It alone knows the classifier's word where a rung before that decides.
+                        routed.unwrap_or_else(|| world.routing.decide(&mut state).unwrap());
+                    // Only the explanation has the classifier's result when an earlier stage
+                    // decides.
                     Decision {
                         in_scope: 0.0,
                         ..routed.decision
                     }
                 });
-                assert_eq!(short, long, "{who}: {text}");
+                assert_eq!(short, long, "{principal}: {text}");
                 methods.insert(method_name(&short));
             }
         }
@@ -982,16 +993,16 @@ fn the_short_way_ends_where_every_rung_by_itself_does() {
 }
 
 #[test]
-fn a_neighbour_that_came_and_went_leaves_nothing_behind() {
+fn adding_and_removing_an_agent_restores_the_confidence() {
     let none = serde_json::json!([]);
     let world = world_of_cities(&none);
-    let sure = |who| {
+    let confidence = |principal| {
         world
-            .decide_as(who, "how is the weather in Madrid")
+            .decide_as(principal, "how is the weather in Madrid")
             .decision
             .confidence
     };
-    let before = sure("ada");
+    let before = confidence("ada");
     let examples = ["how is the weather", "will it rain", "what is the weather"];
     let examples = examples.map(|ask| format!("{ask} in Madrid"));
     world
@@ -1000,11 +1011,11 @@ fn a_neighbour_that_came_and_went_leaves_nothing_behind() {
         .unwrap();
     world.settle();
     world.registry.remove("madrid").unwrap();
-    assert_eq!(sure("bob"), before);
+    assert_eq!(confidence("bob"), before);
 }
 
 #[test]
-fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
+fn a_deprecated_agent_is_chosen_only_by_name() {
     let world = world(None);
     world.registry.put(vec![old_kites("tax")]).unwrap();
     world.trainer.teach(vec![ExampleFile {
@@ -1020,28 +1031,28 @@ fn only_who_names_a_deprecated_agent_gets_it_and_not_its_successor() {
         ("bork bork", "tax", of_kites),
     ] {
         let decision = world.decide(text).decision;
-        let told = (decision.agent.as_deref(), method_name(&decision));
-        assert_eq!(told, (Some(agent), "exact"), "{decision:?}");
-        let says = match agent {
+        let actual = (decision.agent.as_deref(), method_name(&decision));
+        assert_eq!(actual, (Some(agent), "exact"), "{decision:?}");
+        let description = match agent {
             "tax" => format!("{why}; `kites` is deprecated, and `tax` takes over"),
             _ => why.to_owned(),
         };
-        assert!(decision.reason.ends_with(&says), "{decision:?}");
+        assert!(decision.reason.ends_with(&description), "{decision:?}");
     }
 }
 
 #[test]
-fn an_explanation_says_where_nothing_is_learnt_yet() {
+fn an_explanation_reports_an_untrained_classifier() {
     let world = world(None);
     let explained = || {
         world.settle();
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text: "zzz qqq",
             explain: true,
             ..RouteRequest::default()
         };
-        let mut climb = world.routing.ask(&user("ada"), &asking);
-        let json = shown(&world.routing.decide(&mut climb).unwrap());
+        let mut state = world.routing.ask(&user("ada"), &request);
+        let json = shown(&world.routing.decide(&mut state).unwrap());
         json["explanation"]["rungs"][5]["says"].to_string()
     };
     assert!(!explained().contains("yet"), "{}", explained());
@@ -1057,13 +1068,13 @@ fn an_explanation_names_the_successor_that_would_answer() {
     world.registry.put(vec![old_kites("tax")]).unwrap();
     let text = "fly silk kites";
     assert_eq!(world.decide(text).decision.agent.as_deref(), Some("tax"));
-    let asking = RouteRequest {
+    let request = RouteRequest {
         text,
         explain: true,
         ..RouteRequest::default()
     };
-    let mut climb = world.routing.ask(&user("ada"), &asking);
-    let json = shown(&world.routing.decide(&mut climb).unwrap());
+    let mut state = world.routing.ask(&user("ada"), &request);
+    let json = shown(&world.routing.decide(&mut state).unwrap());
     assert_eq!(json["method"], "cache", "{json}");
     let otherwise = json["explanation"]["otherwise"].as_array().unwrap();
     let anew = otherwise[0].as_str().unwrap();
@@ -1071,14 +1082,14 @@ fn an_explanation_names_the_successor_that_would_answer() {
         anew.starts_with("decided anew, it would be `tax` by search"),
         "{anew}"
     );
-    let is_old = |told: &serde_json::Value| told.to_string().contains("kites");
+    let is_old = |actual: &serde_json::Value| actual.to_string().contains("kites");
     let (without, with) = otherwise.split_last().unwrap();
     assert!(!with.iter().any(is_old), "{json}");
     assert_eq!(without, "without `tax`, it is for the deprecated `kites`");
 }
 
 #[test]
-fn a_decision_is_remembered_until_anything_it_depends_on_changes() {
+fn a_decision_is_cached_until_an_input_changes() {
     let world = world(None);
     let method = |text| method_name(&world.decide(text).decision);
     let again = |why: &str| {
@@ -1113,7 +1124,7 @@ fn a_decision_is_remembered_until_anything_it_depends_on_changes() {
 }
 
 #[test]
-fn what_is_decided_while_a_change_is_being_learnt_is_forgotten_with_the_old_model() {
+fn a_decision_made_during_training_is_dropped_with_the_old_model() {
     let world = world(None);
     world.settle();
     assert!(world.trainer.learnt().is_some());
@@ -1121,14 +1132,14 @@ fn what_is_decided_while_a_change_is_being_learnt_is_forgotten_with_the_old_mode
         let card = entry("new", "Sing", "Sings");
         world.registry.put(vec![card]).unwrap();
         let text = format!("fold paper boats {number}");
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text: &text,
             ..RouteRequest::default()
         };
-        let mut climb = world.routing.ask(&user("ada"), &asking);
-        let first = world.routing.decide(&mut climb).unwrap();
+        let mut state = world.routing.ask(&user("ada"), &request);
+        let first = world.routing.decide(&mut state).unwrap();
         assert_eq!(first.decision.agent.as_deref(), Some("boats"));
-        // On a machine that is busy with others the change may be learnt by now.
+        // On a busy machine training may already have finished.
         if !world.trainer.is_settled() {
             let again = world.decide(&text);
             assert_ne!(method_name(&again.decision), "cache");
@@ -1138,7 +1149,7 @@ fn what_is_decided_while_a_change_is_being_learnt_is_forgotten_with_the_old_mode
     }
 }
 
-/// Each word is a direction; counts how often it is asked.
+/// A bag-of-words encoder that counts its calls.
 #[derive(Default)]
 struct Counting(AtomicUsize, Option<registry::Remote>);
 
@@ -1166,26 +1177,26 @@ impl registry::Encode for Counting {
 }
 
 #[test]
-fn what_somebody_else_has_just_decided_costs_no_encoder() {
+fn a_decision_cached_by_another_request_needs_no_encoder_call() {
     let encoder = Arc::new(Counting::default());
     let world = world_with(Some(encoder.clone()), None);
     world.settle();
-    let asking = RouteRequest {
+    let request = RouteRequest {
         text: "fold paper boats",
         ..RouteRequest::default()
     };
-    let mut climb = world.routing.ask(&user("ada"), &asking);
-    assert!(world.routing.try_decide(&mut climb).unwrap().is_none());
+    let mut state = world.routing.ask(&user("ada"), &request);
+    assert!(world.routing.try_decide(&mut state).unwrap().is_none());
     let other = world.decide("fold paper boats");
     assert_eq!(other.decision.agent.as_deref(), Some("boats"));
-    let asked = encoder.0.load(Ordering::Relaxed);
-    let routed = world.routing.decide(&mut climb).unwrap();
+    let calls = encoder.0.load(Ordering::Relaxed);
+    let routed = world.routing.decide(&mut state).unwrap();
     assert_eq!(method_name(&routed.decision), "cache");
-    assert_eq!(encoder.0.load(Ordering::Relaxed), asked);
+    assert_eq!(encoder.0.load(Ordering::Relaxed), calls);
 }
 
 #[test]
-fn a_remembered_decision_names_the_encoder_that_it_was_made_by() {
+fn a_cached_decision_names_its_encoder() {
     for encoder in [None, Some(Arc::new(Counting::default()) as _)] {
         let world = world_with(encoder, None);
         let [first, again] = ["fold paper boats"; 2].map(|text| world.decide(text));
@@ -1194,7 +1205,7 @@ fn a_remembered_decision_names_the_encoder_that_it_was_made_by() {
     }
 }
 
-/// An endpoint that never answers, with the name that its settings give it, if they do.
+/// An endpoint that never responds, with an optional configured name.
 struct Silent(Option<&'static str>);
 
 impl registry::Encode for Silent {
@@ -1213,7 +1224,7 @@ impl registry::Encode for Silent {
 }
 
 #[test]
-fn what_is_classified_without_an_encoder_that_never_answered_is_degraded() {
+fn a_decision_without_the_configured_encoder_is_degraded() {
     for name in [None, Some("silent")] {
         let world = world_with(Some(Arc::new(Silent(name))), None);
         let world = with_cities(world, &serde_json::json!([]));
@@ -1225,21 +1236,21 @@ fn what_is_classified_without_an_encoder_that_never_answered_is_degraded() {
 }
 
 #[test]
-fn many_who_ask_what_nobody_does_cost_the_encoder_one_call() {
+fn concurrent_unmatched_queries_make_one_encoder_call() {
     let encoder = Arc::new(Counting::default());
     let world = world_with(Some(encoder.clone()), None);
     world.settle();
-    let asked = encoder.0.load(Ordering::Relaxed);
+    let calls = encoder.0.load(Ordering::Relaxed);
     std::thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| assert!(world.decide("who won in 1966").decision.fallback));
         }
     });
-    assert_eq!(encoder.0.load(Ordering::Relaxed), asked + 1);
+    assert_eq!(encoder.0.load(Ordering::Relaxed), calls + 1);
 }
 
 #[test]
-fn a_training_asks_the_encoder_for_many_texts_at_a_time() {
+fn training_batches_its_encoder_calls() {
     let (timeout, batch) = (Duration::from_secs(60), 64);
     let encoder = Arc::new(Counting(
         0.into(),
@@ -1261,9 +1272,9 @@ fn a_training_asks_the_encoder_for_many_texts_at_a_time() {
     });
     world.registry.put(taught.into()).unwrap();
     world.settle();
-    // The 500 requests of nobody in particular, which calibrate, are 16 of these.
-    let asked = encoder.0.load(Ordering::Relaxed);
-    assert!((16..100).contains(&asked), "{asked}");
+    // The 500 background queries for calibration take 16 of these calls.
+    let calls = encoder.0.load(Ordering::Relaxed);
+    assert!((16..100).contains(&calls), "{calls}");
 }
 
 #[test]
@@ -1284,7 +1295,7 @@ fn an_agent_that_fails_is_not_routed_to_and_one_never_probed_is() {
 }
 
 #[test]
-fn who_names_an_agent_that_they_see_is_told_why_it_is_passed_over() {
+fn naming_a_visible_agent_explains_why_it_was_skipped() {
     let world = world(None);
     let no_tax = r#"@id("no-tax") forbid (principal, action == Action::"invoke", resource == Agent::"tax");"#;
     let policies = sources(&format!("{OPEN}{no_tax}"));
@@ -1297,13 +1308,13 @@ fn who_names_an_agent_that_they_see_is_told_why_it_is_passed_over() {
         ("Tax", "you may not invoke `tax`", Some("tax")),
         ("boats", "`boats` fails its probes", None),
     ] {
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text,
             explain: true,
             ..RouteRequest::default()
         };
-        let mut climb = world.routing.ask(&user("ada"), &asking);
-        let json = shown(&world.routing.decide(&mut climb).unwrap());
+        let mut state = world.routing.ask(&user("ada"), &request);
+        let json = shown(&world.routing.decide(&mut state).unwrap());
         assert_eq!(json["agent"], serde_json::Value::Null, "{json}");
         assert_eq!(
             (&json["reason"], json["denied"].as_str()),
@@ -1311,7 +1322,7 @@ fn who_names_an_agent_that_they_see_is_told_why_it_is_passed_over() {
         );
         assert_eq!(json["explanation"]["rungs"][0]["says"], why);
     }
-    // Who may not see it learns no more than of one that is not there.
+    // A hidden agent looks like a missing one.
     let [hidden, missing] = ["secret", "qqqq"].map(|text| {
         let json = shown(&world.decide(text));
         (json["reason"].clone(), json.get("denied").cloned())
@@ -1320,21 +1331,21 @@ fn who_names_an_agent_that_they_see_is_told_why_it_is_passed_over() {
 }
 
 #[test]
-fn the_rung_that_is_marked_is_the_one_that_decided_also_where_a_conversation_is_left() {
+fn the_deciding_stage_is_marked_also_when_a_conversation_is_left() {
     let world = world_with(Some(Arc::new(Counting::default())), None);
     world.settle();
     let ada = user("ada");
     let caller = kgents_exchange::ownership::caller(&ada);
     world.evidence.answered(&caller, "c1", "tax");
     for (text, method) in [("fold paper boats", "search"), ("zzz", "conversation")] {
-        let asking = RouteRequest {
+        let request = RouteRequest {
             text,
             context: Some("c1"),
             explain: true,
             ..RouteRequest::default()
         };
-        let mut climb = world.routing.ask(&ada, &asking);
-        let json = shown(&world.routing.decide(&mut climb).unwrap());
+        let mut state = world.routing.ask(&ada, &request);
+        let json = shown(&world.routing.decide(&mut state).unwrap());
         assert_eq!(json["method"], method, "{json}");
         let rungs = json["explanation"]["rungs"].as_array().unwrap();
         let first = rungs.iter().find(|rung| rung["decided"] == true).unwrap();
@@ -1367,7 +1378,7 @@ fn the_last_good_policies_stay_when_new_ones_fail() {
 }
 
 #[test]
-fn whoever_shows_no_identity_gets_no_answer_meant_for_others() {
+fn an_anonymous_caller_gets_no_cached_policy_decision_of_others() {
     let world = world(None);
     let directory = world.registry.directory();
     let ask = || {
@@ -1377,19 +1388,19 @@ fn whoever_shows_no_identity_gets_no_answer_meant_for_others() {
         )
     };
     let anonymous = Principal::anonymous("mesh.local");
-    for (who, allowed) in [(user("ada"), true), (anonymous, false), (user("ada"), true)] {
+    for (principal, allowed) in [(user("ada"), true), (anonymous, false), (user("ada"), true)] {
         assert_eq!(
-            world.policies.judge(&who, &[ask()]).unwrap()[0].allowed,
+            world.policies.judge(&principal, &[ask()]).unwrap()[0].allowed,
             allowed
         );
     }
 }
 
-/// What history has of questions, how often any was asked again, and its files' text.
+/// The recorded queries, the number of repeats, and the raw text of the history files.
 fn kept(dir: &Path) -> (Vec<RouteRecord>, u64, String) {
     let (mut questions, mut again) = (Vec::new(), 0);
-    for told in kgents_history::read(dir).unwrap() {
-        match told.unwrap() {
+    for actual in kgents_history::read(dir).unwrap() {
+        match actual.unwrap() {
             Told::Record(entry) => questions.push(entry.get::<RouteRecord>().unwrap().unwrap()),
             Told::Again { again: one, .. } => again += one.count,
             Told::Lost { count, .. } => panic!("{count} lost"),
@@ -1403,7 +1414,7 @@ fn kept(dir: &Path) -> (Vec<RouteRecord>, u64, String) {
 }
 
 #[test]
-fn history_keeps_all_evidence_once_and_no_word() {
+fn history_records_the_evidence_once_and_no_query_text() {
     for has_text in [false, true] {
         let world = world(None);
         world.settle();
@@ -1415,17 +1426,17 @@ fn history_keeps_all_evidence_once_and_no_word() {
             has_text,
         };
         let routing = Arc::new(routing.keeping(keeping));
-        let asked = ["fold paper boats soon", "Fold paper boats soon!", "zzz qqq"];
-        for (number, text) in asked.iter().enumerate() {
+        let calls = ["fold paper boats soon", "Fold paper boats soon!", "zzz qqq"];
+        for (number, text) in calls.iter().enumerate() {
             let event = format!("evt-{number}");
-            let asking = RouteRequest {
+            let request = RouteRequest {
                 text,
                 event: &event,
                 ..RouteRequest::default()
             };
-            let mut climb = routing.ask(&user("ada"), &asking);
-            let routed = routing.decide(&mut climb).unwrap();
-            routing.keep(climb, &routed);
+            let mut state = routing.ask(&user("ada"), &request);
+            let routed = routing.decide(&mut state).unwrap();
+            routing.keep(state, &routed);
         }
         history.close();
         let (questions, again, text) = kept(&dir);
@@ -1438,8 +1449,8 @@ fn history_keeps_all_evidence_once_and_no_word() {
         let (search, without) = (boats.evidence.search.as_ref(), boats.without.as_ref());
         assert!(search.is_some_and(|found| !found.candidates.is_empty()));
         assert!(without.is_some_and(|without| without.agents().all(|name| name != "boats")));
-        let led = (nobody.led.agent.as_deref(), &*nobody.event);
-        assert_eq!(led, (None, "evt-2"));
+        let chosen = (nobody.led.agent.as_deref(), &*nobody.event);
+        assert_eq!(chosen, (None, "evt-2"));
         for word in ["soon", "qqq"] {
             assert!(!text.contains(word), "{word} in {text}");
         }
@@ -1458,13 +1469,13 @@ fn a_question_about_the_agents_goes_to_l_gent_which_then_finds_the_agent() {
         let routed = world.decide(text);
         assert_eq!(agent(routed).as_deref(), Some("l-gent"), "{text}");
     }
-    let asking = RouteRequest {
+    let request = RouteRequest {
         text: question,
         without: Some("l-gent"),
         ..RouteRequest::default()
     };
-    let mut climb = world.routing.ask(&user("ada"), &asking);
-    let found = world.routing.decide(&mut climb).unwrap();
+    let mut state = world.routing.ask(&user("ada"), &request);
+    let found = world.routing.decide(&mut state).unwrap();
     assert_eq!(agent(found).as_deref(), Some("boats"));
     assert_eq!(agent(world.decide(question)).as_deref(), Some("l-gent"));
 }
@@ -1516,7 +1527,7 @@ fn a_forged_entry_of_the_shared_cache_cannot_route_to_a_forbidden_agent() {
             let directory = world.registry.directory();
             let decisions = RouteCache::new(16, &directory, None, Some(Arc::clone(&shared)));
             world.routing = Routing::new(Parts {
-                router: DOORS.router.clone(),
+                router: DECIDERS.router.clone(),
                 evidence: world.evidence.clone(),
                 policy: world.policies.clone(),
                 model: world.trainer.clone(),

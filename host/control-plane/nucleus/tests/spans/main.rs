@@ -1,5 +1,4 @@
-//! What a trace shows of an interaction. A program of its own, since whether a
-//! span is made is decided for a whole process.
+//! The spans of an interaction. This is a separate binary because the tracing subscriber is global.
 
 #![allow(
     clippy::unwrap_used,
@@ -128,7 +127,7 @@ async fn each_step_of_a_call_is_a_span() {
 }
 
 #[tokio::test]
-async fn the_call_of_a_stream_is_told_when_it_has_ended() {
+async fn a_streams_span_closes_when_the_stream_ends() {
     let (kept, _guard) = kept().await;
     let world = World::new();
     let working = || Event::Say(task("t1", "TASK_STATE_WORKING"));

@@ -1,6 +1,6 @@
-//! Agents that speak gRPC, good ones and others.
+//! The upstream client against valid and faulty gRPC agents.
 
-use super::{PATIENCE, World, message, send, world_at};
+use super::{LONG_TIMEOUT, World, message, send, world_at};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
@@ -19,14 +19,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
-/// What a server sends after its head.
+/// A part of a response, after its headers.
 #[derive(Clone, Debug)]
 enum Part {
     /// Bytes of the body.
     Data(Vec<u8>),
     /// The status, alone.
     Status(&'static str),
-    /// Nothing, for ever.
+    /// Stalls forever.
     Silence,
 }
 
@@ -38,7 +38,7 @@ struct Server {
     address: String,
     seen: Arc<Mutex<Vec<ReceivedCall>>>,
     opened: Arc<AtomicUsize>,
-    /// Calls whose answers were let go of.
+    /// Number of response bodies that were dropped.
     dropped: Arc<AtomicUsize>,
 }
 
@@ -50,7 +50,7 @@ impl Drop for Counts {
     }
 }
 
-/// A server that answers everybody with these parts.
+/// Starts a server that sends these parts in response to every request.
 async fn server(parts: Vec<Part>) -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -120,7 +120,7 @@ fn open(server: &Server) -> World {
 }
 
 async fn ask(server: &Server, operation: &Operation) -> Result<Payload, Failure> {
-    match open(server).dial(operation, PATIENCE).await? {
+    match open(server).dial(operation, LONG_TIMEOUT).await? {
         Answer::Once(payload) => Ok(payload),
         Answer::Events(_) => panic!("one answer is expected"),
     }
@@ -130,7 +130,7 @@ const MESSAGE: &str =
     r#"{"message":{"messageId":"a","role":"ROLE_AGENT","parts":[{"text":"hello"}],"vendor":1}}"#;
 
 #[tokio::test]
-async fn what_came_in_json_is_asked_in_protobuf_and_nothing_is_lost() {
+async fn a_json_request_is_converted_to_protobuf_without_loss() {
     let server = server(vec![
         Data(framed("SendMessageResponse", MESSAGE)),
         Status("0"),
@@ -158,11 +158,11 @@ async fn what_came_in_json_is_asked_in_protobuf_and_nothing_is_lost() {
 }
 
 #[tokio::test]
-async fn what_came_in_protobuf_passes_byte_for_byte_both_ways() {
+async fn protobuf_is_forwarded_byte_for_byte_in_both_directions() {
     let mut answer = framed("SendMessageResponse", MESSAGE);
     let server = server(vec![Data(answer.clone()), Status("0")]).await;
     let mut message = message();
-    // In an order that we would not write, with a field that nobody knows.
+    // Unusual field order, and an unknown field.
     let came = Bytes::from_static(b"\x82\x06\x01x\x12\x05\x2a\x00\x0a\x01m");
     message.params = message
         .params
@@ -177,7 +177,7 @@ async fn what_came_in_protobuf_passes_byte_for_byte_both_ways() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_none_is_told_so() {
+async fn a_malformed_response_is_an_error() {
     let good = || Data(framed("SendMessageResponse", MESSAGE));
     let cases: [(Vec<Part>, &str); 11] = [
         (vec![good()], "ended without a status"),
@@ -218,7 +218,7 @@ async fn an_answer_that_is_none_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_status_is_the_failure_that_it_means() {
+async fn a_grpc_status_maps_to_a_failure_kind() {
     for (code, kind) in [
         ("14", FailureKind::Unreachable),
         ("16", FailureKind::Unreachable),
@@ -234,7 +234,7 @@ async fn a_status_is_the_failure_that_it_means() {
 }
 
 #[tokio::test]
-async fn events_pass_as_they_come_and_hanging_up_is_heard() {
+async fn events_are_streamed_and_a_disconnect_reaches_the_agent() {
     let update = r#"{"statusUpdate":{"taskId":"t","contextId":"c","status":{"state":"TASK_STATE_WORKING"}}}"#;
     let event = framed("StreamResponse", update);
     let (first, second) = event.split_at(7);
@@ -242,7 +242,7 @@ async fn events_pass_as_they_come_and_hanging_up_is_heard() {
     let server = server([parts.to_vec(), vec![Silence]].concat()).await;
     let world = open(&server);
     let asked = Operation::StreamMessage(message());
-    let Ok(Answer::Events(mut events)) = world.dial(&asked, PATIENCE).await else {
+    let Ok(Answer::Events(mut events)) = world.dial(&asked, LONG_TIMEOUT).await else {
         panic!("a stream is expected");
     };
     for _ in 0..2 {
@@ -256,19 +256,19 @@ async fn events_pass_as_they_come_and_hanging_up_is_heard() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, heard).await.unwrap();
+    tokio::time::timeout(LONG_TIMEOUT, heard).await.unwrap();
 }
 
 #[tokio::test]
-async fn many_calls_share_a_connection_and_a_server_that_left_is_asked_anew() {
+async fn concurrent_calls_share_a_connection_that_is_reopened_after_it_closes() {
     let server = server(vec![
         Data(framed("SendMessageResponse", MESSAGE)),
         Status("0"),
     ])
     .await;
     let (world, asked) = (open(&server), send());
-    world.dial(&asked, PATIENCE).await.unwrap();
-    let calls = (0..50).map(|_| world.dial(&asked, PATIENCE));
+    world.dial(&asked, LONG_TIMEOUT).await.unwrap();
+    let calls = (0..50).map(|_| world.dial(&asked, LONG_TIMEOUT));
     for answer in futures_util::future::join_all(calls).await {
         answer.unwrap();
     }
@@ -280,7 +280,7 @@ async fn many_calls_share_a_connection_and_a_server_that_left_is_asked_anew() {
     let interfaces = serde_json::json!([{ "url": server.address, "binding": "GRPC" }]);
     let closed = world_at(interfaces, serde_json::Value::Null, &[]);
     assert_eq!(
-        closed.fails(&asked, PATIENCE).await,
+        closed.fails(&asked, LONG_TIMEOUT).await,
         FailureKind::Unreachable
     );
     assert_eq!(

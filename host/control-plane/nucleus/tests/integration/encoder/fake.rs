@@ -1,4 +1,4 @@
-//! An embeddings endpoint of this process, over real sockets, that does as it is told.
+//! A scriptable embeddings endpoint on a real socket.
 
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,30 +7,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-/// What it does with a request.
+/// How the endpoint responds.
 #[derive(Clone, Copy, Debug)]
-pub enum Does {
-    /// Vectors of so many numbers.
+pub enum Behavior {
+    /// Vectors with this many dimensions.
     Vectors(usize),
-    /// The same, and 400 for a request with a text that has this in it.
+    /// Like `Vectors`, but 400 if a text contains this string.
     Refuses(&'static str, usize),
-    /// The same, and 413 for more than so many texts.
+    /// Like `Vectors`, but 413 for a batch above this size.
     Takes(usize, usize),
-    /// Says nothing.
+    /// Never responds.
     Silent,
-    /// Nothing but a status, with a place to go on for those that redirect.
+    /// Only this status, with a `location` header.
     Status(u16),
-    /// This as the body of a good answer.
+    /// 200 with this body.
     Says(&'static str),
     /// One vector too few.
     Short,
-    /// More than anybody reads.
+    /// A body above the size limit.
     Huge,
-    /// Half of a good answer.
+    /// The first half of a valid response.
     Cut,
 }
 
-/// The endpoint; gone when dropped, with all of its connections.
+/// The endpoint. Dropping it closes all its connections.
 pub struct Fake {
     pub address: SocketAddr,
     shared: Arc<Shared>,
@@ -38,7 +38,7 @@ pub struct Fake {
 }
 
 struct Shared {
-    does: Mutex<Does>,
+    behavior: Mutex<Behavior>,
     /// Head and JSON of each request.
     seen: Mutex<Vec<(String, Value)>>,
     open: Mutex<Vec<TcpStream>>,
@@ -46,16 +46,16 @@ struct Shared {
 }
 
 impl Fake {
-    pub fn start(does: Does) -> Self {
-        Self::at("127.0.0.1:0".parse().unwrap(), does)
+    pub fn start(behavior: Behavior) -> Self {
+        Self::at("127.0.0.1:0".parse().unwrap(), behavior)
     }
 
-    /// At an address where one was before.
-    pub fn at(address: SocketAddr, does: Does) -> Self {
+    /// Starts at the address of an earlier endpoint.
+    pub fn at(address: SocketAddr, behavior: Behavior) -> Self {
         let listener = TcpListener::bind(address).unwrap();
         let address = listener.local_addr().unwrap();
         let shared = Arc::new(Shared {
-            does: Mutex::new(does),
+            behavior: Mutex::new(behavior),
             seen: Mutex::default(),
             open: Mutex::default(),
             is_over: AtomicBool::new(false),
@@ -87,8 +87,8 @@ impl Fake {
         format!("http://{}/v1/", self.address)
     }
 
-    pub fn does(&self, does: Does) {
-        *self.shared.does.lock().unwrap() = does;
+    pub fn behavior(&self, behavior: Behavior) {
+        *self.shared.behavior.lock().unwrap() = behavior;
     }
 
     /// Head and JSON of each request so far.
@@ -96,10 +96,10 @@ impl Fake {
         self.shared.seen.lock().unwrap().clone()
     }
 
-    /// All texts it was asked for.
+    /// All texts received so far.
     pub fn texts(&self) -> Vec<String> {
-        let texts = |(_, asked): &(String, Value)| {
-            let input = asked["input"].as_array().unwrap();
+        let texts = |(_, query): &(String, Value)| {
+            let input = query["input"].as_array().unwrap();
             let text = |text: &Value| text.as_str().unwrap().to_owned();
             input.iter().map(text).collect::<Vec<_>>()
         };
@@ -110,7 +110,7 @@ impl Fake {
 impl Drop for Fake {
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::SeqCst);
-        // Wakes the one who accepts, so that it sees that.
+        // Unblocks the accepting thread.
         let _ = TcpStream::connect(self.address);
         self.accepting.take().unwrap().join().unwrap();
         for stream in self.shared.open.lock().unwrap().iter() {
@@ -122,10 +122,10 @@ impl Drop for Fake {
 /// Answers on one connection until it ends.
 fn serve(stream: &TcpStream, shared: &Shared) {
     let mut reader = BufReader::new(stream);
-    while let Some((head, asked)) = request(&mut reader) {
-        shared.seen.lock().unwrap().push((head, asked.clone()));
-        let does = *shared.does.lock().unwrap();
-        if answer(stream, does, &asked).is_none() {
+    while let Some((head, query)) = request(&mut reader) {
+        shared.seen.lock().unwrap().push((head, query.clone()));
+        let behavior = *shared.behavior.lock().unwrap();
+        if answer(stream, behavior, &query).is_none() {
             return;
         }
     }
@@ -152,27 +152,29 @@ fn request(reader: &mut BufReader<&TcpStream>) -> Option<(String, Value)> {
 }
 
 /// `None` when the connection is to end.
-fn answer(stream: &TcpStream, does: Does, asked: &Value) -> Option<()> {
-    let input = asked["input"].as_array().unwrap();
+fn answer(stream: &TcpStream, behavior: Behavior, query: &Value) -> Option<()> {
+    let input = query["input"].as_array().unwrap();
     let texts: Vec<&str> = input.iter().map(|text| text.as_str().unwrap()).collect();
     let vectors = |numbers| vectors(&texts, numbers).to_string();
-    match does {
-        Does::Vectors(numbers) => say(stream, 200, &vectors(numbers)),
-        Does::Refuses(word, _) if texts.iter().any(|text| text.contains(word)) => {
+    match behavior {
+        Behavior::Vectors(numbers) => say(stream, 200, &vectors(numbers)),
+        Behavior::Refuses(word, _) if texts.iter().any(|text| text.contains(word)) => {
             say(stream, 400, "{}")
         }
-        Does::Takes(most, _) if texts.len() > most => say(stream, 413, "{}"),
-        Does::Refuses(_, numbers) | Does::Takes(_, numbers) => say(stream, 200, &vectors(numbers)),
-        Does::Silent => Some(()),
-        Does::Status(status) => say(stream, status, "{\"error\":\"sk-secret\"}"),
-        Does::Says(body) => say(stream, 200, body),
-        Does::Short => {
+        Behavior::Takes(most, _) if texts.len() > most => say(stream, 413, "{}"),
+        Behavior::Refuses(_, numbers) | Behavior::Takes(_, numbers) => {
+            say(stream, 200, &vectors(numbers))
+        }
+        Behavior::Silent => Some(()),
+        Behavior::Status(status) => say(stream, status, "{\"error\":\"sk-secret\"}"),
+        Behavior::Says(body) => say(stream, 200, body),
+        Behavior::Short => {
             let mut answer = self::vectors(&texts, 4);
             answer["data"].as_array_mut().unwrap().pop();
             say(stream, 200, &answer.to_string())
         }
-        Does::Huge => say(stream, 200, &" ".repeat(17 * 1024 * 1024)),
-        Does::Cut => {
+        Behavior::Huge => say(stream, 200, &" ".repeat(17 * 1024 * 1024)),
+        Behavior::Cut => {
             let whole = vectors(4);
             let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", whole.len());
             let mut stream = stream;
@@ -193,7 +195,7 @@ fn say(mut stream: &TcpStream, status: u16, body: &str) -> Option<()> {
     stream.write_all(body.as_bytes()).ok()
 }
 
-/// Texts that share letters have vectors that are alike.
+/// Builds a response in which texts with common letters get similar vectors.
 fn vectors(texts: &[&str], numbers: usize) -> Value {
     let vector = |text: &str| {
         let mut vector = vec![0.0; numbers];
@@ -202,7 +204,7 @@ fn vectors(texts: &[&str], numbers: usize) -> Value {
         vector
     };
     let row = |(index, text): (usize, &&str)| json!({ "object": "embedding", "index": index, "embedding": vector(text) });
-    // From the last to the first: what counts is the index.
+    // Reversed, because clients must order rows by `index`.
     let rows: Vec<Value> = texts.iter().enumerate().map(row).rev().collect();
     json!({ "object": "list", "data": rows, "model": "m", "usage": { "total_tokens": 1 } })
 }

@@ -1,9 +1,8 @@
-//! Embeddings endpoints, over real sockets: what they are asked, what becomes of what
-//! they answer, and what questions and cards do without an answer.
+//! The embeddings client against real sockets, and how queries and cards behave when it fails.
 
 mod fake;
 
-use fake::{Does, Fake};
+use fake::{Behavior, Fake};
 use kgents_a2a::Card;
 use kgents_registry::registry::{
     Embedder, Encode, EncodeError, Endpoint, EndpointSettings, Entry, Registry, Step,
@@ -15,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const HASTE: Duration = Duration::from_millis(40);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(40);
 
 fn settings(fake: &Fake, timeout: Duration) -> EndpointSettings {
     EndpointSettings {
@@ -30,12 +29,12 @@ fn settings(fake: &Fake, timeout: Duration) -> EndpointSettings {
 }
 
 fn endpoint(fake: &Fake) -> Endpoint {
-    Endpoint::new(settings(fake, PATIENCE)).unwrap()
+    Endpoint::new(settings(fake, LONG_TIMEOUT)).unwrap()
 }
 
 #[test]
-fn texts_become_vectors_under_the_name_of_host_model_and_length() {
-    let fake = Fake::start(Does::Vectors(256));
+fn the_encoder_is_named_by_host_model_and_dimensions() {
+    let fake = Fake::start(Behavior::Vectors(256));
     let endpoint = endpoint(&fake);
     assert_eq!(endpoint.name(), None);
     let vectors = endpoint.encode(&["flights", "flight", "xyz"]).unwrap();
@@ -43,7 +42,7 @@ fn texts_become_vectors_under_the_name_of_host_model_and_length() {
     assert!(vectors[0].cosine(&vectors[2]) < 0.1);
     let name = format!("openai:{}/m/256", fake.address);
     assert_eq!(endpoint.name(), Some(name.as_str()));
-    let (head, asked) = fake.seen().remove(0);
+    let (head, query) = fake.seen().remove(0);
     assert!(
         head.starts_with("POST /v1/embeddings HTTP/1.1\r\n"),
         "{head}"
@@ -54,14 +53,14 @@ fn texts_become_vectors_under_the_name_of_host_model_and_length() {
     );
     let input = ["flights", "flight", "xyz"];
     assert_eq!(
-        asked,
+        query,
         json!({"model": "m", "input": input, "encoding_format": "float"})
     );
 }
 
 #[test]
 fn many_texts_travel_in_batches_and_come_back_in_order() {
-    let fake = Fake::start(Does::Vectors(300));
+    let fake = Fake::start(Behavior::Vectors(300));
     let texts: Vec<String> = (0..20u8)
         .map(|n| char::from(b'a' + n).to_string())
         .collect();
@@ -75,29 +74,29 @@ fn many_texts_travel_in_batches_and_come_back_in_order() {
 }
 
 #[test]
-fn a_length_that_is_configured_is_asked_for_and_held_to() {
-    let fake = Fake::start(Does::Vectors(384));
+fn configured_dimensions_are_requested_and_enforced() {
+    let fake = Fake::start(Behavior::Vectors(384));
     let endpoint = Endpoint::new(EndpointSettings {
         dimensions: Some(384),
-        ..settings(&fake, PATIENCE)
+        ..settings(&fake, LONG_TIMEOUT)
     });
     let endpoint = endpoint.unwrap();
     let name = format!("openai:{}/m/384", fake.address);
     assert_eq!(endpoint.name(), Some(name.as_str()));
     endpoint.encode(&["a"]).unwrap();
     assert_eq!(fake.seen()[0].1["dimensions"], json!(384));
-    fake.does(Does::Vectors(768));
+    fake.behavior(Behavior::Vectors(768));
     let error = endpoint.encode(&["a"]).unwrap_err();
     let (expected, got) = (384, 768);
     assert_eq!(error, EncodeError::Dimensions { expected, got });
 }
 
 #[test]
-fn vectors_of_another_length_than_the_first_are_not_mixed_with_them() {
-    let fake = Fake::start(Does::Vectors(1_536));
+fn a_change_of_dimensions_is_an_error() {
+    let fake = Fake::start(Behavior::Vectors(1_536));
     let endpoint = endpoint(&fake);
     endpoint.encode(&["a"]).unwrap();
-    fake.does(Does::Vectors(1_024));
+    fake.behavior(Behavior::Vectors(1_024));
     let error = endpoint.encode(&["a"]).unwrap_err();
     assert_eq!(error.code(), "encoder-dimensions");
     assert!(endpoint.name().unwrap().ends_with("/1536"));
@@ -105,22 +104,22 @@ fn vectors_of_another_length_than_the_first_are_not_mixed_with_them() {
 
 #[cfg(unix)]
 #[test]
-fn a_key_is_read_for_each_request_and_never_told() {
+fn the_key_is_read_for_each_request_and_never_shown() {
     use std::os::unix::fs::PermissionsExt;
-    let fake = Fake::start(Does::Vectors(4));
+    let fake = Fake::start(Behavior::Vectors(4));
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("key");
     let open = || {
         Endpoint::new(EndpointSettings {
             key_file: Some(path.clone()),
-            ..settings(&fake, PATIENCE)
+            ..settings(&fake, LONG_TIMEOUT)
         })
     };
-    let told = open().err().unwrap();
-    assert_eq!(told.code(), "encoder-key");
+    let message = open().err().unwrap();
+    assert_eq!(message.code(), "encoder-key");
     assert!(
-        told.to_string().starts_with("`encoder.key_file`: "),
-        "{told}"
+        message.to_string().starts_with("`encoder.key_file`: "),
+        "{message}"
     );
     for key in ["sk-first", "sk-second"] {
         std::fs::write(&path, format!("{key}\n")).unwrap();
@@ -140,81 +139,81 @@ fn a_key_is_read_for_each_request_and_never_told() {
 }
 
 #[test]
-fn whatever_goes_wrong_has_a_code_and_a_note_and_names_no_secret() {
+fn every_error_has_a_code_and_contains_no_secret() {
     let cases = [
-        (Does::Status(500), "encoder-status"),
-        (Does::Status(503), "encoder-status"),
-        (Does::Status(401), "encoder-status"),
-        (Does::Status(429), "encoder-status"),
-        // Where it leads to would answer the same; it is not gone to.
-        (Does::Status(307), "encoder-status"),
-        (Does::Status(400), "encoder-input"),
-        (Does::Status(422), "encoder-input"),
-        (Does::Short, "encoder-answer"),
+        (Behavior::Status(500), "encoder-status"),
+        (Behavior::Status(503), "encoder-status"),
+        (Behavior::Status(401), "encoder-status"),
+        (Behavior::Status(429), "encoder-status"),
+        // Redirects are not followed.
+        (Behavior::Status(307), "encoder-status"),
+        (Behavior::Status(400), "encoder-input"),
+        (Behavior::Status(422), "encoder-input"),
+        (Behavior::Short, "encoder-answer"),
         (
-            Does::Says("{\"data\":[{\"embedding\":[NaN]}]}"),
+            Behavior::Says("{\"data\":[{\"embedding\":[NaN]}]}"),
             "encoder-answer",
         ),
         (
-            Does::Says("{\"data\":[{\"embedding\":[1e99]}]}"),
+            Behavior::Says("{\"data\":[{\"embedding\":[1e99]}]}"),
             "encoder-answer",
         ),
         (
-            Does::Says("{\"data\":[{\"embedding\":[0,0]}]}"),
+            Behavior::Says("{\"data\":[{\"embedding\":[0,0]}]}"),
             "encoder-answer",
         ),
         (
-            Does::Says("{\"data\":[{\"embedding\":[]}]}"),
+            Behavior::Says("{\"data\":[{\"embedding\":[]}]}"),
             "encoder-answer",
         ),
-        (Does::Says("{\"data\":[{\"embedd"), "encoder-answer"),
-        (Does::Says(""), "encoder-answer"),
-        (Does::Huge, "encoder-answer-too-large"),
-        (Does::Cut, "encoder-unreachable"),
+        (Behavior::Says("{\"data\":[{\"embedd"), "encoder-answer"),
+        (Behavior::Says(""), "encoder-answer"),
+        (Behavior::Huge, "encoder-answer-too-large"),
+        (Behavior::Cut, "encoder-unreachable"),
     ];
-    for (does, code) in cases {
-        let fake = Fake::start(does);
+    for (behavior, code) in cases {
+        let fake = Fake::start(behavior);
         let error = endpoint(&fake).encode(&["a"]).unwrap_err();
-        assert_eq!(error.code(), code, "{does:?}");
+        assert_eq!(error.code(), code, "{behavior:?}");
         assert!(!error.to_string().contains("sk-secret"), "{error}");
         let embedder = embedder(&fake, &tempfile::tempdir().unwrap());
-        let asked = embedder.question("a");
-        assert_eq!((asked.vector, asked.degraded), (None, Some(error.note())));
+        let query = embedder.question("a");
+        assert_eq!((query.vector, query.degraded), (None, Some(error.note())));
         assert_eq!(embedder.metrics().failures(code), 1);
         // One for each; a connection that breaks is tried once more.
         let tries = if code == "encoder-unreachable" { 4 } else { 2 };
-        assert_eq!(fake.seen().len(), tries, "{does:?}");
+        assert_eq!(fake.seen().len(), tries, "{behavior:?}");
     }
 }
 
 #[test]
-fn an_answer_that_does_not_come_is_given_up() {
-    let fake = Fake::start(Does::Silent);
-    let endpoint = Endpoint::new(settings(&fake, HASTE)).unwrap();
+fn a_stalled_request_times_out() {
+    let fake = Fake::start(Behavior::Silent);
+    let endpoint = Endpoint::new(settings(&fake, SHORT_TIMEOUT)).unwrap();
     assert_eq!(
         endpoint.encode(&["a"]).unwrap_err(),
-        EncodeError::TimedOut(HASTE)
+        EncodeError::TimedOut(SHORT_TIMEOUT)
     );
 }
 
 #[test]
-fn after_three_failures_in_a_row_nothing_is_asked() {
-    let fake = Fake::start(Does::Status(500));
+fn the_circuit_opens_after_three_consecutive_failures() {
+    let fake = Fake::start(Behavior::Status(500));
     let endpoint = endpoint(&fake);
     let code = || endpoint.encode(&["a"]).err().map(|error| error.code());
     assert_eq!([code(), code()], [Some("encoder-status"); 2]);
-    fake.does(Does::Vectors(4));
+    fake.behavior(Behavior::Vectors(4));
     assert_eq!(code(), None);
-    fake.does(Does::Status(500));
+    fake.behavior(Behavior::Status(500));
     assert_eq!([code(), code(), code()], [Some("encoder-status"); 3]);
-    fake.does(Does::Vectors(4));
+    fake.behavior(Behavior::Vectors(4));
     assert_eq!([code(), code()], [Some("encoder-resting"); 2]);
     assert_eq!(fake.seen().len(), 6);
 }
 
 #[test]
-fn texts_that_are_refused_do_not_close_the_endpoint_to_others() {
-    let fake = Fake::start(Does::Refuses("bad", 4));
+fn rejected_texts_do_not_open_the_circuit() {
+    let fake = Fake::start(Behavior::Refuses("bad", 4));
     let endpoint = endpoint(&fake);
     for _ in 0..5 {
         assert_eq!(endpoint.encode(&["bad"]), Err(EncodeError::Input(400)));
@@ -223,22 +222,22 @@ fn texts_that_are_refused_do_not_close_the_endpoint_to_others() {
 }
 
 #[test]
-fn an_endpoint_that_starts_anew_is_asked_over_a_new_connection() {
-    let fake = Fake::start(Does::Vectors(4));
+fn the_client_reconnects_after_the_endpoint_restarts() {
+    let fake = Fake::start(Behavior::Vectors(4));
     let (endpoint, address) = (endpoint(&fake), fake.address);
     endpoint.encode(&["a"]).unwrap();
     drop(fake);
     let gone = endpoint.encode(&["a"]).unwrap_err();
     assert_eq!(gone.code(), "encoder-unreachable");
-    let fake = Fake::at(address, Does::Vectors(4));
+    let fake = Fake::at(address, Behavior::Vectors(4));
     endpoint.encode(&["a"]).unwrap();
     drop(fake);
-    let _fake = Fake::at(address, Does::Vectors(4));
+    let _fake = Fake::at(address, Behavior::Vectors(4));
     endpoint.encode(&["a"]).unwrap();
 }
 
 #[test]
-fn an_address_that_is_none_is_refused() {
+fn an_invalid_url_is_refused() {
     for url in [
         "",
         "/v1",
@@ -247,10 +246,10 @@ fn an_address_that_is_none_is_refused() {
         "http://u@e.example",
         "http://e.example/?x",
     ] {
-        let fake = Fake::start(Does::Silent);
+        let fake = Fake::start(Behavior::Silent);
         let wrong = EndpointSettings {
             url: url.to_owned(),
-            ..settings(&fake, PATIENCE)
+            ..settings(&fake, LONG_TIMEOUT)
         };
         assert_eq!(
             Endpoint::new(wrong).err().unwrap().code(),
@@ -260,12 +259,12 @@ fn an_address_that_is_none_is_refused() {
     }
 }
 
-/// Of an endpoint whose name is known.
+/// An embedder with configured dimensions, so its name is known without a request.
 fn embedder(fake: &Fake, dir: &TempDir) -> Embedder {
     let store = Arc::new(Store::open(&dir.path().join("state.redb")).unwrap());
     let endpoint = Endpoint::new(EndpointSettings {
         dimensions: Some(4),
-        ..settings(fake, PATIENCE)
+        ..settings(fake, LONG_TIMEOUT)
     });
     let endpoint = endpoint.unwrap();
     Embedder::new(Some(Arc::new(endpoint)), store)
@@ -296,11 +295,11 @@ fn entry(name: &str, description: &str) -> Entry {
     }
 }
 
-/// Those of these agents that have a vector, by name.
+/// The names of the agents that have a vector.
 fn with_vectors(registry: &Registry, agents: usize) -> Vec<String> {
-    let asked = registry.embedder().question("flights");
+    let query = registry.embedder().question("flights");
     let directory = registry.directory();
-    let hits = directory.search("flights", asked.vector.as_ref(), agents);
+    let hits = directory.search("flights", query.vector.as_ref(), agents);
     // Without vectors the cosine is 0.
     let has = hits
         .iter()
@@ -312,46 +311,46 @@ fn with_vectors(registry: &Registry, agents: usize) -> Vec<String> {
 
 #[test]
 fn a_card_has_its_vectors_when_it_is_registered_and_after_a_restart() {
-    let fake = Fake::start(Does::Vectors(300));
+    let fake = Fake::start(Behavior::Vectors(300));
     let dir = tempfile::tempdir().unwrap();
     {
-        let registry = registry(&fake, PATIENCE, &dir);
+        let registry = registry(&fake, LONG_TIMEOUT, &dir);
         registry.put(vec![entry("a", "books flights")]).unwrap();
         assert_eq!((registry.waiting(), registry.step()), (0, Step::Done));
         assert_eq!(with_vectors(&registry, 1), ["a"]);
     }
     let before = fake.texts().len();
-    let registry = registry(&fake, PATIENCE, &dir);
+    let registry = registry(&fake, LONG_TIMEOUT, &dir);
     assert_eq!(with_vectors(&registry, 1), ["a"]);
-    // To learn its name, and the question.
+    // One request to find the dimensions, and one for the query.
     assert_eq!(fake.texts()[before..], ["name", "flights"]);
 }
 
 #[test]
-fn an_endpoint_is_asked_once_for_a_vector_that_the_disk_does_not_take_yet() {
-    let fake = Fake::start(Does::Vectors(300));
+fn a_vector_that_cannot_be_stored_yet_is_requested_only_once() {
+    let fake = Fake::start(Behavior::Vectors(300));
     let dir = tempfile::tempdir().unwrap();
     let in_the_way = dir.path().join("vectors.redb");
     std::fs::create_dir(&in_the_way).unwrap();
     let before = {
-        let registry = registry(&fake, PATIENCE, &dir);
+        let registry = registry(&fake, LONG_TIMEOUT, &dir);
         registry.put(vec![entry("a", "books flights")]).unwrap();
         assert_eq!((registry.waiting(), registry.step()), (0, Step::Done));
         assert_eq!(with_vectors(&registry, 1), ["a"]);
         std::fs::remove_dir(&in_the_way).unwrap();
         fake.texts().len()
     };
-    let registry = registry(&fake, PATIENCE, &dir);
+    let registry = registry(&fake, LONG_TIMEOUT, &dir);
     assert_eq!(with_vectors(&registry, 1), ["a"]);
     assert_eq!(fake.texts()[before..], ["name", "flights"]);
 }
 
 #[test]
-fn a_vector_that_was_damaged_on_the_disk_is_made_anew() {
-    let fake = Fake::start(Does::Vectors(300));
+fn a_corrupt_stored_vector_is_recomputed() {
+    let fake = Fake::start(Behavior::Vectors(300));
     let dir = tempfile::tempdir().unwrap();
     let name = {
-        let registry = registry(&fake, PATIENCE, &dir);
+        let registry = registry(&fake, LONG_TIMEOUT, &dir);
         registry.put(vec![entry("a", "books flights")]).unwrap();
         registry.embedder().name().unwrap().to_owned()
     };
@@ -365,7 +364,7 @@ fn a_vector_that_was_damaged_on_the_disk_is_made_anew() {
         store.put_vectors(&[(digest, vector)]);
     }
     let before = fake.texts().len();
-    let registry = registry(&fake, PATIENCE, &dir);
+    let registry = registry(&fake, LONG_TIMEOUT, &dir);
     while registry.waiting() > 0 {
         assert_ne!(registry.step(), Step::Failed);
     }
@@ -374,20 +373,20 @@ fn a_vector_that_was_damaged_on_the_disk_is_made_anew() {
 }
 
 #[test]
-fn a_card_that_comes_while_the_endpoint_fails_has_its_vectors_later() {
-    let fake = Fake::start(Does::Status(500));
+fn a_card_registered_during_an_outage_is_embedded_later() {
+    let fake = Fake::start(Behavior::Status(500));
     let dir = tempfile::tempdir().unwrap();
-    let registry = registry(&fake, PATIENCE, &dir);
+    let registry = registry(&fake, LONG_TIMEOUT, &dir);
     let (revision, _) = registry.put(vec![entry("a", "books flights")]).unwrap();
     assert_eq!(registry.waiting(), 1);
     let found = registry.directory();
     assert_eq!(found.search("flights", None, 1)[0].0.name, "a");
-    // What never answered is not asked by questions.
+    // Queries skip an endpoint that has never responded.
     let before = fake.seen().len();
-    let asked = registry.embedder().question("flights");
-    assert!(asked.vector.is_none() && asked.degraded.is_some());
+    let query = registry.embedder().question("flights");
+    assert!(query.vector.is_none() && query.degraded.is_some());
     assert_eq!(fake.seen().len(), before);
-    fake.does(Does::Vectors(300));
+    fake.behavior(Behavior::Vectors(300));
     assert_eq!(registry.step(), Step::More);
     assert_eq!((registry.step(), registry.waiting()), (Step::Done, 0));
     assert_eq!(with_vectors(&registry, 1), ["a"]);
@@ -398,37 +397,37 @@ fn a_card_that_comes_while_the_endpoint_fails_has_its_vectors_later() {
 }
 
 #[test]
-fn a_registration_waits_for_no_second_answer_where_the_first_does_not_come() {
-    let fake = Fake::start(Does::Silent);
+fn a_registration_waits_for_at_most_one_timeout() {
+    let fake = Fake::start(Behavior::Silent);
     let dir = tempfile::tempdir().unwrap();
-    let registry = registry(&fake, HASTE, &dir);
+    let registry = registry(&fake, SHORT_TIMEOUT, &dir);
     let many = (0..30).map(|n| entry(&format!("a{n}"), &format!("does thing {n}")));
     registry.put(many.collect()).unwrap();
     assert_eq!(registry.waiting(), 30);
-    // One at the start, one for the cards, whether they came before it was too late or not.
+    // One request at start, and one for all the cards.
     assert!(fake.seen().len() <= 2);
 }
 
 #[test]
-fn one_that_is_replaced_or_removed_meanwhile_is_not_brought_back() {
-    let fake = Fake::start(Does::Status(500));
+fn catching_up_does_not_restore_a_replaced_or_removed_card() {
+    let fake = Fake::start(Behavior::Status(500));
     let dir = tempfile::tempdir().unwrap();
-    let registry = registry(&fake, PATIENCE, &dir);
+    let registry = registry(&fake, LONG_TIMEOUT, &dir);
     let both = vec![entry("a", "books flights"), entry("b", "sings songs")];
     registry.put(both).unwrap();
     registry.remove("a").unwrap();
     assert_eq!(registry.waiting(), 1);
-    fake.does(Does::Vectors(300));
+    fake.behavior(Behavior::Vectors(300));
     registry.put(vec![entry("b", "books flights")]).unwrap();
     assert_eq!((registry.waiting(), registry.step()), (0, Step::Done));
     assert_eq!(with_vectors(&registry, 2), ["b"]);
 }
 
 #[test]
-fn a_text_that_is_refused_holds_no_other_up() {
-    let fake = Fake::start(Does::Refuses("bad", 300));
+fn a_rejected_text_does_not_block_the_others() {
+    let fake = Fake::start(Behavior::Refuses("bad", 300));
     let dir = tempfile::tempdir().unwrap();
-    let registry = registry(&fake, PATIENCE, &dir);
+    let registry = registry(&fake, LONG_TIMEOUT, &dir);
     let mut entries: Vec<Entry> = (0..12)
         .map(|n| entry(&format!("a{n}"), &format!("flights {n}")))
         .collect();
@@ -444,10 +443,10 @@ fn a_text_that_is_refused_holds_no_other_up() {
 }
 
 #[test]
-fn batches_shrink_to_what_the_endpoint_takes() {
-    let fake = Fake::start(Does::Takes(2, 300));
+fn batches_shrink_to_the_endpoints_limit() {
+    let fake = Fake::start(Behavior::Takes(2, 300));
     let dir = tempfile::tempdir().unwrap();
-    let registry = registry(&fake, PATIENCE, &dir);
+    let registry = registry(&fake, LONG_TIMEOUT, &dir);
     let many = (0..10).map(|n| entry(&format!("a{n}"), &format!("flights {n}")));
     registry.put(many.collect()).unwrap();
     let mut steps = 0;
@@ -459,17 +458,17 @@ fn batches_shrink_to_what_the_endpoint_takes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_missing_is_made_in_the_background() {
-    let fake = Fake::start(Does::Status(500));
+async fn missing_vectors_are_computed_in_the_background() {
+    let fake = Fake::start(Behavior::Status(500));
     let dir = tempfile::tempdir().unwrap();
-    let registry = tokio::task::block_in_place(|| Arc::new(registry(&fake, PATIENCE, &dir)));
+    let registry = tokio::task::block_in_place(|| Arc::new(registry(&fake, LONG_TIMEOUT, &dir)));
     let putting = Arc::clone(&registry);
     tokio::task::spawn_blocking(move || putting.put(vec![entry("a", "books flights")]))
         .await
         .unwrap()
         .unwrap();
     assert_eq!(registry.waiting(), 1);
-    fake.does(Does::Vectors(300));
+    fake.behavior(Behavior::Vectors(300));
     let tending = Arc::clone(&registry);
     let tending = tokio::spawn(async move { tending.catch_up().await });
     let made = async {
@@ -477,6 +476,6 @@ async fn what_is_missing_is_made_in_the_background() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, made).await.unwrap();
+    tokio::time::timeout(LONG_TIMEOUT, made).await.unwrap();
     tending.abort();
 }

@@ -1,4 +1,4 @@
-//! Calls that are answered at once.
+//! Unary calls.
 
 use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
@@ -7,7 +7,7 @@ use kgents_exchange::ports::Action;
 use kgents_types::{Failure, FailureKind, Operation};
 
 #[tokio::test]
-async fn an_allowed_call_is_intended_before_and_settled_on_what_was_used() {
+async fn an_allowed_call_reserves_first_and_settles_on_its_usage() {
     let world = World::new();
     world.agent.will(Act::Answer(costly(42)));
     let reply = world.ask("helper", send("hello")).await;
@@ -28,7 +28,7 @@ async fn an_allowed_call_is_intended_before_and_settled_on_what_was_used() {
 }
 
 #[tokio::test]
-async fn a_question_goes_to_the_agent_that_fits() {
+async fn a_query_is_routed_to_the_matching_agent() {
     let world = World::new();
     world.policy.forbid("ada", Action::Route, "other");
     world.agent.will(Act::Answer(costly(1)));
@@ -41,7 +41,7 @@ async fn a_question_goes_to_the_agent_that_fits() {
 }
 
 #[tokio::test]
-async fn a_question_that_nobody_answers_is_a_visible_fallback() {
+async fn an_unmatched_query_is_reported_as_a_fallback() {
     let world = World::new();
     let reply = world.ask("", send("zzz qqq")).await;
     assert!(reply.head.fallback);
@@ -55,7 +55,7 @@ async fn a_question_that_nobody_answers_is_a_visible_fallback() {
 }
 
 #[tokio::test]
-async fn who_may_not_ask_is_not_routed() {
+async fn a_caller_without_the_route_permission_is_not_routed() {
     for operation in [send("fold boats"), route("fold boats")] {
         let world = World::new();
         world.policy.forbid("ada", Action::Ask, "mesh");
@@ -68,8 +68,8 @@ async fn who_may_not_ask_is_not_routed() {
 }
 
 #[tokio::test]
-async fn a_denied_call_reaches_nobody_and_names_its_policy() {
-    // Named in the path, and by the whole question.
+async fn a_denied_call_is_not_forwarded_and_names_its_policy() {
+    // The agent is named in the path, or the query is its name.
     for (target, text) in [("helper", "hello"), ("", "helper")] {
         let world = World::new();
         world.policy.forbid("ada", Action::Invoke, "helper");
@@ -87,7 +87,7 @@ async fn a_denied_call_reaches_nobody_and_names_its_policy() {
 }
 
 #[tokio::test]
-async fn a_call_that_the_budget_does_not_cover_is_refused_with_what_there_is() {
+async fn a_call_over_budget_is_refused_with_the_available_amount() {
     let world = World::new();
     world.agent.will(Act::Answer(costly(BUDGET - 30)));
     once(world.ask("helper", send("much")).await).unwrap();
@@ -117,12 +117,12 @@ async fn an_agent_that_cannot_be_reached_costs_nothing() {
 }
 
 #[tokio::test]
-async fn an_agents_own_error_is_called_in_the_trail_what_its_caller_is_told() {
+async fn an_agent_error_has_the_same_code_in_the_audit_log_and_the_response() {
     for (code, reason) in [
         (-32001, "TASK_NOT_FOUND"),
         (-32602, "INVALID_PARAMS"),
         (-32042, "AGENT_ERROR"),
-        // That of the mesh's own refusals, which an agent cannot speak.
+        // A code that is reserved for the mesh's refusals.
         (-32051, "AGENT_ERROR"),
     ] {
         let world = World::new();
@@ -134,8 +134,8 @@ async fn an_agents_own_error_is_called_in_the_trail_what_its_caller_is_told() {
 }
 
 #[tokio::test]
-async fn an_agent_that_hangs_is_charged_for_what_it_may_use() {
-    let world = World::hasty();
+async fn a_timed_out_call_is_charged_its_reservation() {
+    let world = World::with_short_timeout();
     world.agent.will(Act::Hang);
     let reply = world.ask("helper", send("hello")).await;
     assert_eq!(failure(reply).kind, FailureKind::TimedOut);
@@ -146,7 +146,7 @@ async fn an_agent_that_hangs_is_charged_for_what_it_may_use() {
 }
 
 #[tokio::test]
-async fn a_bug_in_a_port_costs_one_call_and_is_in_the_trail() {
+async fn a_panic_in_a_port_fails_one_call_and_is_audited() {
     let world = World::new();
     world.agent.will(Act::Panic);
     world.agent.will(Act::Answer(costly(1)));
@@ -159,10 +159,10 @@ async fn a_bug_in_a_port_costs_one_call_and_is_in_the_trail() {
 }
 
 #[tokio::test]
-async fn callers_that_nobody_knows_are_refused_and_recorded() {
-    for who in ["", "forged"] {
+async fn unauthenticated_callers_are_refused_and_audited() {
+    for principal in ["", "forged"] {
         let world = World::new();
-        let reply = world.ask_as(who, "helper", send("hello")).await;
+        let reply = world.ask_as(principal, "helper", send("hello")).await;
         assert_eq!(failure(reply).kind, FailureKind::Unauthenticated);
         let code = FailureKind::Unauthenticated.code();
         let event = world.ended(DecisionOutcome::Denied, Some(code)).await;
@@ -171,7 +171,7 @@ async fn callers_that_nobody_knows_are_refused_and_recorded() {
 }
 
 #[tokio::test]
-async fn a_flood_of_unknown_callers_does_not_fill_the_trail() {
+async fn a_flood_of_unauthenticated_calls_does_not_fill_the_audit_log() {
     let world = World::new();
     for _ in 0..500 {
         let reply = world.ask_as("", "helper", send("hello")).await;
@@ -183,7 +183,7 @@ async fn a_flood_of_unknown_callers_does_not_fill_the_trail() {
 }
 
 #[tokio::test]
-async fn what_no_codec_understood_is_told_to_the_known_only_and_is_no_interaction() {
+async fn a_decode_error_is_shown_only_to_authenticated_callers_and_not_audited() {
     let world = World::new();
     for (token, kind) in [
         (Some("ada"), FailureKind::Malformed),
@@ -220,8 +220,8 @@ async fn served_cards_are_signed_for_the_meshs_own_address_alone() {
         keys: kgents_card_signing::KeySet::read(keys.as_bytes()).unwrap(),
     };
     let mut served = Vec::new();
-    for (who, target) in [("", ""), ("ada", "helper"), ("ada", "b-gent")] {
-        let card = once(world.ask_as(who, target, Operation::Card).await).unwrap();
+    for (principal, target) in [("", ""), ("ada", "helper"), ("ada", "b-gent")] {
+        let card = once(world.ask_as(principal, target, Operation::Card).await).unwrap();
         let verified = kgents_card_signing::verify(card.as_bytes(), std::slice::from_ref(&trusted));
         let verified = verified.unwrap_or_else(|error| panic!("{target}: {error}"));
         assert_eq!(verified.not_covered, [""; 0], "{target}");
@@ -236,23 +236,25 @@ async fn served_cards_are_signed_for_the_meshs_own_address_alone() {
 }
 
 #[tokio::test]
-async fn an_agents_own_card_is_there_for_who_may_see_the_agent() {
+async fn the_original_card_needs_the_list_permission() {
     let world = World::new();
     let card = once(world.ask("helper", Operation::OriginalCard).await).unwrap();
     let directory = world.registry.directory();
     assert_eq!(&card, directory.agent("helper").unwrap().card.raw());
-    for (who, target, kind) in [
+    for (principal, target, kind) in [
         ("ada", "b-gent", FailureKind::UnknownMethod),
         ("ada", "nobody", FailureKind::UnknownAgent),
         ("", "helper", FailureKind::Unauthenticated),
     ] {
-        let reply = world.ask_as(who, target, Operation::OriginalCard).await;
-        assert_eq!(failure(reply).kind, kind, "{who} {target}");
+        let reply = world
+            .ask_as(principal, target, Operation::OriginalCard)
+            .await;
+        assert_eq!(failure(reply).kind, kind, "{principal} {target}");
     }
 }
 
 #[tokio::test]
-async fn a_name_that_a_caller_made_up_does_not_get_into_the_trail() {
+async fn an_unknown_agent_name_is_not_written_to_the_audit_log() {
     let world = World::new();
     let reply = world.ask("my password is hunter2", send("hello")).await;
     assert_eq!(failure(reply).kind, FailureKind::UnknownAgent);

@@ -1,4 +1,4 @@
-//! Callers that go away, wherever the call is then; and a mesh that does.
+//! A caller disconnects at each stage of a call, or the mesh stops.
 
 use super::world::*;
 use kgents_audit::DecisionOutcome;
@@ -6,18 +6,18 @@ use kgents_audit::simulation::SimDisk;
 use kgents_exchange::exchange::ReplyBody;
 use kgents_types::{FailureKind, Operation};
 
-/// Runs a call until `so`, and goes away.
-pub async fn abandon(world: &World, operation: Operation, so: impl FnMut() -> bool) {
+/// Runs a call until `condition` holds, then drops it.
+pub async fn abandon(world: &World, operation: Operation, condition: impl FnMut() -> bool) {
     tokio::select! {
         biased;
         _ = world.ask("helper", operation) => panic!("it was answered"),
-        () = until(so) => {}
+        () = until(condition) => {}
     }
 }
 
 #[tokio::test]
 async fn at_the_agent() {
-    // Who has a message is heard out.
+    // The mesh keeps reading the agent's response.
     for (operation, hung_up) in [(send("hello"), 0), (stream("hello"), 1)] {
         let world = World::new();
         world.agent.will(Act::Hang);
@@ -56,7 +56,7 @@ async fn between_two_events() {
         .ended(DecisionOutcome::Failed, Some("CANCELLED"))
         .await;
     assert_eq!((world.agent.hung_up(), world.mesh().spent), (1, 100));
-    // The task began, so it is theirs.
+    // The task has started, so the caller owns it.
     world
         .agent
         .will(Act::Answer(raw(r#"{"id":"t1","status":{}}"#)));
@@ -102,7 +102,7 @@ async fn before_anything_was_done() {
 }
 
 #[tokio::test]
-async fn when_the_mesh_stops_callers_are_told_and_it_is_in_the_trail() {
+async fn shutdown_fails_open_calls_and_audits_them() {
     for operation in [send("hello"), stream("hello")] {
         let world = World::new();
         world.agent.will(Act::Hang);
@@ -120,7 +120,7 @@ async fn when_the_mesh_stops_callers_are_told_and_it_is_in_the_trail() {
 }
 
 #[tokio::test]
-async fn when_the_mesh_stops_a_stream_ends_with_that() {
+async fn shutdown_ends_a_stream_with_an_error() {
     let world = World::new();
     let working = Event::Say(task("t1", "TASK_STATE_WORKING"));
     world.agent.will(Act::Stream(vec![working, Event::Hang]));

@@ -1,4 +1,4 @@
-//! What changes the mesh itself is intended, and finished once it is begun.
+//! Administrative changes are recorded first, and complete even if the caller disconnects.
 
 use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
@@ -38,7 +38,7 @@ async fn a_registration_is_finished_when_its_caller_goes_away() {
 }
 
 #[tokio::test]
-async fn who_may_not_register_gets_nothing_fetched() {
+async fn a_denied_registration_fetches_no_card() {
     let world = World::new();
     world.policy.forbid("ada", Action::Register, "*");
     assert_eq!(
@@ -49,7 +49,7 @@ async fn who_may_not_register_gets_nothing_fetched() {
 }
 
 #[tokio::test]
-async fn a_removed_agent_is_gone_and_one_of_our_own_stays() {
+async fn a_registered_agent_can_be_removed_but_a_builtin_cannot() {
     let world = World::new();
     once(world.ask("helper", Operation::RemoveAgent).await).unwrap();
     assert!(world.registry.directory().agent("helper").is_none());
@@ -59,7 +59,7 @@ async fn a_removed_agent_is_gone_and_one_of_our_own_stays() {
 }
 
 #[tokio::test]
-async fn a_pheromone_is_sensed_only_by_who_may_sense_its_type() {
+async fn sensing_a_pheromone_needs_permission_for_its_type() {
     let world = World::new();
     for kind in ["WARNING", "STATE"] {
         let draft = PheromoneDraft {
@@ -88,7 +88,7 @@ async fn a_pheromone_is_sensed_only_by_who_may_sense_its_type() {
 }
 
 #[tokio::test]
-async fn who_watches_the_agents_sees_that_the_health_of_one_has_changed() {
+async fn a_health_change_notifies_watchers_of_the_agent_list() {
     let world = World::new();
     let directory = world.registry.directory();
     let helper = directory.agent("helper").unwrap();
@@ -107,7 +107,7 @@ async fn who_watches_the_agents_sees_that_the_health_of_one_has_changed() {
 }
 
 #[tokio::test]
-async fn the_card_of_an_agent_whose_probe_does_not_end_well_is_read_again() {
+async fn a_failed_probe_refetches_the_card() {
     for (outcome, is_read) in [
         (Outcome::Answered(1), false),
         (Outcome::Status(500), true),
@@ -127,7 +127,7 @@ async fn the_card_of_an_agent_whose_probe_does_not_end_well_is_read_again() {
 }
 
 #[tokio::test]
-async fn a_type_that_nobody_can_emit_is_no_silence_but_a_mistake() {
+async fn sensing_an_unknown_pheromone_type_is_an_error() {
     for (kind, said) in [("warning", "`WARNING`"), ("STORM", "METAPHOR")] {
         let world = World::new();
         let filter = SenseFilter {

@@ -1,4 +1,4 @@
-//! What the mesh answers is what its description says of it.
+//! Responses conform to the OpenAPI document.
 
 use super::world::*;
 use kgents_config_yaml::{Node, shape};
@@ -7,8 +7,7 @@ use kgents_types::{
 };
 use serde_json::{Value, json};
 
-/// What `ada` is answered, which has to fit what the operation of this method and path is
-/// said to answer.
+/// Runs an operation as `ada`, and checks the response against the schema of this method and path.
 pub async fn answered(
     world: &World,
     (method, path): (&str, &str),
@@ -17,46 +16,49 @@ pub async fn answered(
 ) -> Value {
     let document = kgents_nucleus::admin::openapi::document();
     let content = &document["paths"][path][method]["responses"]["200"]["content"];
-    let schema = whole(&document, &content["application/json"]["schema"]);
+    let schema = inline_strict(&document, &content["application/json"]["schema"]);
     assert!(schema.is_object(), "{method} {path} is not described");
     let answer = once(world.ask(target, operation).await).unwrap();
     let text = std::str::from_utf8(answer.as_bytes()).unwrap();
-    let mistakes = shape::check(&Node::parse(text).unwrap(), &schema, |_, _| Ok(()));
-    assert!(mistakes.is_empty(), "{method} {path}: {mistakes:?}\n{text}");
+    let errors = shape::check(&Node::parse(text).unwrap(), &schema, |_, _| Ok(()));
+    assert!(errors.is_empty(), "{method} {path}: {errors:?}\n{text}");
     value(&answer)
 }
 
-/// A schema with what it refers to in it, and without room for members that it does not
-/// name.
-fn whole(document: &Value, schema: &Value) -> Value {
+/// Inlines a schema's references and forbids additional properties.
+fn inline_strict(document: &Value, schema: &Value) -> Value {
     match schema {
         Value::Object(members) => {
             if let Some(reference) = members.get("$ref").and_then(Value::as_str) {
                 let referred = document.pointer(reference.trim_start_matches('#'));
-                return whole(document, referred.unwrap());
+                return inline_strict(document, referred.unwrap());
             }
             let members = members.iter();
-            let members = members.map(|(name, value)| (name.clone(), whole(document, value)));
+            let members =
+                members.map(|(name, value)| (name.clone(), inline_strict(document, value)));
             let mut schema = Value::Object(members.collect());
             if schema["properties"].is_object() && schema["additionalProperties"].is_null() {
                 schema["additionalProperties"] = json!(false);
             }
             schema
         }
-        Value::Array(elements) => elements.iter().map(|one| whole(document, one)).collect(),
+        Value::Array(elements) => elements
+            .iter()
+            .map(|one| inline_strict(document, one))
+            .collect(),
         other => other.clone(),
     }
 }
 
 #[tokio::test]
-async fn the_description_is_public() {
+async fn the_openapi_document_is_public() {
     let served = World::new().ask_as("", "", Operation::OpenApi).await;
     let document = value(&once(served).unwrap());
     assert_eq!(document, kgents_nucleus::admin::openapi::document());
 }
 
 #[tokio::test]
-async fn decisions_and_what_is_said_of_them_are_as_described() {
+async fn routing_and_feedback_match_their_schemas() {
     let world = World::new();
     let route = ("post", "/v1/route");
     let asked = |text: &str| {
@@ -85,7 +87,7 @@ async fn decisions_and_what_is_said_of_them_are_as_described() {
 }
 
 #[tokio::test]
-async fn pheromones_are_as_described() {
+async fn pheromones_match_their_schemas() {
     let world = World::new();
     let path = "/v1/pheromones";
     let draft = |payload| {
@@ -106,7 +108,7 @@ async fn pheromones_are_as_described() {
 }
 
 #[tokio::test]
-async fn agents_are_as_described() {
+async fn agents_match_their_schemas() {
     let world = World::new();
     let (all, one) = ("/v1/agents", "/v1/agents/{name}");
     let registered = Operation::RegisterAgent(Registration {

@@ -1,5 +1,4 @@
-//! The trail's disk is full: nothing is answered that is not recorded, and the
-//! next call is served once there is space.
+//! With the audit disk full, every call fails. Service resumes once there is space.
 
 use super::world::*;
 use kgents_types::FailureKind;
@@ -32,7 +31,7 @@ async fn at_the_outcome() {
 }
 
 #[tokio::test]
-async fn at_a_change_of_the_ledger_which_is_then_taken_back() {
+async fn at_a_ledger_change_which_is_rolled_back() {
     let world = World::new();
     world.disk.set_space(Some(0));
     let failed = failure(

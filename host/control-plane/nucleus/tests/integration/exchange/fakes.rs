@@ -1,4 +1,4 @@
-//! Who calls, what the policies say and what agents do: as a test wants it.
+//! Scriptable fakes of identity, policy and upstream agents.
 
 use super::world::{NOW_MS, card};
 use futures_util::future::BoxFuture;
@@ -19,16 +19,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, oneshot};
 
-/// A clock that stands still.
-pub struct Still;
+/// A clock that never advances.
+pub struct FixedClock;
 
-impl Clock for Still {
+impl Clock for FixedClock {
     fn now_ms(&self) -> u64 {
         NOW_MS
     }
 }
 
-/// Numbers for what would be random.
+/// A counter in place of random numbers.
 #[derive(Default)]
 pub struct Counter(AtomicU64);
 
@@ -41,10 +41,10 @@ impl Random for Counter {
     }
 }
 
-/// A token is the name of a user; `forged` is not.
+/// Accepts any user name as a token, except `forged`.
 #[derive(Default)]
 pub struct FakeIdentity {
-    /// Whether the time of all tokens is over.
+    /// Makes every token expired.
     pub has_expired: AtomicBool,
 }
 
@@ -62,15 +62,15 @@ impl Identity for FakeIdentity {
     }
 }
 
-/// Everything is allowed but what a test forbids.
+/// Allows everything that a test has not forbidden.
 #[derive(Default)]
 pub struct FakePolicy {
     forbidden: Mutex<Vec<(String, Action, String)>>,
 }
 
 impl FakePolicy {
-    pub fn forbid(&self, who: &str, action: Action, what: &str) {
-        let rule = (who.to_owned(), action, what.to_owned());
+    pub fn forbid(&self, principal: &str, action: Action, what: &str) {
+        let rule = (principal.to_owned(), action, what.to_owned());
         self.forbidden.lock().unwrap().push(rule);
     }
 }
@@ -78,7 +78,7 @@ impl FakePolicy {
 impl Policy for FakePolicy {
     fn judge(
         &self,
-        who: &Principal,
+        principal: &Principal,
         asks: &[PolicyRequest<'_>],
     ) -> Result<Vec<PolicyDecision>, Failure> {
         let forbidden = self.forbidden.lock().unwrap();
@@ -90,7 +90,7 @@ impl Policy for FakePolicy {
                 }
                 Resource::Mesh => "mesh",
             };
-            let rule = (who.name().to_owned(), ask.action, what.to_owned());
+            let rule = (principal.name().to_owned(), ask.action, what.to_owned());
             let allowed = !forbidden.contains(&rule);
             let policy: Arc<str> = if allowed { "all" } else { "forbidden" }.into();
             PolicyDecision {
@@ -113,41 +113,41 @@ impl Policy for FakePolicy {
     }
 }
 
-/// What an agent does when it is called.
+/// How an agent responds to a call.
 pub enum Act {
     Answer(Payload),
     Fail(FailureKind),
-    /// An error of its own, of this JSON-RPC code.
+    /// A JSON-RPC error with this code.
     Refuse(i64),
     Hang,
-    /// Answers once it is told what.
+    /// Responds with the payload from this channel.
     Later(oneshot::Receiver<Payload>),
     Panic,
     Stream(Vec<Event>),
 }
 
-/// What comes next in a stream.
+/// The next item of a stream.
 pub enum Event {
     Say(Payload),
     Fail(FailureKind),
     Hang,
 }
 
-/// What an agent of a name does when it is asked something.
+/// Chooses a response from the agent's name and the operation.
 pub type Manner = Box<dyn Fn(&str, &Operation) -> Act + Send>;
 
-/// All agents behind the dialler; they act out their script one by one, or have a manner.
+/// All upstream agents. They follow a script, or the function given to `behave`.
 #[derive(Default)]
 pub struct FakeAgent {
-    pub manner: Mutex<Option<Manner>>,
+    pub behavior: Mutex<Option<Manner>>,
     pub script: Mutex<VecDeque<Act>>,
     pub calls: AtomicUsize,
-    /// How many calls and streams were hung up on.
+    /// Number of calls and streams that the mesh dropped.
     pub hung_up: Arc<AtomicUsize>,
-    /// Lets a card that is fetched come.
+    /// Unblocks a card fetch.
     pub card_ready: Notify,
     pub cards_wanted: AtomicUsize,
-    /// How the next probes end; all others end well.
+    /// Outcomes of the next probes. Later ones succeed.
     pub probed: Mutex<VecDeque<Outcome>>,
 }
 
@@ -164,9 +164,9 @@ impl FakeAgent {
         self.script.lock().unwrap().push_back(act);
     }
 
-    /// From now on they do whatever this says.
-    pub fn behave(&self, manner: impl Fn(&str, &Operation) -> Act + Send + 'static) {
-        *self.manner.lock().unwrap() = Some(Box::new(manner));
+    /// Replaces the script by a function.
+    pub fn behave(&self, behavior: impl Fn(&str, &Operation) -> Act + Send + 'static) {
+        *self.behavior.lock().unwrap() = Some(Box::new(behavior));
     }
 
     pub fn calls(&self) -> usize {
@@ -200,8 +200,8 @@ impl Upstream for FakeAgent {
         Box::pin(async move {
             let hang_up = HangUp(self.hung_up.clone());
             self.calls.fetch_add(1, Ordering::SeqCst);
-            let act = match self.manner.lock().unwrap().as_ref() {
-                Some(manner) => Some(manner(&agent.name, operation)),
+            let act = match self.behavior.lock().unwrap().as_ref() {
+                Some(behavior) => Some(behavior(&agent.name, operation)),
                 None => self.script.lock().unwrap().pop_front(),
             };
             match act.expect("a call nobody foresaw") {
@@ -280,22 +280,21 @@ impl Probe for FakeAgent {
     }
 }
 
-/// What callers are notified of, by URL. An address with `busy` in it takes nothing the
-/// first time, one with `gone` never, one with `silent` never answers, one with `inside` is
-/// none to be notified.
+/// Records webhook deliveries by URL. A URL that contains `busy` fails once, `gone` always fails,
+/// `silent` never responds, and `inside` is not allowed.
 #[derive(Default)]
 pub struct Mailbox {
     pub got: Mutex<Vec<(String, serde_json::Value)>>,
     tried: Mutex<Vec<String>>,
-    /// How many wait for an answer that does not come.
+    /// Number of deliveries that are stalled.
     pub waiting: AtomicUsize,
 }
 
 impl Mailbox {
-    /// The states and artifacts that this address was told of, in order.
+    /// The states and artifacts delivered to this URL, in order.
     pub fn states(&self, url: &str) -> Vec<String> {
         let got = self.got.lock().unwrap();
-        let told = got.iter().filter(|(to, _)| to == url).map(|(_, event)| {
+        let delivered = got.iter().filter(|(to, _)| to == url).map(|(_, event)| {
             let state = ["/task/status/state", "/statusUpdate/status/state"];
             let state = state.iter().find_map(|at| event.pointer(at)?.as_str());
             state
@@ -303,7 +302,7 @@ impl Mailbox {
                 .trim_start_matches("TASK_STATE_")
                 .to_owned()
         });
-        told.collect()
+        delivered.collect()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Feedback on routing: who may give it, what it says, and what it never tells.
+//! Routing feedback: its permissions, its effect, and that it reveals no hidden agent.
 
 use super::world::*;
 use kgents_a2a::Card;
@@ -19,20 +19,20 @@ fn draft(decision: &str, verdict: Verdict) -> FeedbackDraft {
     }
 }
 
-/// What a caller is answered.
-async fn said(world: &World, who: &str, operation: Operation) -> Value {
-    value(&once(world.ask_as(who, "", operation).await).unwrap())
+/// Runs an operation and returns the response as JSON.
+async fn said(world: &World, principal: &str, operation: Operation) -> Value {
+    value(&once(world.ask_as(principal, "", operation).await).unwrap())
 }
 
-/// The event of a decision, by which `helper` was chosen.
-async fn decided(world: &World, who: &str) -> String {
-    let routed = said(world, who, route("helper")).await;
+/// Routes a query to `helper` and returns the decision's id.
+async fn decided(world: &World, principal: &str) -> String {
+    let routed = said(world, principal, route("helper")).await;
     assert_eq!(routed["agent"], "helper", "{routed}");
     routed["id"].as_str().unwrap().to_owned()
 }
 
 #[tokio::test]
-async fn it_is_given_listed_and_taken_back_and_the_trail_has_it_all() {
+async fn feedback_is_given_listed_undone_and_audited() {
     let world = World::new();
     let decision = decided(&world, "ada").await;
     let wrong = FeedbackDraft {
@@ -89,7 +89,7 @@ async fn it_is_given_listed_and_taken_back_and_the_trail_has_it_all() {
 }
 
 #[tokio::test]
-async fn who_may_not_teach_neither_says_nor_reads_anything() {
+async fn feedback_needs_the_teach_permission() {
     let world = World::new();
     world.policy.forbid("eve", Action::Teach, "mesh");
     let decision = decided(&world, "eve").await;
@@ -111,7 +111,7 @@ async fn who_may_not_teach_neither_says_nor_reads_anything() {
 }
 
 #[tokio::test]
-async fn what_was_said_before_is_there_again_and_until_then_nobodys_to_take_back() {
+async fn repeated_feedback_is_restored_by_undo_and_private_to_its_author() {
     let world = World::new();
     world.policy.forbid("eve", Action::Overrule, "mesh");
     let decision = decided(&world, "ada").await;
@@ -131,26 +131,30 @@ async fn what_was_said_before_is_there_again_and_until_then_nobodys_to_take_back
 }
 
 #[tokio::test]
-async fn what_others_said_is_taken_back_by_who_may_overrule_them_only() {
+async fn undoing_anothers_feedback_needs_permission() {
     let world = World::new();
     world.policy.forbid("eve", Action::Overrule, "mesh");
     let mut given = Vec::new();
-    for who in ["ada", "eve"] {
-        let right = draft(&decided(&world, who).await, Verdict::Right);
-        given.push(said(&world, who, Operation::GiveFeedback(right)).await);
+    for principal in ["ada", "eve"] {
+        let right = draft(&decided(&world, principal).await, Verdict::Right);
+        given.push(said(&world, principal, Operation::GiveFeedback(right)).await);
     }
     let undo = |given: &Value| Operation::UndoFeedback {
         id: given["id"].as_str().unwrap().to_owned(),
     };
     let denied = failure(world.ask_as("eve", "", undo(&given[0])).await);
     assert_eq!(denied.kind, FailureKind::Denied);
-    for (who, given) in [("eve", &given[1]), ("bob", &given[0])] {
-        assert_eq!(&said(&world, who, undo(given)).await, given, "{who}");
+    for (principal, given) in [("eve", &given[1]), ("bob", &given[0])] {
+        assert_eq!(
+            &said(&world, principal, undo(given)).await,
+            given,
+            "{principal}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_hidden_agent_can_be_told_from_none_by_nothing() {
+async fn a_hidden_agent_is_indistinguishable_from_a_missing_one() {
     let world = World::new();
     world.policy.forbid("eve", Action::List, "other");
     let should_be = |name: &str| {
@@ -180,7 +184,7 @@ async fn a_hidden_agent_can_be_told_from_none_by_nothing() {
 }
 
 #[tokio::test]
-async fn what_should_have_been_a_deprecated_agents_is_its_successors() {
+async fn feedback_for_a_deprecated_agent_goes_to_its_successor() {
     let world = World::new();
     let mut raw = value(card("old").raw());
     raw["capabilities"]["extensions"] = serde_json::json!([
@@ -195,7 +199,7 @@ async fn what_should_have_been_a_deprecated_agents_is_its_successors() {
             ..draft(decision, Verdict::Wrong)
         })
     };
-    // Which was chosen already: nobody would be left.
+    // The successor is the agent that the feedback rejects.
     let decision = decided(&world, "ada").await;
     let refused = failure(world.ask("", wrong(&decision)).await);
     assert!(refused.message.ends_with("predecessors"), "{refused:?}");
@@ -205,7 +209,7 @@ async fn what_should_have_been_a_deprecated_agents_is_its_successors() {
 }
 
 #[tokio::test]
-async fn another_callers_question_is_nobodys_to_teach() {
+async fn feedback_on_another_callers_query_is_refused() {
     let world = World::new();
     let decision = decided(&world, "ada").await;
     let right = || Operation::GiveFeedback(draft(&decision, Verdict::Right));
@@ -215,11 +219,11 @@ async fn another_callers_question_is_nobodys_to_teach() {
 }
 
 #[tokio::test]
-async fn whoever_answered_in_a_conversation_is_remembered_for_its_caller() {
+async fn the_responding_agent_keeps_the_callers_conversation() {
     for (asked, answered) in [
         (None, Some("c1")),
         (Some("c1"), Some("c1")),
-        // An agent need not repeat what the caller said.
+        // The agent need not echo the context id.
         (Some("c1"), None),
     ] {
         let world = World::new();
@@ -239,7 +243,7 @@ async fn whoever_answered_in_a_conversation_is_remembered_for_its_caller() {
 }
 
 #[tokio::test]
-async fn what_the_fallback_answers_begins_no_conversation() {
+async fn a_fallback_response_starts_no_conversation() {
     let world = World::with(Setup {
         fallback: Some("helper".into()),
         ..Setup::default()
@@ -259,16 +263,16 @@ async fn what_the_fallback_answers_begins_no_conversation() {
         once(reply).unwrap();
         assert_eq!(holder(), None);
     }
-    // Who names it has a conversation with it.
+    // Calling the agent by name does start one.
     world.agent.will(Act::Answer(costly(1)));
     once(world.ask("helper", in_context()).await).unwrap();
     assert_eq!(holder().as_deref(), Some("helper"));
 }
 
 #[tokio::test]
-async fn a_question_that_leaves_a_conversation_for_nobody_ends_it() {
+async fn an_unmatched_query_that_leaves_a_conversation_ends_it() {
     let world = World::new();
-    // Two of one name, whom nothing tells apart.
+    // Two agents with identical cards.
     let twin = |name: &str| Entry {
         name: name.into(),
         ..entry("twin")

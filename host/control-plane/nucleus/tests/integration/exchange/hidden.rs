@@ -20,7 +20,7 @@ fn operations() -> Vec<Operation> {
 }
 
 #[tokio::test]
-async fn the_two_cannot_be_told_apart_but_in_the_trail() {
+async fn hidden_and_missing_agents_differ_only_in_the_audit_log() {
     for operation in operations() {
         let world = World::new();
         world.policy.forbid("eve", Action::List, "helper");
@@ -61,7 +61,7 @@ async fn it_is_in_no_list_no_search_and_no_alternative() {
     for (target, operation) in asked {
         let answer = once(world.ask_as("eve", target, operation).await).unwrap();
         let mut text = value(&answer).to_string();
-        // What the caller said themselves may be said back.
+        // The response may echo the caller's own words.
         for own_words in ["`b-gent`", "\"b-gent\"", "`helper`", "b-gent\""] {
             if text.contains("no agent") || text.contains("no-agent") || text.contains("nobody") {
                 text = text.replace(own_words, "");

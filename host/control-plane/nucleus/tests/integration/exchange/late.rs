@@ -1,4 +1,4 @@
-//! Agents that answer a message when nobody waits for it any more.
+//! Agents that respond after the caller has disconnected or timed out.
 
 use super::cancelled::abandon;
 use super::world::*;
@@ -11,15 +11,15 @@ use tokio::sync::oneshot;
 
 const HOOK: &str = "https://ada.example/hook";
 
-/// A mesh whose callers wait for so long, and that asks no agent by itself.
+/// A mesh with this response timeout that does not poll agents.
 fn watching(answer: Duration) -> World {
     let world = World::with(Setup {
         limits: Limits {
             answer,
-            idle: PATIENCE,
+            idle: LONG_TIMEOUT,
             claim_tokens_max: 100_000,
         },
-        ask: PATIENCE,
+        ask: LONG_TIMEOUT,
         ..Setup::default()
     });
     let admin = world.admin.clone();
@@ -27,14 +27,14 @@ fn watching(answer: Duration) -> World {
     world
 }
 
-/// A message of which somebody is to be notified.
+/// A message with a push notification config.
 fn with_push() -> Operation {
     let mut message = message("hello");
     message.push = Some(json(serde_json::json!({ "url": HOOK })));
     Operation::SendMessage(message)
 }
 
-/// The agent answers now: what came of it is its caller's, and told.
+/// Lets the agent respond, and checks that the caller owns the task and is notified.
 async fn is_not_lost(world: &World, answer: oneshot::Sender<Payload>) {
     let stops = world.exchange.detached_calls_finished().now_or_never();
     assert!(stops.is_none(), "a mesh that stops waits for it");
@@ -64,7 +64,7 @@ async fn is_not_lost(world: &World, answer: oneshot::Sender<Payload>) {
 
 #[tokio::test]
 async fn a_task_whose_caller_hung_up_is_not_lost() {
-    let world = watching(PATIENCE);
+    let world = watching(LONG_TIMEOUT);
     let (answer, answered) = oneshot::channel();
     world.agent.will(Act::Later(answered));
     abandon(&world, with_push(), || world.agent.calls() == 1).await;
@@ -75,8 +75,8 @@ async fn a_task_whose_caller_hung_up_is_not_lost() {
 }
 
 #[tokio::test]
-async fn a_task_that_took_too_long_for_its_caller_is_not_lost() {
-    let world = watching(HASTE);
+async fn a_task_that_timed_out_is_not_lost() {
+    let world = watching(SHORT_TIMEOUT);
     let (answer, answered) = oneshot::channel();
     world.agent.will(Act::Later(answered));
     let failed = failure(world.ask("helper", with_push()).await);

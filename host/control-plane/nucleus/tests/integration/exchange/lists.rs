@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// What an agent keeps: tasks of everybody who reached it through the mesh.
+/// A task as the agent stores it. Agents do not know which caller owns it.
 fn kept(agent: &str, id: &str) -> Value {
     let second: u32 = id[1..].parse().unwrap();
     let second = second * 2 + u32::from(agent == "other");
@@ -17,7 +17,7 @@ fn kept(agent: &str, id: &str) -> Value {
         "timestamp": format!("2026-12-01T10:00:{second:02}Z") } })
 }
 
-/// A list of tasks that is asked for with these members.
+/// A ListTasks operation with these parameters.
 pub fn list(more: Value) -> Operation {
     let params = json(more);
     let mut list = json!({ "params": serde_json::from_slice::<Value>(params.as_bytes()).unwrap() });
@@ -27,7 +27,7 @@ pub fn list(more: Value) -> Operation {
     Operation::ListTasks(serde_json::from_value(list).unwrap())
 }
 
-/// Callers begin `count` tasks on each of two agents, `t0` and so on; eve the odd ones.
+/// Starts `count` tasks (`t0`, `t1`, ...) on each of two agents. `eve` owns the odd ones.
 async fn world(count: usize) -> World {
     begun(World::new(), count).await
 }
@@ -39,8 +39,8 @@ async fn begun(world: World, count: usize) -> World {
                 &format!("t{number}"),
                 "TASK_STATE_WORKING",
             )));
-            let who = ["ada", "eve"][number % 2];
-            once(world.ask_as(who, agent, send("hello")).await).unwrap();
+            let principal = ["ada", "eve"][number % 2];
+            once(world.ask_as(principal, agent, send("hello")).await).unwrap();
         }
     }
     world
@@ -81,7 +81,7 @@ async fn a_caller_sees_its_own_tasks_of_all_agents_newest_first() {
 }
 
 #[tokio::test]
-async fn an_agents_own_list_is_read_where_there_are_many_and_nobody_elses_come_of_it() {
+async fn many_tasks_are_read_through_the_agents_list_and_filtered_by_owner() {
     let world = world(24).await;
     let lists = Arc::new(AtomicUsize::new(0));
     let counted = lists.clone();
@@ -111,10 +111,10 @@ async fn an_agents_own_list_is_read_where_there_are_many_and_nobody_elses_come_o
 }
 
 #[tokio::test]
-async fn who_does_not_answer_is_named_and_holds_up_nobody_for_long() {
+async fn an_unresponsive_agent_is_named_and_does_not_block_the_list() {
     let limits = Limits {
         answer: Duration::from_secs(4),
-        idle: PATIENCE,
+        idle: LONG_TIMEOUT,
         claim_tokens_max: 100_000,
     };
     let setup = Setup {

@@ -1,6 +1,5 @@
-//! The exchange over fake ports (who calls, what policies say, what agents
-//! answer) and over the true trail on a simulated disk: whatever happens to an
-//! interaction, the trail tells of it once, and what was set aside is settled.
+//! The exchange over fake identity, policy and agents, with the real audit log on a simulated disk.
+//! Every interaction must be recorded once, and its reservation settled.
 //!
 //! Reading order: `fakes`, `world` (a mesh over them), `calls`, `cancelled`, `late`, `streams`, `disk`,
 //! `tasks`, `lists`, `push`, `hidden`, `own`, `changes`, `feedback`, `reflexes`, `described`.

@@ -1,5 +1,4 @@
-//! The mesh's own agents: policy judges what is asked for, not only that
-//! something is.
+//! Built-in agents. Policy applies to each operation, and not only to the call.
 
 use super::world::*;
 use kgents_audit::{DecisionOutcome, Record};
@@ -7,7 +6,7 @@ use kgents_exchange::ports::Action;
 use kgents_types::{FailureKind, Operation, RouteCall};
 
 #[tokio::test]
-async fn a_balance_is_told_in_words_and_data() {
+async fn a_balance_is_returned_as_text_and_data() {
     let world = World::new();
     let reply = world.ask("b-gent", send("how many tokens are left?")).await;
     assert_eq!(reply.head.agent.as_deref(), Some("b-gent"));
@@ -17,7 +16,7 @@ async fn a_balance_is_told_in_words_and_data() {
 }
 
 #[tokio::test]
-async fn a_conversation_with_one_goes_on_and_is_nobody_elses() {
+async fn a_conversation_continues_for_its_caller_only() {
     let world = World::new();
     let in_context = |text: &str| {
         let mut message = message(text);
@@ -45,7 +44,7 @@ async fn a_conversation_with_one_goes_on_and_is_nobody_elses() {
 }
 
 #[tokio::test]
-async fn an_allocation_is_done_and_rides_on_its_outcome() {
+async fn an_allocation_is_stored_in_its_audit_record() {
     let world = World::new();
     let reply = world
         .ask("b-gent", send("allocate 200 tokens to translation"))
@@ -76,7 +75,7 @@ async fn an_allocation_without_the_right_changes_nothing() {
 }
 
 #[tokio::test]
-async fn more_than_is_free_is_not_allocated_and_the_answer_says_what_is() {
+async fn an_allocation_above_the_free_amount_is_refused() {
     let world = World::new();
     let reply = world
         .ask("b-gent", send("allocate 5000 tokens to translation"))
@@ -87,7 +86,7 @@ async fn more_than_is_free_is_not_allocated_and_the_answer_says_what_is() {
 }
 
 #[tokio::test]
-async fn who_may_not_invoke_it_gets_no_answer() {
+async fn a_builtin_agent_needs_the_invoke_permission() {
     let world = World::new();
     world.policy.forbid("ada", Action::Invoke, "b-gent");
     let reply = world.ask("b-gent", send("how many tokens are left?")).await;
@@ -95,7 +94,7 @@ async fn who_may_not_invoke_it_gets_no_answer() {
 }
 
 #[tokio::test]
-async fn what_is_not_understood_is_answered_with_examples() {
+async fn an_unrecognized_question_gets_examples() {
     let world = World::new();
     let reply = world.ask("b-gent", send("the weather in Rome")).await;
     let answer = value(&once(reply).unwrap()).to_string();

@@ -1,5 +1,4 @@
-//! Push notifications: what agents tell, or are asked, reaches whom a task's owner named,
-//! and nobody else hears of it.
+//! Push notifications. Pushed or polled task updates go only to the webhooks of the task's owner.
 
 use super::fakes::Mailbox;
 use super::world::*;
@@ -49,7 +48,7 @@ async fn begin(world: &World) {
     once(world.ask("helper", send("hello")).await).unwrap();
 }
 
-/// A mesh with it that watches tasks.
+/// A mesh with that task, and with task watching started.
 async fn watching() -> World {
     let world = World::new();
     begin(&world).await;
@@ -62,24 +61,24 @@ fn watch(world: &World) {
     tokio::spawn(async move { admin.watch_tasks().await });
 }
 
-/// All agents tell that their task is in the state that is set; no webhooks.
+/// Makes agents report the returned state when polled. They support no webhooks.
 fn polled(world: &World) -> Arc<Mutex<&'static str>> {
     let state = Arc::new(Mutex::new("WORKING"));
-    let told = state.clone();
+    let delivered = state.clone();
     world.agent.behave(move |_, operation| match operation {
-        Operation::GetTask(get) => Act::Answer(state_of(&get.task_id, *told.lock().unwrap())),
+        Operation::GetTask(get) => Act::Answer(state_of(&get.task_id, *delivered.lock().unwrap())),
         _ => Act::Fail(FailureKind::Unsupported),
     });
     state
 }
 
-async fn told(mailbox: &Mailbox, url: &str, states: &[&str]) {
+async fn delivered(mailbox: &Mailbox, url: &str, states: &[&str]) {
     until(|| mailbox.states(url).len() >= states.len()).await;
     assert_eq!(mailbox.states(url), states, "{url}");
 }
 
 #[tokio::test]
-async fn an_agent_that_says_nothing_is_asked_and_its_callers_are_told_of_each_change() {
+async fn an_agent_without_webhooks_is_polled_and_each_change_is_delivered() {
     let world = watching().await;
     let state = polled(&world);
     let busy = "https://ada.example/busy";
@@ -88,11 +87,11 @@ async fn an_agent_that_says_nothing_is_asked_and_its_callers_are_told_of_each_ch
         assert_eq!((&kept["id"], &kept["taskId"]), (&json!(url), &json!("t1")));
     }
     *state.lock().unwrap() = "INPUT_REQUIRED";
-    told(&world.mailbox, HOOK, &["INPUT_REQUIRED"]).await;
+    delivered(&world.mailbox, HOOK, &["INPUT_REQUIRED"]).await;
     until(|| world.pushed.count("unreachable") == 1).await;
     *state.lock().unwrap() = "COMPLETED";
     for url in [HOOK, busy] {
-        told(&world.mailbox, url, &["INPUT_REQUIRED", "COMPLETED"]).await;
+        delivered(&world.mailbox, url, &["INPUT_REQUIRED", "COMPLETED"]).await;
     }
     until(|| world.pushed.count("unreachable") == 2).await;
     assert_eq!(world.pushed.count("delivered"), 4);
@@ -110,7 +109,7 @@ async fn an_agent_that_says_nothing_is_asked_and_its_callers_are_told_of_each_ch
 }
 
 #[tokio::test]
-async fn who_never_answers_holds_up_neither_its_task_nor_other_callers() {
+async fn a_stalled_webhook_blocks_neither_its_task_nor_other_callers() {
     let world = watching().await;
     let tasks = ["e1", "e2", "e3", "e4", "e5"];
     for id in tasks {
@@ -137,7 +136,7 @@ async fn who_never_answers_holds_up_neither_its_task_nor_other_callers() {
         ("COMPLETED", vec!["WORKING", "COMPLETED"]),
     ] {
         *state.lock().unwrap() = now;
-        told(&world.mailbox, HOOK, &all).await;
+        delivered(&world.mailbox, HOOK, &all).await;
     }
 }
 
@@ -163,12 +162,12 @@ async fn configurations_belong_to_the_owner_of_the_task() {
         create("https://eve.example/"),
         push(PushVerb::Delete, json!({ "id": HOOK })),
     ] {
-        for (who, target) in [("eve", ""), ("eve", "helper"), ("ada", "other")] {
-            let failed = failure(world.ask_as(who, target, operation.clone()).await);
+        for (principal, target) in [("eve", ""), ("eve", "helper"), ("ada", "other")] {
+            let failed = failure(world.ask_as(principal, target, operation.clone()).await);
             assert_eq!(
                 failed.kind,
                 FailureKind::TaskNotFound,
-                "{who} {operation:?}"
+                "{principal} {operation:?}"
             );
         }
     }
@@ -192,7 +191,7 @@ async fn configurations_belong_to_the_owner_of_the_task() {
     );
 }
 
-/// The helper says that it notifies webhooks.
+/// Declares push notifications in `helper`'s card.
 fn pushes(world: &World) {
     let entry = entry("helper");
     let mut card = value(entry.card.raw());
@@ -204,7 +203,7 @@ fn pushes(world: &World) {
         .unwrap();
 }
 
-/// The helper is one that notifies webhooks; gives the path's secret once it has one.
+/// Makes `helper` accept a webhook. Returns the secret of its URL, once registered.
 fn hooked(world: &World) -> Arc<Mutex<String>> {
     pushes(world);
     let secret = Arc::new(Mutex::new(String::new()));
@@ -241,7 +240,7 @@ async fn notify(world: &World, secret: &str, event: &Payload) -> Result<Payload,
 }
 
 #[tokio::test]
-async fn what_an_agent_tells_passes_if_it_proves_itself_and_tells_of_its_task() {
+async fn an_agents_notification_needs_the_secret_and_the_right_task() {
     let world = watching().await;
     let secret = hooked(&world);
     once(world.ask("", create(HOOK)).await).unwrap();
@@ -249,9 +248,9 @@ async fn what_an_agent_tells_passes_if_it_proves_itself_and_tells_of_its_task() 
     let artifact =
         super::world::json(json!({ "artifactUpdate": { "taskId": "t1", "artifact": {} } }));
     notify(&world, &secret, &artifact).await.unwrap();
-    told(&world.mailbox, HOOK, &["WORKING"]).await;
+    delivered(&world.mailbox, HOOK, &["WORKING"]).await;
     notify(&world, &secret, &artifact).await.unwrap();
-    told(&world.mailbox, HOOK, &["WORKING", "artifact"]).await;
+    delivered(&world.mailbox, HOOK, &["WORKING", "artifact"]).await;
     let guessed = "0".repeat(64);
     let kind = |answer: Result<Payload, Failure>| answer.unwrap_err().kind;
     assert_eq!(
@@ -268,13 +267,13 @@ async fn what_an_agent_tells_passes_if_it_proves_itself_and_tells_of_its_task() 
         kind(notify(&world, &secret, &artifact).await),
         FailureKind::Denied
     );
-    told(&world.mailbox, HOOK, &["WORKING", "artifact"]).await;
+    delivered(&world.mailbox, HOOK, &["WORKING", "artifact"]).await;
     let trail = serde_json::to_string(&world.outcomes()).unwrap();
     assert!(trail.contains("NOTIFY") && !trail.contains(&secret));
 }
 
 #[tokio::test]
-async fn what_an_agent_did_before_it_knew_whom_to_tell_comes_first() {
+async fn updates_from_before_the_webhook_existed_are_delivered_first() {
     let world = World::new();
     watch(&world);
     let secret = hooked(&world);
@@ -282,21 +281,21 @@ async fn what_an_agent_did_before_it_knew_whom_to_tell_comes_first() {
     message.push = Some(super::world::json(json!({ "id": HOOK, "url": HOOK })));
     let answer = world.ask("helper", Operation::SendMessage(message)).await;
     once(answer).unwrap();
-    told(&world.mailbox, HOOK, &["WORKING"]).await;
+    delivered(&world.mailbox, HOOK, &["WORKING"]).await;
     let secret = secret.lock().unwrap().clone();
     let update = json!({ "taskId": "t1", "append": true, "artifact": { "artifactId": "a" } });
     let piece = super::world::json(json!({ "artifactUpdate": update }));
     let all = ["WORKING", "WORKING", "artifact", "WORKING"];
     for count in 2..=3 {
         notify(&world, &secret, &piece).await.unwrap();
-        told(&world.mailbox, HOOK, &all[..count]).await;
+        delivered(&world.mailbox, HOOK, &all[..count]).await;
     }
-    // Who comes later does not begin in the middle either.
+    // A webhook that is added later also gets the whole task first.
     let later = "https://ada.example/later";
     once(world.ask("", create(later)).await).unwrap();
     notify(&world, &secret, &piece).await.unwrap();
-    told(&world.mailbox, later, &["WORKING"]).await;
-    told(&world.mailbox, HOOK, &all).await;
+    delivered(&world.mailbox, later, &["WORKING"]).await;
+    delivered(&world.mailbox, HOOK, &all).await;
     for (_, event) in world.mailbox.got.lock().unwrap().iter() {
         let is_whole = event.pointer("/task/artifacts/0").is_some();
         assert!(is_whole || event.get("artifactUpdate").is_some(), "{event}");
@@ -304,9 +303,9 @@ async fn what_an_agent_did_before_it_knew_whom_to_tell_comes_first() {
 }
 
 #[tokio::test]
-async fn an_agent_whose_task_cannot_be_had_is_not_asked_for_it_at_each_event() {
+async fn an_unavailable_task_is_not_refetched_for_every_event() {
     let world = World::with(Setup {
-        ask: PATIENCE,
+        ask: LONG_TIMEOUT,
         ..Setup::default()
     });
     begin(&world).await;
@@ -322,13 +321,13 @@ async fn an_agent_whose_task_cannot_be_had_is_not_asked_for_it_at_each_event() {
     let piece = super::world::json(piece);
     for count in 1..=5 {
         notify(&world, &secret, &piece).await.unwrap();
-        told(&world.mailbox, HOOK, &["artifact"; 5][..count]).await;
+        delivered(&world.mailbox, HOOK, &["artifact"; 5][..count]).await;
     }
     assert_eq!(world.agent.calls(), before + 1);
 }
 
 #[tokio::test]
-async fn a_task_that_could_not_be_had_before_it_ended_is_told_after_its_end() {
+async fn a_task_that_was_unavailable_is_delivered_after_it_ends() {
     let world = watching().await;
     let secret = hooked(&world);
     once(world.ask("", create(HOOK)).await).unwrap();
@@ -347,30 +346,34 @@ async fn a_task_that_could_not_be_had_before_it_ended_is_told_after_its_end() {
     notify(&world, &secret, &super::world::json(end))
         .await
         .unwrap();
-    told(&world.mailbox, HOOK, &["COMPLETED", "COMPLETED"]).await;
+    delivered(&world.mailbox, HOOK, &["COMPLETED", "COMPLETED"]).await;
     let (_, last) = world.mailbox.got.lock().unwrap()[1].clone();
     assert_eq!(last["task"]["artifacts"][0]["artifactId"], "a", "{last}");
 }
 
 #[tokio::test]
-async fn a_piece_that_the_task_may_have_already_is_not_told_after_it() {
+async fn an_artifact_chunk_is_not_delivered_twice() {
     let world = watching().await;
     let secret = hooked(&world);
     once(world.ask("", create(HOOK)).await).unwrap();
     let (_, key) = world.push.webhook_owner(&secret.lock().unwrap()).unwrap();
     let update = json!({ "taskId": "t1", "append": true, "artifact": { "artifactId": "a" } });
     let piece = super::world::json(json!({ "artifactUpdate": update }));
-    let (push, asked) = (world.push.clone(), AtomicUsize::new(0));
+    let (push, poll_count) = (world.push.clone(), AtomicUsize::new(0));
     world.agent.behave(move |_, operation| {
         let Operation::GetTask(get) = operation else {
             panic!("{operation:?}");
         };
-        let asked = asked.fetch_add(1, Ordering::SeqCst);
-        // At first it goes on while it is asked.
-        if asked < 10 {
+        let poll_count = poll_count.fetch_add(1, Ordering::SeqCst);
+        // The task keeps changing during the first polls.
+        if poll_count < 10 {
             push.hand(&key, piece.clone()).unwrap();
         }
-        let state = if asked < 20 { "WORKING" } else { "COMPLETED" };
+        let state = if poll_count < 20 {
+            "WORKING"
+        } else {
+            "COMPLETED"
+        };
         Act::Answer(state_of(&get.task_id, state))
     });
     let states = || world.mailbox.states(HOOK);
@@ -379,7 +382,7 @@ async fn a_piece_that_the_task_may_have_already_is_not_told_after_it() {
 }
 
 #[tokio::test]
-async fn a_configuration_without_an_id_takes_nobodys_place_but_in_a2a_0_3() {
+async fn a_config_without_an_id_replaces_another_only_in_a2a_0_3() {
     let world = watching().await;
     polled(&world);
     let mut ids = Vec::new();
@@ -401,7 +404,7 @@ async fn a_configuration_without_an_id_takes_nobodys_place_but_in_a2a_0_3() {
 }
 
 #[tokio::test]
-async fn who_asked_in_a2a_0_3_is_told_in_it() {
+async fn a_caller_of_a2a_0_3_gets_notifications_in_0_3() {
     let world = watching().await;
     let state = polled(&world);
     let old = json!({ "id": "1", "url": HOOK, "kgents.io/version": "0.3" });
@@ -411,21 +414,21 @@ async fn who_asked_in_a2a_0_3_is_told_in_it() {
     assert_eq!(all["configs"], json!([kept]));
     *state.lock().unwrap() = "COMPLETED";
     until(|| !world.mailbox.got.lock().unwrap().is_empty()).await;
-    let (_, told) = world.mailbox.got.lock().unwrap()[0].clone();
+    let (_, delivered) = world.mailbox.got.lock().unwrap()[0].clone();
     let status = json!({ "state": "completed" });
     assert_eq!(
-        told,
+        delivered,
         json!({ "kind": "task", "id": "t1", "contextId": "", "status": status })
     );
 }
 
 #[tokio::test]
-async fn a_message_may_name_whom_to_notify_and_its_agent_does_not_hear_of_it() {
+async fn a_push_config_in_a_message_is_not_forwarded_to_the_agent() {
     for (last, streams) in [("COMPLETED", false), ("WORKING", false), ("WORKING", true)] {
         let world = World::new();
         watch(&world);
-        let asked = Arc::new(AtomicUsize::new(0));
-        let polls = asked.clone();
+        let poll_count = Arc::new(AtomicUsize::new(0));
+        let polls = poll_count.clone();
         world.agent.behave(move |_, operation| match operation {
             Operation::SendMessage(message) | Operation::StreamMessage(message) => {
                 assert!(message.push.is_none());
@@ -460,12 +463,12 @@ async fn a_message_may_name_whom_to_notify_and_its_agent_does_not_hear_of_it() {
         }
         let states = [last, "FAILED"];
         let count = if last == "COMPLETED" { 1 } else { 2 };
-        told(&world.mailbox, HOOK, &states[..count]).await;
+        delivered(&world.mailbox, HOOK, &states[..count]).await;
     }
 }
 
 #[tokio::test]
-async fn a_streamed_task_is_asked_for_while_its_agent_thinks_about_the_webhook() {
+async fn a_streamed_task_is_polled_while_webhook_registration_is_pending() {
     let world = World::new();
     watch(&world);
     pushes(&world);
@@ -484,11 +487,11 @@ async fn a_streamed_task_is_asked_for_while_its_agent_thinks_about_the_webhook()
         panic!("a stream is expected");
     };
     tokio::spawn(async move { events.next().await });
-    told(&world.mailbox, HOOK, &["COMPLETED"]).await;
+    delivered(&world.mailbox, HOOK, &["COMPLETED"]).await;
 }
 
 #[tokio::test]
-async fn after_a_restart_everybody_is_told_of_what_happened_meanwhile() {
+async fn changes_during_a_restart_are_delivered_afterwards() {
     let before = World::new();
     begin(&before).await;
     polled(&before);
@@ -499,7 +502,7 @@ async fn after_a_restart_everybody_is_told_of_what_happened_meanwhile() {
     });
     *polled(&after).lock().unwrap() = "COMPLETED";
     watch(&after);
-    told(&after.mailbox, HOOK, &["COMPLETED"]).await;
+    delivered(&after.mailbox, HOOK, &["COMPLETED"]).await;
     let list = push(PushVerb::List, json!({}));
     let kept = value(&once(after.ask("", list).await).unwrap());
     assert_eq!(kept["configs"][0]["url"], HOOK, "it can still be read");

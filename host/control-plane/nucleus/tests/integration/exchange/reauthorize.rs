@@ -130,8 +130,8 @@ async fn a_stream_outlives_its_token_and_its_agent_but_not_a_revocation() {
     let world = World::new();
     let is_revoked = Arc::new(AtomicBool::new(false));
     let revoked = Arc::clone(&is_revoked);
-    world.exchange.add_stream_check(move |who, agent| {
-        assert_eq!((who.name(), &*agent.unwrap().name), ("ada", "helper"));
+    world.exchange.add_stream_check(move |principal, agent| {
+        assert_eq!((principal.name(), &*agent.unwrap().name), ("ada", "helper"));
         match revoked.load(Ordering::SeqCst) {
             true => Err(Failure::new(FailureKind::Unauthenticated, "revoked")),
             false => Ok(()),

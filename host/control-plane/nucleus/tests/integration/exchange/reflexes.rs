@@ -1,5 +1,4 @@
-//! Reflexes in the mesh: what wakes them, what they are let, what is remembered, and how
-//! the mesh keeps them from harm. What a rule makes of a stimulus is as a test says.
+//! Reflexes in the mesh, with scripted rules: triggers, permissions, memory, limits and rollback.
 
 mod owners;
 
@@ -22,7 +21,7 @@ use std::time::Duration;
 type React = dyn Fn(&Stimulus, &[Entry]) -> Answer + Send + Sync;
 type Answer = Result<Result<Reaction, Fault>, Error>;
 
-/// A rule that does what a test says.
+/// A rule whose reaction is a closure.
 struct Fake {
     manifest: Manifest,
     is_elsewhere: bool,
@@ -117,7 +116,7 @@ fn sleeps() -> Answer {
     }))
 }
 
-/// Fires with these, but on nothing in particular.
+/// A rule that fires these actions on every real stimulus.
 fn always(actions: Vec<Deed>) -> impl Fn(&Stimulus, &[Entry]) -> Answer + Send + Sync {
     move |stimulus, _| match stimulus.now.seconds {
         0 => sleeps(),
@@ -179,14 +178,14 @@ impl World {
         self.reflexes.deploy(Arc::new(rule), Owner::Folder).unwrap()
     }
 
-    /// Has the exchange do what reflexes want done.
+    /// Starts the task that executes reflex actions.
     fn tend(&self) {
         let admin = self.admin.clone();
         tokio::spawn(async move { admin.run_reflex_calls().await });
     }
 
-    /// Whatever is due runs; each beat is an hour after the one before.
-    fn beat(&self, hour: u32) {
+    /// Runs the due reflexes at this hour.
+    fn tick(&self, hour: u32) {
         self.reflexes.catch_up();
         self.reflexes.beat(Now {
             wall_ms: NOW_MS,
@@ -194,15 +193,15 @@ impl World {
         });
     }
 
-    /// The same within the minutes that a new version is on trial.
-    fn beat_on_trial(&self) {
+    /// Runs the due reflexes within a new version's trial period.
+    fn tick_in_trial(&self) {
         self.reflexes.beat(Now {
             wall_ms: NOW_MS,
             steady: Duration::from_secs(60),
         });
     }
 
-    fn told(&self, name: &str) -> serde_json::Value {
+    fn status(&self, name: &str) -> serde_json::Value {
         serde_json::to_value(self.reflexes.describe(name).unwrap()).unwrap()
     }
 
@@ -212,7 +211,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn what_a_reflex_emits_goes_through_the_exchange_under_its_own_name() {
+async fn an_emission_passes_the_exchange_as_the_reflex() {
     let world = World::new();
     world.tend();
     world.deploy(rule(
@@ -220,35 +219,35 @@ async fn what_a_reflex_emits_goes_through_the_exchange_under_its_own_name() {
         sense("STATE"),
         always(vec![emit("WARNING")]),
     ));
-    world.beat(1);
+    world.tick(1);
     let event = world.ended(DecisionOutcome::Allowed, None).await;
     assert_eq!(event.spec.agent.svid, "spiffe://mesh.local/reflexes/warner");
     assert_eq!(
         (&*event.spec.action.kind, &*event.spec.agent.name),
         ("EMIT", "warner")
     );
-    let told = Operation::DescribeReflex {
+    let status = Operation::DescribeReflex {
         name: "warner".into(),
     };
-    let told = answered(&world, ("get", "/v1/reflexes/{name}"), "", told).await;
+    let status = answered(&world, ("get", "/v1/reflexes/{name}"), "", status).await;
     assert_eq!(
-        told["lately"][0]["did"],
+        status["lately"][0]["did"],
         serde_json::json!(["emit WARNING"])
     );
     assert_eq!(
-        (&told["fired"], &told["state"]),
+        (&status["fired"], &status["state"]),
         (&1.into(), &"running".into())
     );
 }
 
 #[tokio::test]
-async fn an_agent_is_called_and_nobody_waits_for_its_answer() {
+async fn a_call_action_does_not_wait_for_the_response() {
     let world = World::new();
     world.tend();
     world.agent.will(Act::Answer(costly(7)));
     let often = Trigger::Schedule(Schedule::Every(Duration::from_secs(1)));
     world.deploy(rule("caller", often, always(vec![call("helper")])));
-    world.beat(2);
+    world.tick(2);
     let event = world.ended(DecisionOutcome::Allowed, None).await;
     assert_eq!(
         (&*event.spec.action.kind, &*event.spec.action.target),
@@ -258,7 +257,7 @@ async fn an_agent_is_called_and_nobody_waits_for_its_answer() {
 }
 
 #[tokio::test]
-async fn all_of_a_reaction_is_done_or_nothing_and_only_then_remembered() {
+async fn a_reaction_is_atomic_with_its_memory_update() {
     let remembers = |stimulus: &Stimulus, _: &[Entry]| {
         let mut answer = always(vec![count(), call("helper")])(stimulus, &[]);
         if let Ok(Ok(reaction)) = &mut answer {
@@ -275,14 +274,14 @@ async fn all_of_a_reaction_is_done_or_nothing_and_only_then_remembered() {
         let world = World::new();
         world.policy.forbid("caller", forbidden, what);
         world.deploy(rule("caller", sense("STATE"), remembers));
-        world.beat(1);
-        let told = world.told("caller");
+        world.tick(1);
+        let status = world.status("caller");
         assert_eq!(
-            (world.seen("caller"), &told["groups"]),
+            (world.seen("caller"), &status["groups"]),
             (0, &0.into()),
-            "{told}"
+            "{status}"
         );
-        let why = told["lately"][0]["why"].as_str().unwrap();
+        let why = status["lately"][0]["why"].as_str().unwrap();
         let policy = format!(
             "permit (principal == Reflex::\"caller\", action == Action::\"{}\"",
             forbidden.name()
@@ -292,7 +291,7 @@ async fn all_of_a_reaction_is_done_or_nothing_and_only_then_remembered() {
 }
 
 #[tokio::test]
-async fn what_a_reflex_does_not_declare_or_cannot_do_is_not_done() {
+async fn undeclared_and_invalid_actions_are_refused() {
     let undeclared = |deed: Deed| {
         let mut rule = rule("r", sense("STATE"), always(vec![count(), deed]));
         rule.manifest.may = vec![May::Count];
@@ -312,18 +311,18 @@ async fn what_a_reflex_does_not_declare_or_cannot_do_is_not_done() {
     ] {
         let world = World::new();
         world.deploy(rule);
-        world.beat(1);
-        let told = world.told("r");
-        let said = told["lately"][0]["why"].as_str().unwrap();
+        world.tick(1);
+        let status = world.status("r");
+        let said = status["lately"][0]["why"].as_str().unwrap();
         assert!(said.contains(why), "{said}");
         assert_eq!(world.seen("r"), 0, "{why}");
     }
 }
 
 #[tokio::test]
-async fn what_is_too_much_to_remember_is_neither_remembered_nor_done() {
+async fn a_reaction_above_the_memory_limit_has_no_effect() {
     let world = World::new();
-    let hoards = |stimulus: &Stimulus, _: &[Entry]| {
+    let oversized = |stimulus: &Stimulus, _: &[Entry]| {
         let mut answer = always(vec![count()])(stimulus, &[]);
         if let Ok(Ok(reaction)) = &mut answer {
             let (name, value) = ("n".into(), Value::Text("x".repeat(17 * 1024)));
@@ -331,21 +330,21 @@ async fn what_is_too_much_to_remember_is_neither_remembered_nor_done() {
         }
         answer
     };
-    let mut hoarder = rule("hoarder", sense("STATE"), hoards);
-    hoarder.manifest.memory = vec![Cell {
+    let mut oversized_rule = rule("hoarder", sense("STATE"), oversized);
+    oversized_rule.manifest.memory = vec![Cell {
         name: "n".into(),
         of: Scalar::String,
     }];
-    world.deploy(hoarder);
-    world.beat(1);
-    let told = world.told("hoarder");
-    assert_eq!((world.seen("hoarder"), &told["groups"]), (0, &0.into()));
-    let why = told["lately"][0]["why"].as_str().unwrap();
+    world.deploy(oversized_rule);
+    world.tick(1);
+    let status = world.status("hoarder");
+    assert_eq!((world.seen("hoarder"), &status["groups"]), (0, &0.into()));
+    let why = status["lately"][0]["why"].as_str().unwrap();
     assert!(why.contains("bytes of text"), "{why}");
 }
 
 #[tokio::test]
-async fn no_message_passes_a_rule_by_being_too_much_to_remember() {
+async fn exceeding_the_memory_limit_does_not_bypass_a_rule() {
     let remembers = |stimulus: &Stimulus, _: &[Entry]| {
         let Cause::Request(request) = &stimulus.cause else {
             return sleeps();
@@ -370,17 +369,17 @@ async fn no_message_passes_a_rule_by_being_too_much_to_remember() {
         (10, "denied the request: no"),
         (10_000, "try a shorter one"),
     ] {
-        let told = failure(world.ask("helper", send(&"x".repeat(length))).await);
-        assert_eq!(told.kind, FailureKind::Denied);
-        assert!(told.message.ends_with(why), "{}", told.message);
+        let status = failure(world.ask("helper", send(&"x".repeat(length))).await);
+        assert_eq!(status.kind, FailureKind::Denied);
+        assert!(status.message.ends_with(why), "{}", status.message);
     }
-    let told = world.told("guard");
-    let why = told["lately"][1]["why"].as_str().unwrap();
-    assert!(why.contains("bytes of text"), "{told}");
+    let status = world.status("guard");
+    let why = status["lately"][1]["why"].as_str().unwrap();
+    assert!(why.contains("bytes of text"), "{status}");
 }
 
 #[tokio::test]
-async fn a_reflex_runs_for_each_group_and_remembers_each_apart() {
+async fn a_grouped_reflex_has_separate_memory_for_each_group() {
     let world = World::new();
     for target in [Some("helper"), Some("other"), Some("helper"), None] {
         once(world.ask("", signal("WARNING", target)).await).unwrap();
@@ -421,21 +420,21 @@ async fn a_reflex_runs_for_each_group_and_remembers_each_apart() {
         group_by: Some(GroupBy::Target),
     };
     world.deploy(rule("counter", grouped, counts));
-    world.beat(1);
+    world.tick(1);
     assert_eq!(
-        (world.seen("counter"), &world.told("counter")["groups"]),
+        (world.seen("counter"), &world.status("counter")["groups"]),
         (0, &2.into())
     );
-    world.beat(2);
+    world.tick(2);
     assert_eq!(world.seen("counter"), 3, "two for helper and one for other");
-    // What was remembered is there for the next process.
+    // The memory is persisted.
     world.reflexes.save().unwrap();
     let stored = world.store.reflex_memory("counter\0").unwrap();
     assert_eq!(stored.len(), 2);
 }
 
 #[tokio::test]
-async fn what_a_reflex_remembers_can_be_forgotten_also_when_it_is_gone() {
+async fn memory_can_be_cleared_also_after_the_reflex_is_removed() {
     let world = World::new();
     let counts = |stimulus: &Stimulus, memory: &[Entry]| match stimulus.now.seconds {
         0 => sleeps(),
@@ -456,14 +455,14 @@ async fn what_a_reflex_remembers_can_be_forgotten_also_when_it_is_gone() {
     let path = ("delete", "/v1/reflexes/{name}/memory");
     for (hour, is_gone) in [(1, false), (3, true)] {
         world.deploy(rule("counter", sense("STATE"), counts));
-        world.beat(hour);
+        world.tick(hour);
         if is_gone {
             world.reflexes.withdraw("counter");
         }
-        let told = answered(&world, path, "", forget()).await;
-        assert_eq!(told, serde_json::json!({ "name": name(), "groups": 1 }));
+        let status = answered(&world, path, "", forget()).await;
+        assert_eq!(status, serde_json::json!({ "name": name(), "groups": 1 }));
         world.deploy(rule("counter", sense("STATE"), counts));
-        world.beat(hour + 1);
+        world.tick(hour + 1);
         assert_eq!(world.seen("counter"), 0, "{is_gone}");
         answered(&world, path, "", forget()).await;
     }
@@ -476,7 +475,7 @@ async fn what_a_reflex_remembers_can_be_forgotten_also_when_it_is_gone() {
 }
 
 #[tokio::test]
-async fn what_is_remembered_of_a_target_is_not_of_the_source_of_that_name() {
+async fn a_target_and_a_source_of_one_name_have_separate_memory() {
     let world = World::new();
     once(world.ask("", signal("WARNING", Some("ada"))).await).unwrap();
     let counts = |stimulus: &Stimulus, memory: &[Entry]| match stimulus.group.as_deref() {
@@ -504,33 +503,33 @@ async fn what_is_remembered_of_a_target_is_not_of_the_source_of_that_name() {
             group_by: Some(by),
         };
         world.deploy(version(&hour.to_string(), rule("counter", grouped, counts)));
-        world.beat(hour);
+        world.tick(hour);
         assert_eq!(world.seen("counter"), seen, "{by:?}");
-        assert_eq!(world.told("counter")["fired"], hour);
+        assert_eq!(world.status("counter")["fired"], hour);
     }
 }
 
 #[tokio::test]
-async fn nobody_waits_for_the_memory_of_a_rule_that_reacts_elsewhere() {
+async fn a_remote_rule_does_not_lock_its_memory_while_it_runs() {
     let world = World::new();
     let reflexes = Arc::clone(&world.reflexes);
     let is_looked_at_meanwhile = move |stimulus: &Stimulus, _: &[Entry]| {
         if stimulus.now.seconds > 0 {
-            let (reflexes, (tell, told)) = (Arc::clone(&reflexes), std::sync::mpsc::channel());
+            let (reflexes, (tell, status)) = (Arc::clone(&reflexes), std::sync::mpsc::channel());
             std::thread::spawn(move || tell.send(reflexes.describe("far").is_ok()));
-            assert_eq!(told.recv_timeout(PATIENCE), Ok(true));
+            assert_eq!(status.recv_timeout(LONG_TIMEOUT), Ok(true));
         }
         always(vec![count()])(stimulus, &[])
     };
     let mut far = rule("far", sense("STATE"), is_looked_at_meanwhile);
     far.is_elsewhere = true;
     world.deploy(far);
-    world.beat(1);
+    world.tick(1);
     assert_eq!(world.seen("far"), 1);
 }
 
 #[tokio::test]
-async fn a_rule_that_nobody_answers_for_is_asked_once_and_not_to_blame() {
+async fn an_unreachable_remote_rule_is_tried_once_and_not_rolled_back() {
     let world = World::new();
     let asked = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&asked);
@@ -552,12 +551,12 @@ async fn a_rule_that_nobody_answers_for_is_asked_once_and_not_to_blame() {
     let refused = failure(world.ask("helper", send("hello")).await);
     assert!(refused.message.contains("is unavailable"), "{refused}");
     assert_eq!(asked.load(Ordering::Relaxed), before + 1);
-    let told = world.told("far");
+    let status = world.status("far");
     assert_eq!(
-        (&told["version"], &told["state"]),
+        (&status["version"], &status["state"]),
         (&"2".into(), &"running".into())
     );
-    assert_eq!(told["lately"][1]["came"], "failed");
+    assert_eq!(status["lately"][1]["came"], "failed");
 }
 
 #[tokio::test]
@@ -582,13 +581,13 @@ async fn a_reflex_that_pauses_is_not_run() {
             lasts: NANOS,
         });
         world.deploy(rule);
-        (1..=3).for_each(|hour| world.beat(hour));
+        (1..=3).for_each(|hour| world.tick(hour));
         assert_eq!(world.seen("r"), runs, "{pause:?}");
     }
 }
 
 #[tokio::test]
-async fn a_group_that_is_forgotten_for_a_new_one_is_counted() {
+async fn an_evicted_group_is_counted() {
     let world = World::new();
     let known = (0..1_000).map(|number| (format!("counter\0{number}"), Some(b"[]".to_vec())));
     world.store.change_reflex_memory(&known.collect()).unwrap();
@@ -606,18 +605,18 @@ async fn a_group_that_is_forgotten_for_a_new_one_is_counted() {
         }))
     };
     world.deploy(rule("counter", grouped, remembers));
-    world.beat(1);
-    let told = world.told("counter");
+    world.tick(1);
+    let status = world.status("counter");
     assert_eq!(
-        (&told["groups"], &told["forgotten"]),
+        (&status["groups"], &status["forgotten"]),
         (&1_000.into(), &1.into())
     );
     let did = serde_json::json!(["remember"]);
-    assert_eq!(told["lately"][0]["did"], did);
+    assert_eq!(status["lately"][0]["did"], did);
 }
 
 #[tokio::test]
-async fn a_clock_that_goes_back_repeats_no_hour_and_one_that_was_wrong_stops_none() {
+async fn a_clock_correction_neither_repeats_nor_stops_a_schedule() {
     const HOUR_MS: u64 = 3_600_000;
     let world = World::new();
     let hourly = Trigger::Schedule(Schedule::Cron("0 * * * *".into()));
@@ -625,7 +624,7 @@ async fn a_clock_that_goes_back_repeats_no_hour_and_one_that_was_wrong_stops_non
     let next = (NOW_MS / HOUR_MS + 1) * HOUR_MS;
     for (steady, wall_ms, seen) in [
         (3_600, next, 1),
-        // Put right by some seconds: the same hour comes again.
+        // Set back by seconds: the same hour passes again.
         (3_635, next - 5_000, 1),
         (3_670, next + 30_000, 1),
         (7_240, next + HOUR_MS, 2),
@@ -642,7 +641,7 @@ async fn a_clock_that_goes_back_repeats_no_hour_and_one_that_was_wrong_stops_non
 }
 
 #[tokio::test]
-async fn a_clock_that_is_set_back_silences_no_schedule_until_it_is_as_late_again() {
+async fn a_schedule_keeps_running_after_the_clock_is_set_back() {
     const MINUTE_MS: u64 = 60_000;
     let next = (NOW_MS / MINUTE_MS + 1) * MINUTE_MS;
     for schedule in [
@@ -667,7 +666,7 @@ async fn a_clock_that_is_set_back_silences_no_schedule_until_it_is_as_late_again
 }
 
 #[tokio::test]
-async fn what_runs_daily_does_so_in_a_mesh_that_begins_anew_each_day() {
+async fn a_daily_schedule_runs_in_a_mesh_that_restarts_every_day() {
     const DAY_MS: u64 = 86_400_000;
     let world = World::new();
     let daily = Trigger::Schedule(Schedule::Every(Duration::from_secs(86_400)));
@@ -687,7 +686,7 @@ async fn what_runs_daily_does_so_in_a_mesh_that_begins_anew_each_day() {
 }
 
 #[tokio::test]
-async fn reflexes_that_wake_each_other_are_cut_and_their_neighbour_is_not() {
+async fn a_loop_of_reflexes_is_stopped_without_affecting_others() {
     let world = World::new();
     world.tend();
     let answers = |from: &'static str, to: &'static str| {
@@ -704,14 +703,14 @@ async fn reflexes_that_wake_each_other_are_cut_and_their_neighbour_is_not() {
     world.deploy(answers("WARNING", "STATE"));
     world.deploy(rule("neighbour", sense("WARNING"), always(vec![count()])));
     once(world.ask("", signal("STATE", None)).await).unwrap();
-    let is_cut = |name: &str| world.told(name)["state"] == "stopped";
+    let is_cut = |name: &str| world.status(name)["state"] == "stopped";
     for hour in 1..60 {
         if is_cut("warning") || is_cut("state") {
             break;
         }
         let before = world.outcomes().len();
         let fired = world.seen("warning") + world.seen("state");
-        world.beat(hour);
+        world.tick(hour);
         let sent = (world.seen("warning") + world.seen("state") - fired) as usize;
         until(|| world.outcomes().len() == before + sent).await;
     }
@@ -720,17 +719,17 @@ async fn reflexes_that_wake_each_other_are_cut_and_their_neighbour_is_not() {
     } else {
         "state"
     };
-    let told = world.told(cut);
-    let why = told["lately"][0]["why"].as_str().unwrap();
+    let status = world.status(cut);
+    let why = status["lately"][0]["why"].as_str().unwrap();
     assert!(
         why.contains("reflexes trigger each other in a cycle: `"),
-        "{told}"
+        "{status}"
     );
-    assert_eq!(world.told("neighbour")["state"], "running");
+    assert_eq!(world.status("neighbour")["state"], "running");
 }
 
 #[tokio::test]
-async fn who_errs_is_stopped_and_its_neighbour_goes_on() {
+async fn a_failing_reflex_is_stopped_without_affecting_others() {
     let world = World::new();
     world.deploy(rule("bad", sense("STATE"), |stimulus, _| {
         match stimulus.now.seconds {
@@ -739,9 +738,9 @@ async fn who_errs_is_stopped_and_its_neighbour_goes_on() {
         }
     }));
     world.deploy(rule("good", sense("STATE"), always(vec![count()])));
-    world.beat(1);
+    world.tick(1);
     assert_eq!(world.seen("good"), 1);
-    let why = world.told("bad")["lately"][0]["why"]
+    let why = world.status("bad")["lately"][0]["why"]
         .as_str()
         .unwrap()
         .to_owned();
@@ -761,7 +760,7 @@ async fn who_errs_is_stopped_and_its_neighbour_goes_on() {
 }
 
 #[tokio::test]
-async fn a_new_version_takes_over_and_is_taken_back_if_it_errs() {
+async fn a_failing_new_version_is_rolled_back() {
     let world = World::new();
     let first = || version("1", rule("r", sense("STATE"), always(vec![count()])));
     assert_eq!(world.deploy(first()), Deployment::New);
@@ -779,37 +778,37 @@ async fn a_new_version_takes_over_and_is_taken_back_if_it_errs() {
     };
     world.deploy(first());
     assert_eq!(world.deploy(bad()), Deployment::Replaced);
-    world.beat_on_trial();
-    let told = world.told("r");
-    assert_eq!(told["version"], "1", "{told}");
-    assert_eq!(told["lately"][0]["came"], "rolled-back");
-    let why = told["rolled_back"].as_str().unwrap();
-    assert!(why.starts_with("version 2 was rolled back: "), "{told}");
+    world.tick_in_trial();
+    let status = world.status("r");
+    assert_eq!(status["version"], "1", "{status}");
+    assert_eq!(status["lately"][0]["came"], "rolled-back");
+    let why = status["rolled_back"].as_str().unwrap();
+    assert!(why.starts_with("version 2 was rolled back: "), "{status}");
     assert_eq!(world.reflexes.troubles(), [format!("`r`: {why}")]);
     let again = world.reflexes.took_over("r").unwrap();
     assert_eq!((&*again.manifest().version, again.component()), ("1", None));
-    world.beat(1);
+    world.tick(1);
     assert_eq!(world.seen("r"), 1, "woken as its version in force says");
     assert_eq!(world.deploy(bad()), Deployment::Unchanged, "it was tried");
     assert!(world.reflexes.withdraw("r") && !world.reflexes.withdraw("r"));
-    world.beat(2);
+    world.tick(2);
     assert!(world.reflexes.names().is_empty());
 }
 
 #[tokio::test]
-async fn a_new_version_may_not_sense_what_the_one_before_it_might() {
+async fn a_new_version_does_not_inherit_the_permission_to_sense() {
     let world = World::new();
     world.policy.forbid("r", Action::Sense, "INTENT");
     for (hour, kind, seen) in [(1, "WARNING", 1), (2, "INTENT", 1), (3, "WARNING", 2)] {
         let counts = rule("r", sense(kind), always(vec![count()]));
         world.deploy(version(&hour.to_string(), counts));
-        world.beat(hour);
+        world.tick(hour);
         assert_eq!(world.seen("r"), seen, "{kind}");
     }
 }
 
 #[tokio::test]
-async fn a_version_that_errs_late_does_not_undo_the_one_after_it() {
+async fn a_late_failure_of_an_old_version_does_not_roll_back_its_successor() {
     let world = World::new();
     let reflexes = Arc::clone(&world.reflexes);
     let quiet = |number: &str| version(number, rule("r", sense("STATE"), |_, _| sleeps()));
@@ -824,18 +823,18 @@ async fn a_version_that_errs_late_does_not_undo_the_one_after_it() {
     };
     world.deploy(quiet("1"));
     world.deploy(version("2", rule("r", sense("STATE"), overtaken)));
-    world.beat_on_trial();
-    let told = world.told("r");
+    world.tick_in_trial();
+    let status = world.status("r");
     assert_eq!(
-        (&told["version"], &told["state"]),
+        (&status["version"], &status["state"]),
         (&"3".into(), &"running".into())
     );
-    assert!(told["rolled_back"].is_null(), "{told}");
+    assert!(status["rolled_back"].is_null(), "{status}");
 }
 
 #[tokio::test]
-async fn a_rule_leads_questions_ahead_of_what_is_weighed() {
-    let leads = |agent: &str| {
+async fn a_route_action_takes_precedence_over_scoring() {
+    let routes = |agent: &str| {
         rule(
             "billing-first",
             ANY_REQUEST,
@@ -844,7 +843,7 @@ async fn a_rule_leads_questions_ahead_of_what_is_weighed() {
     };
     let world = World::new();
     world.agent.will(Act::Answer(costly(1)));
-    world.deploy(leads("other"));
+    world.deploy(routes("other"));
     let reply = world.ask("", send("fold paper boats")).await;
     assert_eq!(reply.head.agent.as_deref(), Some("other"));
     assert_eq!(reply.head.method.as_deref(), Some("rule"));
@@ -857,7 +856,7 @@ async fn a_rule_leads_questions_ahead_of_what_is_weighed() {
         decided["reason"],
         "the rule `billing-first` leads this to `other`"
     );
-    // Who names an agent gets that one, and nobody is led where they may not go.
+    // A call by name ignores the rule, and a rule cannot route to a forbidden agent.
     world.agent.will(Act::Answer(costly(1)));
     let reply = world.ask("helper", send("hello")).await;
     assert_eq!(reply.head.agent.as_deref(), Some("helper"));
@@ -867,7 +866,7 @@ async fn a_rule_leads_questions_ahead_of_what_is_weighed() {
 }
 
 #[tokio::test]
-async fn a_rule_refuses_requests_and_says_why_to_those_who_may_see_the_agent() {
+async fn a_deny_reason_is_shown_only_to_callers_who_may_list_the_agent() {
     let refuses = || {
         let to = Some("helper".to_owned());
         let react = always(vec![Deed::Deny("not at night".into())]);
@@ -875,9 +874,9 @@ async fn a_rule_refuses_requests_and_says_why_to_those_who_may_see_the_agent() {
     };
     let world = World::new();
     world.deploy(refuses());
-    let told = failure(world.ask("helper", send("hello")).await);
+    let status = failure(world.ask("helper", send("hello")).await);
     assert_eq!(
-        (told.kind, &*told.message),
+        (status.kind, &*status.message),
         (
             FailureKind::Denied,
             "the rule `night` denied the request: not at night"
@@ -890,14 +889,14 @@ async fn a_rule_refuses_requests_and_says_why_to_those_who_may_see_the_agent() {
     world.policy.forbid("ada", Action::List, "helper");
     let hidden = failure(world.ask("helper", send("hello")).await);
     assert_eq!(hidden.kind, FailureKind::UnknownAgent);
-    // A reflex before it, by name, may let a request pass unseen by it.
+    // An `allow` from a reflex whose name sorts first skips this one.
     world.deploy(rule("guests", ANY_REQUEST, always(vec![Deed::Allow])));
     world.agent.will(Act::Answer(costly(1)));
     once(world.ask_as("eve", "helper", send("hello")).await).unwrap();
 }
 
 #[tokio::test]
-async fn a_rule_guards_an_agent_by_whatever_way_a_request_comes_there() {
+async fn a_guard_applies_however_the_request_reaches_its_agent() {
     let world = World::new();
     let begun = Act::Answer(task("t1", "TASK_STATE_WORKING"));
     world.agent.will(begun);
@@ -910,8 +909,8 @@ async fn a_rule_guards_an_agent_by_whatever_way_a_request_comes_there() {
     };
     let to = Some("helper".to_owned());
     world.deploy(rule("night", Trigger::Request { to, from: None }, refuses));
-    let leads = vec![count(), Deed::Route("helper".into())];
-    world.deploy(rule("leader", ANY_REQUEST, always(leads)));
+    let routes = vec![count(), Deed::Route("helper".into())];
+    world.deploy(rule("leader", ANY_REQUEST, always(routes)));
     for (target, operation) in [
         ("helper", send("hello")),
         ("", send("hello")),
@@ -919,10 +918,10 @@ async fn a_rule_guards_an_agent_by_whatever_way_a_request_comes_there() {
         ("", route("hello")),
         ("", Operation::GetTask(task_call("t1"))),
     ] {
-        let told = failure(world.ask(target, operation).await);
-        assert_eq!(told.kind, FailureKind::Denied);
+        let status = failure(world.ask(target, operation).await);
+        assert_eq!(status.kind, FailureKind::Denied);
         assert_eq!(
-            told.message,
+            status.message,
             "the rule `night` denied the request: not at night"
         );
         let last = world.outcomes().pop().unwrap();
@@ -932,14 +931,14 @@ async fn a_rule_guards_an_agent_by_whatever_way_a_request_comes_there() {
     assert_eq!(value(&listed)["tasks"], serde_json::json!([]));
     let seen = (world.seen("night"), world.seen("leader"));
     assert_eq!(seen, (6, 6), "each request once");
-    // Who lets a question pass says nothing of the agent that it is led to.
+    // An `allow` before routing does not skip the guards of the chosen agent.
     world.deploy(rule("lenient", ANY_REQUEST, always(vec![Deed::Allow])));
-    let told = failure(world.ask("", send("hello")).await);
-    assert_eq!(told.kind, FailureKind::Denied);
+    let status = failure(world.ask("", send("hello")).await);
+    assert_eq!(status.kind, FailureKind::Denied);
 }
 
 #[tokio::test]
-async fn a_rule_holds_back_what_is_led_to_its_agent_and_leads_it_no_further() {
+async fn a_guard_limits_routed_requests_and_cannot_reroute_them() {
     let world = World::new();
     let limit = Deed::Limit(Limit {
         agent: Some("helper".into()),
@@ -954,8 +953,8 @@ async fn a_rule_holds_back_what_is_led_to_its_agent_and_leads_it_no_further() {
     let to = Some("helper".to_owned());
     let holds = always(vec![limit, Deed::Route("other".into())]);
     world.deploy(rule("holder", Trigger::Request { to, from: None }, holds));
-    let leads = always(vec![Deed::Route("helper".into())]);
-    world.deploy(rule("leader", ANY_REQUEST, leads));
+    let routes = always(vec![Deed::Route("helper".into())]);
+    world.deploy(rule("leader", ANY_REQUEST, routes));
     world.agent.will(Act::Answer(costly(1)));
     let reply = world.ask("", send("one")).await;
     assert_eq!(reply.head.agent.as_deref(), Some("helper"));
@@ -964,8 +963,8 @@ async fn a_rule_holds_back_what_is_led_to_its_agent_and_leads_it_no_further() {
 }
 
 #[tokio::test]
-async fn a_message_that_a_rule_cannot_judge_stops_it_for_nobody() {
-    let judges = |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
+async fn a_message_that_a_rule_cannot_evaluate_does_not_disable_the_rule() {
+    let evaluates = |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
         Cause::Request(request) if request.text.len() > 3_000 => Ok(Err(Fault {
             place: "when".into(),
             reason: "more memory than a reflex may have".into(),
@@ -978,7 +977,7 @@ async fn a_message_that_a_rule_cannot_judge_stops_it_for_nobody() {
     };
     for may_deny in [true, false] {
         let world = World::new();
-        let mut guard = version("2", rule("guard", ANY_REQUEST, judges));
+        let mut guard = version("2", rule("guard", ANY_REQUEST, evaluates));
         guard
             .manifest
             .may
@@ -990,16 +989,16 @@ async fn a_message_that_a_rule_cannot_judge_stops_it_for_nobody() {
             let reply = once(world.ask("helper", send(&"x".repeat(length))).await);
             assert_eq!(reply.is_err(), may_deny, "{reply:?}");
         }
-        let told = world.told("guard");
+        let status = world.status("guard");
         assert_eq!(
-            (&told["version"], &told["state"]),
+            (&status["version"], &status["state"]),
             (&"2".into(), &"running".into())
         );
-        let lately = told["lately"].as_array().unwrap();
-        assert!(lately.iter().any(|one| one["came"] == "failed"), "{told}");
+        let recent = status["lately"].as_array().unwrap();
+        assert!(recent.iter().any(|one| one["came"] == "failed"), "{status}");
         if may_deny {
-            let told = failure(world.ask("helper", send("secret")).await);
-            assert!(told.message.ends_with("no secrets"), "{}", told.message);
+            let status = failure(world.ask("helper", send("secret")).await);
+            assert!(status.message.ends_with("no secrets"), "{}", status.message);
         }
     }
 }
@@ -1012,7 +1011,7 @@ fn no_such_key() -> Answer {
 }
 
 #[tokio::test]
-async fn a_rule_that_faults_on_requests_stays_in_force_and_is_told_of() {
+async fn a_rule_that_faults_on_requests_stays_active_and_is_reported() {
     let world = World::new();
     world.deploy(rule("guard", ANY_REQUEST, |_, _| no_such_key()));
     assert!(world.reflexes.faults().is_empty());
@@ -1020,9 +1019,9 @@ async fn a_rule_that_faults_on_requests_stays_in_force_and_is_told_of() {
         let refused = failure(world.ask("helper", send("hello")).await);
         assert_eq!(refused.kind, FailureKind::Denied);
     }
-    assert_eq!(world.told("guard")["state"], "running");
-    let told = "`guard`: cannot evaluate `when`: no such key (such requests are refused)";
-    assert_eq!(world.reflexes.faults(), [told]);
+    assert_eq!(world.status("guard")["state"], "running");
+    let status = "`guard`: cannot evaluate `when`: no such key (such requests are refused)";
+    assert_eq!(world.reflexes.faults(), [status]);
     assert!(world.reflexes.troubles().is_empty());
     // Another version has not faulted yet.
     world.deploy(version("2", rule("guard", ANY_REQUEST, |_, _| sleeps())));
@@ -1030,30 +1029,30 @@ async fn a_rule_that_faults_on_requests_stays_in_force_and_is_told_of() {
 }
 
 #[tokio::test]
-async fn a_new_version_that_only_faults_is_taken_back_if_the_one_before_it_does_not() {
-    let judges = |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
+async fn a_version_that_always_faults_is_rolled_back_to_a_working_one() {
+    let evaluates = |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
         Cause::Request(request) if request.text == "odd" => no_such_key(),
         _ => sleeps(),
     };
     for (words, in_force) in [("hello", "1"), ("odd", "2")] {
         let world = World::new();
-        world.deploy(rule("guard", ANY_REQUEST, judges));
+        world.deploy(rule("guard", ANY_REQUEST, evaluates));
         world.deploy(version(
             "2",
             rule("guard", ANY_REQUEST, |_, _| no_such_key()),
         ));
         for run in 1..=20 {
-            assert_eq!(world.told("guard")["version"], "2", "before run {run}");
+            assert_eq!(world.status("guard")["version"], "2", "before run {run}");
             let refused = failure(world.ask("helper", send(words)).await);
             assert_eq!(refused.kind, FailureKind::Denied);
         }
-        assert_eq!(world.told("guard")["version"], in_force, "{words}");
+        assert_eq!(world.status("guard")["version"], in_force, "{words}");
     }
 }
 
 #[tokio::test]
-async fn a_reaction_may_send_much_and_sends_no_more_while_that_is_under_way() {
-    // Nobody takes what it sends.
+async fn a_reflex_with_too_many_actions_in_flight_sends_no_more() {
+    // The task that executes actions is not running.
     let world = World::new();
     let mut wants = vec![emit("WARNING"); 99];
     wants.push(Deed::Deny("no".into()));
@@ -1062,16 +1061,16 @@ async fn a_reaction_may_send_much_and_sends_no_more_while_that_is_under_way() {
         let refused = failure(world.ask("helper", send("hello")).await);
         assert_eq!(refused.kind, FailureKind::Denied);
     }
-    let told = world.told("busy");
-    let first = told["lately"][1]["did"].as_array().unwrap();
-    assert_eq!(first.len(), 100, "{told}");
+    let status = world.status("busy");
+    let first = status["lately"][1]["did"].as_array().unwrap();
+    assert_eq!(first.len(), 100, "{status}");
     let rest = "skipped emit, call and log actions: more than 32 of its calls and pheromones are in flight";
     let then = serde_json::json!(["deny", rest]);
-    assert_eq!(told["lately"][0]["did"], then);
+    assert_eq!(status["lately"][0]["did"], then);
 }
 
 #[tokio::test]
-async fn a_limit_holds_messages_back_and_says_for_how_long() {
+async fn a_limit_refuses_messages_with_a_retry_time() {
     let world = World::new();
     let limit = Deed::Limit(Limit {
         agent: Some("helper".into()),
@@ -1097,22 +1096,22 @@ async fn a_limit_holds_messages_back_and_says_for_how_long() {
     let last = world.outcomes().pop().unwrap();
     assert_eq!(last.spec.decision.outcome, DecisionOutcome::Denied);
     assert_eq!(last.spec.decision.policy, "reflex:limiter");
-    for (who, agent) in [("ada", "other"), ("eve", "helper")] {
+    for (principal, agent) in [("ada", "other"), ("eve", "helper")] {
         world.agent.will(Act::Answer(costly(1)));
-        once(world.ask_as(who, agent, send("three")).await).unwrap();
+        once(world.ask_as(principal, agent, send("three")).await).unwrap();
     }
-    // Another version begins without it, and leaves none when it is taken back.
+    // A new version starts without the limit, and its own is removed on rollback.
     world.deploy(version("2", rule("limiter", ANY_REQUEST, |_, _| sleeps())));
     world.agent.will(Act::Answer(costly(1)));
     once(world.ask("helper", send("four")).await).unwrap();
-    let errs = move |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
+    let fails = move |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
         Cause::Request(request) if request.text == "err" => fires(vec![Deed::Count(Count {
             name: "undeclared".into(),
             by: 1,
         })]),
         _ => always(vec![limit.clone()])(stimulus, &[]),
     };
-    world.deploy(version("3", rule("limiter", ANY_REQUEST, errs)));
+    world.deploy(version("3", rule("limiter", ANY_REQUEST, fails)));
     world.agent.will(Act::Answer(costly(1)));
     once(world.ask("helper", send("five")).await).unwrap();
     let held = failure(world.ask("helper", send("err")).await);
@@ -1122,7 +1121,7 @@ async fn a_limit_holds_messages_back_and_says_for_how_long() {
     once(world.ask("helper", send("six")).await).unwrap();
 }
 
-/// Marks an agent as failed whenever it is woken.
+/// A rule that marks an agent as failed.
 fn marker() -> Fake {
     let mark = Deed::Mark(Mark {
         agent: "helper".into(),
@@ -1134,10 +1133,10 @@ fn marker() -> Fake {
 }
 
 #[tokio::test]
-async fn a_mark_says_what_an_agents_health_is_and_others_heed_it() {
+async fn a_mark_sets_an_agents_health_for_routing_and_other_reflexes() {
     let world = World::new();
     world.deploy(marker());
-    let heeds = |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
+    let watches = |stimulus: &Stimulus, _: &[Entry]| match &stimulus.cause {
         Cause::Health(change) if change.status == Status::Failed => {
             assert_eq!(change.reason, "three warnings");
             fires(vec![count()])
@@ -1145,9 +1144,9 @@ async fn a_mark_says_what_an_agents_health_is_and_others_heed_it() {
         _ => sleeps(),
     };
     let agent = Some("helper".to_owned());
-    world.deploy(rule("heeder", Trigger::Health { agent }, heeds));
-    world.beat(1);
-    world.beat(2);
+    world.deploy(rule("heeder", Trigger::Health { agent }, watches));
+    world.tick(1);
+    world.tick(2);
     assert_eq!(world.seen("heeder"), 1);
     let shown = value(&once(world.ask("helper", Operation::DescribeAgent).await).unwrap());
     assert_eq!(
@@ -1158,38 +1157,38 @@ async fn a_mark_says_what_an_agents_health_is_and_others_heed_it() {
     world.admin.services.health.round().await;
     let routed = value(&once(world.ask("", route("fold paper boats")).await).unwrap());
     assert_eq!(routed["agent"], "other");
-    // It ends although the clock on the wall stands still.
+    // It expires by the monotonic clock.
     world.policy.forbid("marker", Action::Mark, "helper");
-    world.beat(3);
+    world.tick(3);
     let shown = value(&once(world.ask("helper", Operation::DescribeAgent).await).unwrap());
     assert_eq!(shown["health"], "healthy");
 }
 
 #[tokio::test]
-async fn a_mark_goes_with_the_version_that_set_it() {
+async fn a_mark_is_removed_with_the_version_that_set_it() {
     let world = World::new();
     let health = || async {
         let shown = once(world.ask("helper", Operation::DescribeAgent).await);
         value(&shown.unwrap())["health"].clone()
     };
     world.deploy(marker());
-    world.beat(1);
+    world.tick(1);
     assert_eq!(health().await, "failed");
     world.deploy(version("2", marker()));
     assert_eq!(health().await, "unknown", "replaced");
-    world.beat(2);
+    world.tick(2);
     assert_eq!(health().await, "failed");
     world.reflexes.withdraw("marker");
     assert_eq!(health().await, "unknown", "withdrawn");
 }
 
 #[tokio::test]
-async fn who_may_observe_sees_how_reflexes_are_doing_and_why_they_are_quiet() {
+async fn an_observer_sees_reflex_status_and_why_a_reflex_is_idle() {
     let world = World::new();
     world.deploy(rule("idle", sense("DREAM"), |_, _| sleeps()));
-    let ask = |who: &'static str, name: &str| {
+    let ask = |principal: &'static str, name: &str| {
         let name = name.to_owned();
-        world.ask_as(who, "", Operation::DescribeReflex { name })
+        world.ask_as(principal, "", Operation::DescribeReflex { name })
     };
     let quiet = || async { value(&once(ask("ada", "idle").await).unwrap())["quiet"].clone() };
     assert!(
@@ -1199,7 +1198,7 @@ async fn who_may_observe_sees_how_reflexes_are_doing_and_why_they_are_quiet() {
             .unwrap()
             .starts_with("not triggered yet")
     );
-    world.beat(1);
+    world.tick(1);
     assert!(
         quiet()
             .await

@@ -1,4 +1,4 @@
-//! Streams: the outcome is in the trail before the last event leaves.
+//! Streams. The outcome is recorded before the last event is sent.
 
 use super::world::*;
 use kgents_a2a::Card;
@@ -9,7 +9,7 @@ use kgents_registry::registry::Entry;
 use kgents_types::{FailureKind, McpCall, Operation, Payload};
 use std::sync::atomic::Ordering;
 
-async fn begun(world: &World, events: Vec<Event>) -> EventStream {
+async fn open_stream(world: &World, events: Vec<Event>) -> EventStream {
     world.agent.will(Act::Stream(events));
     match world.ask("helper", stream("hello")).await.body {
         ReplyBody::Events(events) => events,
@@ -17,7 +17,7 @@ async fn begun(world: &World, events: Vec<Event>) -> EventStream {
     }
 }
 
-/// Gives `helper` a card that differs in this.
+/// Edits `helper`'s card.
 pub fn amend(world: &World, change: impl FnOnce(&mut serde_json::Value)) {
     let mut raw = value(card("helper").raw());
     change(&mut raw);
@@ -29,7 +29,7 @@ pub fn amend(world: &World, change: impl FnOnce(&mut serde_json::Value)) {
     world.registry.put(vec![entry]).unwrap();
 }
 
-/// How another task is doing.
+/// A status event of another task.
 fn other(state: &str) -> Event {
     Event::Say(json(serde_json::json!({ "statusUpdate": {
         "taskId": "other", "status": { "state": state },
@@ -41,7 +41,7 @@ fn working() -> Event {
 }
 
 #[tokio::test]
-async fn it_ends_with_the_event_that_ends_the_turn() {
+async fn a_stream_ends_with_a_final_event() {
     for state in [
         "TASK_STATE_COMPLETED",
         "TASK_STATE_FAILED",
@@ -51,7 +51,7 @@ async fn it_ends_with_the_event_that_ends_the_turn() {
     ] {
         let world = World::new();
         let last = Event::Say(task("t1", state));
-        let mut events = begun(&world, vec![working(), last, working()]).await;
+        let mut events = open_stream(&world, vec![working(), last, working()]).await;
         events.next().await.unwrap().unwrap();
         assert!(world.outcomes().is_empty());
         events.next().await.unwrap().unwrap();
@@ -63,16 +63,16 @@ async fn it_ends_with_the_event_that_ends_the_turn() {
 }
 
 #[tokio::test]
-async fn how_another_task_is_doing_does_not_end_it() {
+async fn another_tasks_final_event_does_not_end_the_stream() {
     let world = World::new();
     let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
-    let said = vec![
+    let script = vec![
         working(),
         other("TASK_STATE_INPUT_REQUIRED"),
         other("TASK_STATE_COMPLETED"),
         done,
     ];
-    let mut events = begun(&world, said).await;
+    let mut events = open_stream(&world, script).await;
     for _ in 0..3 {
         events.next().await.unwrap().unwrap();
     }
@@ -84,7 +84,7 @@ async fn how_another_task_is_doing_does_not_end_it() {
 }
 
 #[tokio::test]
-async fn its_task_is_the_one_that_the_request_names() {
+async fn a_stream_follows_the_task_that_the_request_names() {
     let mut follow_up = message("go on");
     follow_up.task_id = Some("t1".into());
     let subscribe = Operation::SubscribeToTask(task_call("t1"));
@@ -95,8 +95,8 @@ async fn its_task_is_the_one_that_the_request_names() {
             .will(Act::Answer(task("t1", "TASK_STATE_WORKING")));
         once(world.ask("helper", send("hello")).await).unwrap();
         let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
-        let said = vec![other("TASK_STATE_COMPLETED"), done];
-        world.agent.will(Act::Stream(said));
+        let script = vec![other("TASK_STATE_COMPLETED"), done];
+        world.agent.will(Act::Stream(script));
         let ReplyBody::Events(mut events) = world.ask("helper", operation).await.body else {
             panic!("a stream is expected");
         };
@@ -108,12 +108,12 @@ async fn its_task_is_the_one_that_the_request_names() {
 }
 
 #[tokio::test]
-async fn it_stays_open_while_the_task_waits_for_credentials() {
+async fn a_stream_stays_open_while_the_task_waits_for_credentials() {
     let waiting = || Event::Say(task("t1", "TASK_STATE_AUTH_REQUIRED"));
     let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
-    for (said, count) in [(vec![waiting(), working(), done], 3), (vec![waiting()], 1)] {
+    for (script, count) in [(vec![waiting(), working(), done], 3), (vec![waiting()], 1)] {
         let world = World::new();
-        let mut events = begun(&world, said).await;
+        let mut events = open_stream(&world, script).await;
         for _ in 0..count {
             events.next().await.unwrap().unwrap();
         }
@@ -121,23 +121,23 @@ async fn it_stays_open_while_the_task_waits_for_credentials() {
         world.ended(DecisionOutcome::Allowed, None).await;
     }
     let world = World::new();
-    let mut events = begun(&world, vec![waiting(), Event::Hang]).await;
+    let mut events = open_stream(&world, vec![waiting(), Event::Hang]).await;
     events.next().await.unwrap().unwrap();
     drop(events);
     world.ended(DecisionOutcome::Allowed, None).await;
 }
 
 #[tokio::test]
-async fn its_usage_is_the_last_total_told() {
+async fn the_last_reported_usage_is_charged() {
     let world = World::new();
-    let told = |n: u64| {
+    let usage = |n: u64| {
         Event::Say(json(serde_json::json!({ "statusUpdate": {
             "taskId": "t1", "status": { "state": "TASK_STATE_WORKING" },
             "metadata": { "usage": { "totalTokens": n } },
         } })))
     };
     let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
-    let mut events = begun(&world, vec![told(10), told(25), done]).await;
+    let mut events = open_stream(&world, vec![usage(10), usage(25), done]).await;
     while let Some(event) = events.next().await {
         event.unwrap();
     }
@@ -146,10 +146,10 @@ async fn its_usage_is_the_last_total_told() {
 }
 
 #[tokio::test]
-async fn a_stream_that_breaks_off_fails_and_says_so_last() {
+async fn a_broken_stream_ends_with_an_error_event() {
     let world = World::new();
     let broken = Event::Fail(FailureKind::InvalidAgentResponse);
-    let mut events = begun(&world, vec![working(), broken, working()]).await;
+    let mut events = open_stream(&world, vec![working(), broken, working()]).await;
     events.next().await.unwrap().unwrap();
     let failed = events.next().await.unwrap().unwrap_err();
     assert_eq!(failed.kind, FailureKind::InvalidAgentResponse);
@@ -159,13 +159,13 @@ async fn a_stream_that_breaks_off_fails_and_says_so_last() {
 }
 
 #[tokio::test]
-async fn a_stream_that_ends_before_its_task_fails_and_settles_what_was_told() {
+async fn a_stream_that_ends_early_fails_and_settles_the_reported_usage() {
     let world = World::new();
-    let told = Event::Say(json(serde_json::json!({ "statusUpdate": {
+    let usage = Event::Say(json(serde_json::json!({ "statusUpdate": {
         "taskId": "t1", "status": { "state": "TASK_STATE_SUBMITTED" },
         "metadata": { "usage": { "totalTokens": 25 } },
     } })));
-    let mut events = begun(&world, vec![told]).await;
+    let mut events = open_stream(&world, vec![usage]).await;
     events.next().await.unwrap().unwrap();
     let failed = events.next().await.unwrap().unwrap_err();
     assert_eq!(failed.kind, FailureKind::InvalidAgentResponse);
@@ -193,9 +193,9 @@ async fn a_stream_that_fails_at_once_or_is_empty_is_answered_like_a_call() {
 }
 
 #[tokio::test]
-async fn a_stream_that_falls_silent_is_ended() {
-    let world = World::hasty();
-    let mut events = begun(&world, vec![working(), Event::Hang]).await;
+async fn an_idle_stream_times_out() {
+    let world = World::with_short_timeout();
+    let mut events = open_stream(&world, vec![working(), Event::Hang]).await;
     events.next().await.unwrap().unwrap();
     let failed = events.next().await.unwrap().unwrap_err();
     assert_eq!(failed.kind, FailureKind::TimedOut);
@@ -206,10 +206,10 @@ async fn a_stream_that_falls_silent_is_ended() {
 }
 
 #[tokio::test]
-async fn losing_the_wait_for_the_last_event_does_not_lose_the_event() {
+async fn a_cancelled_poll_does_not_lose_the_last_event() {
     let world = World::new();
     let done = Event::Say(task("t1", "TASK_STATE_COMPLETED"));
-    let mut events = begun(&world, vec![working(), done]).await;
+    let mut events = open_stream(&world, vec![working(), done]).await;
     events.next().await.unwrap().unwrap();
     world.disk.hold();
     tokio::select! {
@@ -224,7 +224,7 @@ async fn losing_the_wait_for_the_last_event_does_not_lose_the_event() {
 }
 
 #[tokio::test]
-async fn who_subscribes_to_a_task_that_waits_hears_how_it_goes_on() {
+async fn a_subscription_to_a_waiting_task_continues() {
     let waiting = || Event::Say(task("t1", "TASK_STATE_INPUT_REQUIRED"));
     let done = || Event::Say(task("t1", "TASK_STATE_COMPLETED"));
     for (events, count) in [
@@ -251,7 +251,7 @@ async fn who_subscribes_to_a_task_that_waits_hears_how_it_goes_on() {
 }
 
 #[tokio::test]
-async fn of_an_agent_without_streams_the_mesh_makes_one_and_the_agent_has_none() {
+async fn the_mesh_emulates_a_stream_only_for_routed_calls() {
     let world = World::new();
     amend(&world, |card| {
         card["capabilities"]["streaming"] = false.into();
@@ -287,10 +287,10 @@ async fn a_subscription_begins_with_the_task_where_the_agent_speaks_0_3() {
         .will(Act::Answer(task("t1", "TASK_STATE_WORKING")));
     once(world.ask("helper", send("hello")).await).unwrap();
 
-    // Some begin with the task themselves: it is told once.
+    // If the agent sends the task itself, it is not repeated.
     let same = Event::Say(task("t1", "TASK_STATE_WORKING"));
-    for said in [vec![done()], vec![same, done()]] {
-        world.agent.will(Act::Stream(said));
+    for script in [vec![done()], vec![same, done()]] {
+        world.agent.will(Act::Stream(script));
         world.agent.will(Act::Answer(bare("TASK_STATE_WORKING")));
         let ReplyBody::Events(mut events) = world.ask("helper", subscribe()).await.body else {
             panic!("a stream is expected");
@@ -301,7 +301,7 @@ async fn a_subscription_begins_with_the_task_where_the_agent_speaks_0_3() {
         assert!(events.next().await.is_none());
     }
 
-    // Where it just hangs up, it is asked why.
+    // If the agent closes the stream, the mesh fetches the task.
     for (state, has_ended) in [("TASK_STATE_WORKING", false), ("TASK_STATE_CANCELED", true)] {
         world.agent.will(Act::Stream(Vec::new()));
         world.agent.will(Act::Answer(bare("TASK_STATE_WORKING")));
@@ -315,7 +315,7 @@ async fn a_subscription_begins_with_the_task_where_the_agent_speaks_0_3() {
         assert_eq!(status, bare(state).member("status").filter(|_| has_ended));
     }
 
-    // What it says of a task that has ended, if it says anything.
+    // A task that has already ended.
     for opened in [Act::Refuse(-32602), Act::Stream(vec![Event::Hang])] {
         world.agent.will(opened);
         world.agent.will(Act::Answer(bare("TASK_STATE_FAILED")));
@@ -326,7 +326,7 @@ async fn a_subscription_begins_with_the_task_where_the_agent_speaks_0_3() {
 }
 
 #[tokio::test]
-async fn who_listens_to_a_server_hears_nothing_once_it_may_not() {
+async fn an_mcp_subscription_ends_when_its_caller_loses_permission() {
     type Change = fn(&World);
     let expire: Change = |world| world.identity.has_expired.store(true, Ordering::SeqCst);
     let forbid: Change = |world| world.policy.forbid("ada", Action::Invoke, "helper");
@@ -336,7 +336,7 @@ async fn who_listens_to_a_server_hears_nothing_once_it_may_not() {
         Event::Say(json(serde_json::json!({ "method": method, "params": {} })))
     };
     for (change, next, kind) in [
-        // Whether the server has more to tell or not.
+        // With and without further notifications from the server.
         (expire, Event::Hang, FailureKind::Unauthenticated),
         (forbid, news(), FailureKind::Denied),
         (hide, news(), FailureKind::UnknownAgent),
@@ -359,7 +359,7 @@ async fn who_listens_to_a_server_hears_nothing_once_it_may_not() {
             panic!("a stream is expected");
         };
         events.next().await.unwrap().unwrap();
-        // What changes for others does not end it.
+        // A change for another caller does not end it.
         world.policy.forbid("eve", Action::Invoke, "helper");
         events.next().await.unwrap().unwrap();
         change(&world);

@@ -27,7 +27,7 @@ fn operations() -> Vec<Operation> {
 }
 
 #[tokio::test]
-async fn its_owner_reads_cancels_and_continues_it() {
+async fn the_owner_reads_cancels_and_continues_a_task() {
     let world = World::new();
     begin(&world).await;
     for operation in operations() {
@@ -40,7 +40,7 @@ async fn its_owner_reads_cancels_and_continues_it() {
 }
 
 #[tokio::test]
-async fn it_is_found_from_the_root_by_its_id_alone() {
+async fn a_task_is_found_by_its_id_without_naming_the_agent() {
     let world = World::new();
     begin(&world).await;
     world
@@ -75,12 +75,12 @@ async fn one_id_at_two_agents_is_two_tasks() {
 }
 
 #[tokio::test]
-async fn for_everybody_else_and_elsewhere_it_does_not_exist() {
+async fn a_task_is_unknown_to_other_callers_and_at_other_agents() {
     let world = World::new();
     begin(&world).await;
     for operation in operations() {
-        for (who, target) in [("eve", "helper"), ("ada", "other")] {
-            let failed = failure(world.ask_as(who, target, operation.clone()).await);
+        for (principal, target) in [("eve", "helper"), ("ada", "other")] {
+            let failed = failure(world.ask_as(principal, target, operation.clone()).await);
             assert_eq!(failed.kind, FailureKind::TaskNotFound, "{operation:?}");
             let last = world.outcomes().pop().unwrap();
             assert_eq!(last.spec.decision.outcome, DecisionOutcome::Failed);
@@ -91,7 +91,7 @@ async fn for_everybody_else_and_elsewhere_it_does_not_exist() {
 }
 
 #[tokio::test]
-async fn one_that_began_in_a_stream_has_an_owner_from_its_first_event() {
+async fn a_streamed_task_has_an_owner_from_its_first_event() {
     let world = World::new();
     let working = Event::Say(task("t1", "TASK_STATE_WORKING"));
     world.agent.will(Act::Stream(vec![working, Event::Hang]));
@@ -110,7 +110,7 @@ async fn one_that_began_in_a_stream_has_an_owner_from_its_first_event() {
 }
 
 #[tokio::test]
-async fn an_agent_cannot_give_tasks_away_when_it_is_asked_for_one() {
+async fn a_get_response_cannot_grant_ownership_of_another_task() {
     let world = World::new();
     begin(&world).await;
     world
@@ -122,7 +122,7 @@ async fn an_agent_cannot_give_tasks_away_when_it_is_asked_for_one() {
     assert_eq!(failed.kind, FailureKind::TaskNotFound);
 }
 
-/// An answer in a conversation.
+/// A response with this context id.
 fn said(context: &str) -> Act {
     let said = serde_json::json!({ "messageId": "a1", "role": "ROLE_AGENT", "parts": [],
         "contextId": context });
@@ -136,9 +136,9 @@ fn within(context: &str) -> Operation {
 }
 
 #[tokio::test]
-async fn a_conversation_with_an_agent_is_its_callers() {
+async fn a_conversation_belongs_to_its_caller() {
     let world = World::new();
-    // One that the agent gave, and one that the caller made up.
+    // One id from the agent, and one chosen by the caller.
     for begun in [send("hello"), within("mine")] {
         world.agent.will(said("given"));
         once(world.ask("helper", begun).await).unwrap();
@@ -146,12 +146,12 @@ async fn a_conversation_with_an_agent_is_its_callers() {
     for context in ["given", "mine"] {
         let refused = failure(world.ask_as("eve", "helper", within(context)).await);
         assert_eq!(refused.kind, FailureKind::InvalidParams, "{context}");
-        for (who, agent) in [("ada", "helper"), ("eve", "other")] {
+        for (principal, agent) in [("ada", "helper"), ("eve", "other")] {
             world.agent.will(said(context));
-            once(world.ask_as(who, agent, within(context)).await).unwrap();
+            once(world.ask_as(principal, agent, within(context)).await).unwrap();
         }
     }
-    // An agent may have one conversation with several.
+    // An agent may give the same id to several callers.
     world.agent.will(said("given"));
     once(world.ask_as("eve", "helper", send("hello")).await).unwrap();
     world.agent.will(said("given"));

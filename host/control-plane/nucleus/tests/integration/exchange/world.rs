@@ -1,7 +1,7 @@
-//! A mesh whose callers, policies and agents do what a test says.
+//! A test mesh with scripted identity, policy and agents.
 
 pub use super::fakes::{Act, Event};
-use super::fakes::{Counter, FakeAgent, FakeIdentity, FakePolicy, Mailbox, Still};
+use super::fakes::{Counter, FakeAgent, FakeIdentity, FakePolicy, FixedClock, Mailbox};
 use bytes::Bytes;
 use kgents_a2a::Card;
 use kgents_audit::simulation::SimDisk;
@@ -44,26 +44,26 @@ use std::time::Duration;
 pub const NOW_MS: u64 = 1_795_500_000_000;
 /// Tokens the mesh has a day.
 pub const BUDGET: u64 = 1_000;
-/// Long enough for whatever does not hang.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-/// Short enough to wait for what does.
-pub const HASTE: Duration = Duration::from_millis(30);
+/// For operations that should finish.
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+/// For operations that are expected to stall.
+pub const SHORT_TIMEOUT: Duration = Duration::from_millis(30);
 const SOON: Duration = Duration::from_millis(1);
 
-struct Doors {
+struct Deciders {
     router: Router,
     agents: Agents,
     pheromone: Decider,
     health: kgents_engine::Health,
 }
 
-static DOORS: LazyLock<Doors> = LazyLock::new(|| {
+static DECIDERS: LazyLock<Deciders> = LazyLock::new(|| {
     let engine = Engine::new(EngineConfig::default()).unwrap();
     let read = |name: &str| {
         ArtifactFiles::read(&components(), name)
             .unwrap_or_else(|error| panic!("{error}; run `cargo xtask build`"))
     };
-    Doors {
+    Deciders {
         router: Router::load(&engine, &read("router").artifact()).unwrap(),
         agents: Agents::load(&engine, &read("agents").artifact()).unwrap(),
         pheromone: Decider::load(&engine, &read("pheromone").artifact()).unwrap(),
@@ -75,23 +75,23 @@ fn components() -> PathBuf {
     if let Some(given) = std::env::var_os("KGENTS_COMPONENTS") {
         return given.into();
     }
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let target = std::env::var_os("CARGO_TARGET_DIR");
     target
         .map_or_else(|| workspace.join("target"), PathBuf::from)
         .join("components")
 }
 
-/// How a mesh differs from the usual one.
+/// Options of a test mesh.
 pub struct Setup {
     pub strict: bool,
     pub limits: Limits,
     pub disk: SimDisk,
-    /// The state that a mesh before has left.
+    /// State left by an earlier mesh, to test restarts.
     pub left: Option<(Arc<Store>, Log)>,
-    /// How often agents are asked how a task is doing.
+    /// The interval of task polling.
     pub ask: Duration,
-    /// The agent that takes what nobody takes.
+    /// The fallback agent.
     pub fallback: Option<String>,
 }
 
@@ -100,8 +100,8 @@ impl Default for Setup {
         Self {
             strict: false,
             limits: Limits {
-                answer: PATIENCE,
-                idle: PATIENCE,
+                answer: LONG_TIMEOUT,
+                idle: LONG_TIMEOUT,
                 claim_tokens_max: 100_000,
             },
             disk: SimDisk::new(1),
@@ -112,7 +112,7 @@ impl Default for Setup {
     }
 }
 
-/// The mesh.
+/// The test mesh, with handles to its fakes.
 pub struct World {
     pub exchange: Exchange,
     pub admin: Admin,
@@ -127,7 +127,7 @@ pub struct World {
     pub reflexes: Arc<Reflexes>,
     pub counted: ReflexMetrics,
     pub store: Arc<Store>,
-    /// What callers were notified of.
+    /// Records webhook deliveries.
     pub mailbox: Arc<Mailbox>,
     pub pushed: PushMetrics,
     pub push: Arc<Push>,
@@ -139,11 +139,11 @@ impl World {
         Self::with(Setup::default())
     }
 
-    /// With a limit that is soon over.
-    pub fn hasty() -> Self {
+    /// A mesh whose calls time out quickly.
+    pub fn with_short_timeout() -> Self {
         let limits = Limits {
-            answer: HASTE,
-            idle: HASTE,
+            answer: SHORT_TIMEOUT,
+            idle: SHORT_TIMEOUT,
             claim_tokens_max: 100_000,
         };
         Self::with(Setup {
@@ -158,7 +158,7 @@ impl World {
             let store = Store::open(&dir.path().join("state.redb"));
             (Arc::new(store.unwrap()), open_log(&setup.disk))
         });
-        let clock: Arc<dyn Clock> = Arc::new(Still);
+        let clock: Arc<dyn Clock> = Arc::new(FixedClock);
         let registry = Registry::open(
             Arc::clone(&store),
             Embedder::new(None, Arc::clone(&store)),
@@ -190,9 +190,9 @@ impl World {
         let trainer = Arc::new(Trainer::idle(
             Arc::clone(&registry),
             feedback,
-            DOORS.router.clone(),
+            DECIDERS.router.clone(),
         ));
-        let pheromones = Pheromones::open(DOORS.pheromone.clone(), Arc::clone(&store));
+        let pheromones = Pheromones::open(DECIDERS.pheromone.clone(), Arc::clone(&store));
         let pheromones = Arc::new(pheromones.unwrap());
         let health = health(&agent, &registry, clock.clone());
         let counted = ReflexMetrics::default();
@@ -222,7 +222,7 @@ impl World {
             registry: registry.clone(),
             trainer,
             own: Arc::new(BuiltinAgents {
-                agents: DOORS.agents.clone(),
+                agents: DECIDERS.agents.clone(),
                 journal: journal.clone(),
                 evidence: evidence.clone(),
                 policy: policy.clone(),
@@ -272,16 +272,18 @@ impl World {
         }
     }
 
-    /// `ada` asks for this.
+    /// Runs an operation as `ada`.
     pub async fn ask(&self, target: &str, operation: Operation) -> Reply {
         self.ask_as("ada", target, operation).await
     }
 
-    pub async fn ask_as(&self, who: &str, target: &str, operation: Operation) -> Reply {
-        self.exchange.run(arrival(who, target, operation)).await
+    pub async fn ask_as(&self, principal: &str, target: &str, operation: Operation) -> Reply {
+        self.exchange
+            .run(arrival(principal, target, operation))
+            .await
     }
 
-    /// Everything in the trail that is durable.
+    /// The durable records of the audit log.
     pub fn records(&self) -> Vec<Record> {
         let replay = self.log.replay(Position::START);
         replay.map(|record| record.unwrap().1).collect()
@@ -296,7 +298,7 @@ impl World {
         self.records().into_iter().filter_map(outcome).collect()
     }
 
-    /// The one outcome there is, after waiting for it.
+    /// Waits for the only outcome.
     pub async fn outcome(&self) -> AgentAuditEvent {
         until(|| !self.outcomes().is_empty()).await;
         let mut outcomes = self.outcomes();
@@ -304,8 +306,7 @@ impl World {
         outcomes.remove(0)
     }
 
-    /// The one outcome is this, for this reason; nothing is under way and
-    /// nothing is set aside any more.
+    /// Checks the only outcome and its reason, and that no call or reservation remains open.
     pub async fn ended(&self, outcome: DecisionOutcome, reason: Option<&str>) -> AgentAuditEvent {
         let event = self.outcome().await;
         assert_eq!(event.spec.decision.outcome, outcome, "{event:?}");
@@ -327,7 +328,7 @@ impl World {
     }
 }
 
-/// Tries often.
+/// A push service with short retry intervals.
 fn push(
     store: &Arc<Store>,
     mailbox: &Arc<Mailbox>,
@@ -366,7 +367,7 @@ fn routing(
 ) -> Arc<Routing> {
     let directory = evidence.directory();
     Arc::new(Routing::new(routing::Parts {
-        router: DOORS.router.clone(),
+        router: DECIDERS.router.clone(),
         evidence: evidence.clone(),
         policy: policy.clone(),
         model: trainer.clone(),
@@ -377,7 +378,7 @@ fn routing(
     }))
 }
 
-/// Signs for the address that [`arrival`] names; trusts nobody.
+/// A card service that signs for the address in [`arrival`] and trusts no key.
 fn cards(dir: &tempfile::TempDir, agent: &Arc<FakeAgent>) -> Arc<Cards> {
     let settings = cards::Settings {
         addresses: vec!["http://mesh.example".into()],
@@ -388,29 +389,29 @@ fn cards(dir: &tempfile::TempDir, agent: &Arc<FakeAgent>) -> Arc<Cards> {
 }
 
 fn health(agent: &Arc<FakeAgent>, registry: &Arc<Registry>, clock: Arc<dyn Clock>) -> Arc<Health> {
-    let (decider, probe) = (DOORS.health.clone(), agent.clone());
+    let (decider, probe) = (DECIDERS.health.clone(), agent.clone());
     Arc::new(Health::new(
         decider,
         probe,
         registry.clone(),
         clock,
-        PATIENCE,
+        LONG_TIMEOUT,
     ))
 }
 
-/// Polls until it is so.
-pub async fn until(mut so: impl FnMut() -> bool) {
+/// Polls until the condition holds.
+pub async fn until(mut condition: impl FnMut() -> bool) {
     let polling = async {
-        while !so() {
+        while !condition() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, polling)
+    tokio::time::timeout(LONG_TIMEOUT, polling)
         .await
         .expect("it did not come about");
 }
 
-pub fn arrival(who: &str, target: &str, operation: Operation) -> InboundCall {
+pub fn arrival(principal: &str, target: &str, operation: Operation) -> InboundCall {
     let target = match target {
         "" => Target::Mesh,
         name => Target::Agent(name.into()),
@@ -426,7 +427,7 @@ pub fn arrival(who: &str, target: &str, operation: Operation) -> InboundCall {
             extensions: None,
             headers: Vec::new(),
         }),
-        token: Some(who.to_owned()).filter(|who| !who.is_empty()),
+        token: Some(principal.to_owned()).filter(|principal| !principal.is_empty()),
         base_url: "http://mesh.example".into(),
     }
 }
@@ -476,7 +477,7 @@ pub fn task(id: &str, state: &str) -> Payload {
     json(serde_json::json!({ "task": { "id": id, "status": { "state": state } } }))
 }
 
-/// A message that cost so many tokens.
+/// A message that reports this token usage.
 pub fn costly(tokens: u64) -> Payload {
     json(serde_json::json!({ "message": {
         "messageId": "a1", "role": "ROLE_AGENT", "parts": [],
@@ -484,7 +485,7 @@ pub fn costly(tokens: u64) -> Payload {
     } }))
 }
 
-/// What was answered at once.
+/// The result of a unary reply.
 pub fn once(reply: Reply) -> Result<Payload, Failure> {
     match reply.body {
         ReplyBody::Once(result) => result,
@@ -492,7 +493,7 @@ pub fn once(reply: Reply) -> Result<Payload, Failure> {
     }
 }
 
-/// What failed.
+/// The failure of a reply that must fail.
 pub fn failure(reply: Reply) -> Failure {
     once(reply).expect_err("a failure is expected")
 }
@@ -532,7 +533,7 @@ pub fn open_log(disk: &SimDisk) -> Log {
     Log::open(Arc::new(disk.clone()), config, keys).unwrap().0
 }
 
-/// Bytes that are JSON.
+/// A payload of this JSON text.
 pub fn raw(text: &'static str) -> Payload {
     Payload::parse(Bytes::from_static(text.as_bytes())).unwrap()
 }

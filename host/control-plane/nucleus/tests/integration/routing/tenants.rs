@@ -39,26 +39,32 @@ fn allowed(operator: &str, tenant: &str) -> [Vec<&'static str>; 5] {
         .install(Scope::Tenant("acme".into()), Some(set.unwrap()));
     let directory = world.registry.directory();
     let boats = directory.agent("boats").unwrap();
-    let who = |path: &str| {
+    let principal = |path: &str| {
         Principal::parse(&format!("spiffe://mesh.local/{path}"), "mesh.local").unwrap()
     };
     let (users, rest) = ON_AGENTS.split_at(7);
     let (gateways, reflexes) = rest.split_at(2);
     [
-        (who("users/ada"), users),
-        (who("gateways/federation"), gateways),
-        (who("reflexes/acme--own").in_namespace("acme"), reflexes),
-        (who("reflexes/acme--only-by-name"), reflexes),
-        (who("reflexes/rival--own").in_namespace("rival"), reflexes),
+        (principal("users/ada"), users),
+        (principal("gateways/federation"), gateways),
+        (
+            principal("reflexes/acme--own").in_namespace("acme"),
+            reflexes,
+        ),
+        (principal("reflexes/acme--only-by-name"), reflexes),
+        (
+            principal("reflexes/rival--own").in_namespace("rival"),
+            reflexes,
+        ),
     ]
-    .map(|(who, actions)| {
+    .map(|(principal, actions)| {
         let is_allowed = |name: &&str| {
             let action = *Action::ALL.iter().find(|one| one.name() == *name).unwrap();
             let ask = PolicyRequest {
                 replicas: (action == Action::Scale).then_some(1),
                 ..PolicyRequest::new(action, Resource::Agent(boats))
             };
-            world.policies.judge(&who, &[ask]).unwrap()[0].allowed
+            world.policies.judge(&principal, &[ask]).unwrap()[0].allowed
         };
         actions.iter().copied().filter(is_allowed).collect()
     })

@@ -140,7 +140,7 @@ async fn a_tenants_reflex_affects_only_its_agents_whatever_policies_permit() {
                 always(vec![count(), deed.clone()]),
             ),
         );
-        world.beat(1);
+        world.tick(1);
         assert_eq!(world.seen("acme--r"), u64::from(is_done), "{deed:?}");
     }
     let world = tenants();
@@ -172,7 +172,7 @@ async fn a_tenants_mark_does_not_replace_the_operators() {
         rule("acme--fine", guarding("helper"), marks(Status::Healthy)),
     );
     world.ask("helper", send("hello")).await;
-    assert_eq!(world.told("acme--fine")["fired"], 1);
+    assert_eq!(world.status("acme--fine")["fired"], 1);
     let shown = value(&once(world.ask("helper", Operation::DescribeAgent).await).unwrap());
     assert_eq!(shown["health"], "failed");
 }
@@ -193,13 +193,13 @@ async fn a_deny_rule_without_a_policy_works_in_the_folder_and_is_inactive_elsewh
         world.policy.forbid("guard", Action::Screen, "helper");
         assert_eq!(world.refused_by("helper", "hi").await.is_some(), is_folder);
         assert_eq!(world.reflexes.is_any_out_of_force(), !is_folder);
-        let told = world.told("guard");
+        let status = world.status("guard");
         assert_eq!(
-            told["state"],
+            status["state"],
             if is_folder { "running" } else { "inactive" }
         );
         assert_eq!(
-            told["quiet"]
+            status["quiet"]
                 .to_string()
                 .contains("no policy permits it to screen"),
             !is_folder
