@@ -6,13 +6,7 @@
 // They panic where a reader went away, as `| head` does; `output` does not.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod cli;
-mod client;
-mod clock;
 mod commands;
-mod exit;
-mod output;
-mod remote;
 mod up;
 
 use std::io::IsTerminal as _;
@@ -20,6 +14,8 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, Parser as _};
+use kgents_cli_args as cli;
+use kgents_cli_base::{client, clock, exit, output, remote};
 use kgents_config::{self as config, templates};
 
 use crate::cli::{Cli, Command, Global, UpArgs};

@@ -1,75 +1,41 @@
 //! Command implementations. Each takes parsed arguments, prints a result and returns an exit
 //! code.
 
-mod add;
-mod agents;
-mod allow;
 pub mod app;
-mod ask;
-mod audit;
 mod budget;
 mod card;
 mod check;
 mod compliance;
 pub mod controller;
-mod demo;
-mod federation;
 mod identity;
 mod init;
 mod inject;
-mod language_model;
 mod mcp;
-mod model;
 mod pheromones;
 mod policy;
 mod proposals;
 mod status;
-mod tool_arguments;
 mod ui;
 
 mod progress;
 mod reflex;
-mod route;
 mod router;
 mod schema;
 pub mod sidecars;
 pub mod spin_up;
-mod tasks;
-mod terminate;
 mod token;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+pub use kgents_cli_base::Context;
+use kgents_cli_base::client::with_query;
+pub use kgents_cli_base::exit::failure_of;
+use kgents_core_commands::{agents, ask, audit, federation, language_model, model, route, tasks};
 
 use crate::cli::Command;
-use crate::client::{self, Mesh};
-use crate::clock;
-use crate::config::{Environment, Problems};
+use crate::config::Problems;
 use crate::exit::{Exit, Failure};
-use crate::output::Output;
-use crate::remote::{Remote, Target};
-
-/// What every command knows.
-pub struct Context {
-    /// Where results go.
-    pub output: Output,
-    /// The mesh's data folder, absolute.
-    pub data_dir: PathBuf,
-    /// What the environment says.
-    pub environment: Environment,
-    /// The mesh to use instead of the local one.
-    pub remote: Option<Remote>,
-}
-
-impl Context {
-    /// The running mesh, as the local operator sees it.
-    fn mesh(&self) -> Result<Mesh, client::ConnectError> {
-        if let Some(remote) = &self.remote {
-            return remote.mesh();
-        }
-        let operator = format!("/users/{}", self.environment.operator());
-        Mesh::find(&self.data_dir, &operator, clock::now_ms())
-    }
-}
+use crate::remote::Target;
 
 /// What a command does with a remote mesh.
 pub enum Reach {
@@ -142,7 +108,7 @@ pub async fn run(
             "internal error: `up` must be handled before other commands",
         )),
         // Its future is large, and made once.
-        Command::Demo(args) => Box::pin(demo::run(&args, context)).await,
+        Command::Demo(args) => Box::pin(kgents_demo::run(&args, context)).await,
         Command::App(command) => app::run(command, context).await,
         Command::Agents(command) => agents::run(command, context).await,
         Command::Card(command) => card::run(command, context).await,
@@ -185,30 +151,6 @@ fn read_text(file: &Path, context: &Context) -> Result<String, Failure> {
     })
 }
 
-/// A path with these query parameters, encoded.
-fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
-    let present = parameters
-        .iter()
-        .filter_map(|(name, value)| Some((*name, (*value)?)));
-    let url = reqwest::Url::parse_with_params("http://mesh", present);
-    format!(
-        "{path}?{}",
-        url.as_ref()
-            .ok()
-            .and_then(reqwest::Url::query)
-            .unwrap_or_default()
-    )
-}
-
-/// A mesh folder's problems as a command's failure.
-pub fn failure_of(problems: &Problems) -> Failure {
-    let exit = match problems {
-        Problems::NotAMeshFolder(_) => Exit::Usage,
-        Problems::Mistakes(_) => Exit::Failed,
-    };
-    Failure::new(exit, problems.code(), problems.to_string()).hint(problems.hint())
-}
-
 /// Why there is nothing to look back on: `folder` has no `what`, or what it has cannot be
 /// read.
 fn no_history(folder: &Path, what: &str, is_damaged: bool) -> Failure {
@@ -225,24 +167,4 @@ fn no_history(folder: &Path, what: &str, is_damaged: bool) -> Failure {
         "a running mesh records history unless `history.days` in mesh.yaml is 0; --data DIR \
          selects another data folder",
     )
-}
-
-/// A message's words: as given, or from stdin for `-`.
-///
-/// # Errors
-/// When stdin cannot be read, or there are no words.
-fn words(given: &str) -> Result<String, Failure> {
-    let text = if given == "-" {
-        std::io::read_to_string(std::io::stdin()).map_err(|error| {
-            Failure::new(Exit::Usage, "STDIN", format!("cannot read stdin: {error}"))
-        })?
-    } else {
-        given.to_owned()
-    };
-    let text = text.trim();
-    if text.is_empty() {
-        return Err(Failure::new(Exit::Usage, "EMPTY", "the message is empty")
-            .hint("pass the text in quotes, like \"who can translate?\""));
-    }
-    Ok(text.to_owned())
 }

@@ -1,0 +1,109 @@
+//! The arguments of `kgents agents add`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use kgents_types::resources::{EnvValue, HeaderCredential};
+
+use kgents_config::values::{HttpUrl, Label};
+
+/// `kgents agents add`
+#[derive(Debug, Args)]
+pub struct AddArgs {
+    /// An agent's base URL or card URL, a card file, or an MCP client's configuration file;
+    /// with --mcp, a server URL or a program for the mesh to start
+    #[arg(value_name = "URL|FILE|PROGRAM")]
+    pub source: Source,
+    /// Arguments for the program; put `--` before any that start with `-`
+    #[arg(value_name = "ARG", requires = "mcp")]
+    pub arguments: Vec<String>,
+    /// Agent name in this mesh [default: the card's name, reduced to a-z, 0-9 and -]
+    #[arg(long)]
+    pub name: Option<Label>,
+    /// Register an MCP (Model Context Protocol) server; its tools become skills
+    #[arg(long)]
+    pub mcp: bool,
+    /// Write a policy that allows other callers to use the agent
+    #[arg(long, value_enum, value_name = "WHOM")]
+    pub allow: Option<Allow>,
+    /// Call the agent at this URL instead of the endpoint in its card
+    #[arg(long, conflicts_with = "mcp")]
+    pub url: Option<HttpUrl>,
+    /// Authenticate with the bearer token in this file
+    #[arg(long, value_name = "FILE", group = "bearer")]
+    pub bearer_file: Option<PathBuf>,
+    /// Authenticate with the bearer token in this environment variable, which must also be set
+    /// for `kgents up`
+    #[arg(long, value_name = "VARIABLE", group = "bearer")]
+    pub bearer_env: Option<String>,
+    /// Send this header; ${NAME} expands from the environment of `kgents up`. Can be repeated
+    #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header)]
+    pub headers: Vec<HeaderCredential>,
+    /// Set an environment variable for the program; NAME alone passes it through from `kgents
+    /// up`. Can be repeated
+    #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, requires = "mcp")]
+    pub env: Vec<(String, EnvValue)>,
+    /// The program's working directory [default: the current folder]
+    #[arg(long, value_name = "DIR", requires = "mcp")]
+    pub cwd: Option<PathBuf>,
+    /// Timeout for the program to start and list its tools
+    #[arg(long, default_value = "3m", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+}
+
+impl AddArgs {
+    /// Whether any credential is given.
+    pub fn has_credentials(&self) -> bool {
+        self.bearer_file.is_some() || self.bearer_env.is_some() || !self.headers.is_empty()
+    }
+}
+
+/// Where a card is.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// Fetched by the mesh.
+    Url(HttpUrl),
+    /// Read here.
+    File(PathBuf),
+}
+
+impl std::str::FromStr for Source {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.contains("://") {
+            return text.parse().map(Self::Url);
+        }
+        Ok(Self::File(PathBuf::from(text)))
+    }
+}
+
+/// The principals that a new agent's policy permits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Allow {
+    /// Every authenticated principal.
+    Everyone,
+}
+
+fn header(text: &str) -> Result<HeaderCredential, String> {
+    let (name, value) = text.split_once(':').ok_or("expected `NAME: VALUE`")?;
+    Ok(HeaderCredential {
+        name: name.trim().to_owned(),
+        value: Some(value.trim().to_owned()),
+        ..HeaderCredential::default()
+    })
+}
+
+fn variable(text: &str) -> Result<(String, EnvValue), String> {
+    match text.split_once('=') {
+        Some(("", _)) => Err("expected `NAME=VALUE`".to_owned()),
+        Some((name, value)) => Ok((name.to_owned(), EnvValue::Text(value.to_owned()))),
+        None => Ok((
+            text.to_owned(),
+            EnvValue::Env {
+                env: text.to_owned(),
+            },
+        )),
+    }
+}

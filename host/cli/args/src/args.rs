@@ -1,0 +1,355 @@
+//! Arguments of the commands that have no module of their own.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::{AddArgs, SpinArgs};
+use kgents_config::values::{Address, Label};
+
+/// `kgents init`
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// The mesh folder; created if it does not exist
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// Overwrite existing files
+    #[arg(long)]
+    pub force: bool,
+}
+
+/// `kgents up`
+#[derive(Clone, Debug, Args)]
+pub struct UpArgs {
+    /// The mesh folder
+    #[arg(value_name = "MESH_DIR")]
+    pub mesh_dir: Option<PathBuf>,
+    /// Listen address for callers; port 0 picks a free port [default: from mesh.yaml]
+    #[arg(long, value_name = "ADDR")]
+    pub listen: Option<Address>,
+    /// Admin listen address, which serves /metrics [default: from mesh.yaml]
+    #[arg(long, value_name = "ADDR", conflicts_with = "from")]
+    pub admin: Option<Address>,
+    /// Serve only the gateway API (/v1/exchange), for a gateway that runs under Spin, and print
+    /// the variables needed to start that gateway
+    #[arg(long, conflicts_with = "from")]
+    pub gateway_only: bool,
+    /// Log format
+    #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
+    pub log: LogFormat,
+    /// Options of a Spin application.
+    #[command(flatten)]
+    pub spin: SpinArgs,
+}
+
+/// Log format
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    /// Text on a terminal, JSON otherwise.
+    #[default]
+    Auto,
+    /// Human-readable text.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// `kgents demo`
+#[derive(Clone, Debug, Args)]
+pub struct DemoArgs {
+    /// Keep the demo's folder (mesh folder, audit trail and log)
+    #[arg(long)]
+    pub keep: bool,
+    /// Listen address of the demo mesh [default: a free local port]
+    #[arg(long, value_name = "ADDR")]
+    pub listen: Option<Address>,
+    /// Only serve the demo's calculator agent at --listen, as a sample A2A agent
+    #[arg(long, requires = "listen", conflicts_with = "keep")]
+    pub agent: bool,
+    /// Show two agents that call each other through sidecars, also while the nucleus is stopped
+    #[arg(long, conflicts_with = "agent")]
+    pub sidecars: bool,
+    /// Show a federation of this many clusters, with a partition
+    #[arg(long, value_name = "N", conflicts_with_all = ["agent", "sidecars", "listen"], value_parser = clap::value_parser!(u8).range(3..=8))]
+    pub clusters: Option<u8>,
+    /// Keep three clusters running with traffic, for `kgents ui` and `kgents terrarium`
+    #[arg(long, conflicts_with_all = ["agent", "sidecars", "listen", "clusters"])]
+    pub live: bool,
+}
+
+/// `kgents agents …`
+#[derive(Debug, Subcommand)]
+pub enum AgentsCommand {
+    /// Register an agent from a URL, a card file or an MCP client's configuration
+    ///
+    /// A card file contains A2A cards or a2a.kgents.io/v1 AgentCards, in YAML or JSON. Each
+    /// server in the MCP configuration of Claude Desktop, Cursor or VS Code is imported as one
+    /// agent. Programs, and agents with credentials, are saved as files in agents/ in the mesh
+    /// folder.
+    #[command(
+        after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999 --allow everyone\n  kgents agents add planner.yaml --url http://127.0.0.1:9999/\n  kgents agents add https://planner.example --bearer-file planner.token\n  kgents agents add .vscode/mcp.json\n  kgents agents add --mcp https://tools.example/mcp\n  kgents agents add --mcp --name files -- npx -y @modelcontextprotocol/server-filesystem /data"
+    )]
+    Add(Box<AddArgs>),
+    /// List the agents you are allowed to see
+    #[command(after_help = "Examples:\n  kgents agents list --output json")]
+    List,
+    /// Show an agent's skills, endpoints and health
+    #[command(after_help = "Examples:\n  kgents agents show b-gent")]
+    Show(NameArgs),
+    /// Remove an agent from the mesh
+    #[command(after_help = "Examples:\n  kgents agents remove planner")]
+    Remove(NameArgs),
+}
+
+/// An agent by name.
+#[derive(Debug, Args)]
+pub struct NameArgs {
+    /// The agent's name in this mesh
+    pub name: Label,
+}
+
+/// `kgents route`
+#[derive(Debug, Args)]
+pub struct RouteArgs {
+    /// The question, with or without quotes; `-` reads it from stdin
+    #[arg(required = true)]
+    pub text: Vec<String>,
+    /// Conversation ID (A2A contextId); routing prefers the agent that already answered in that
+    /// conversation
+    #[arg(long, value_name = "ID")]
+    pub context: Option<String>,
+    /// Show the result of each routing stage (`rungs` in JSON), the runners-up, and what would
+    /// have changed the decision (`otherwise`)
+    #[arg(long)]
+    pub explain: bool,
+    /// The class of the data in the request, for policies
+    #[arg(long, value_name = "CLASS")]
+    pub data_class: Option<Label>,
+}
+
+/// `kgents ask`
+#[derive(Debug, Args)]
+pub struct AskArgs {
+    /// The question, with or without quotes; `-` reads it from stdin
+    #[arg(required = true)]
+    pub text: Vec<String>,
+    /// Stream the answer as it arrives
+    #[arg(long)]
+    pub stream: bool,
+    /// If the task is still running, print its ID instead of waiting
+    #[arg(long)]
+    pub no_wait: bool,
+    /// The class of the data in the request, for policies
+    #[arg(long, value_name = "CLASS")]
+    pub data_class: Option<Label>,
+    /// Have this model fill in the arguments, if the question goes to an MCP tool that needs them
+    #[arg(long, value_name = "MODEL")]
+    pub model: Option<String>,
+    /// With --model: run a tool that is not read-only without asking
+    #[arg(long, requires = "model")]
+    pub yes: bool,
+}
+
+/// `kgents call`
+#[derive(Debug, Args)]
+pub struct CallArgs {
+    /// The agent's name in this mesh
+    pub agent: Label,
+    /// The message, with or without quotes; `-` reads it from stdin
+    #[arg(required = true)]
+    pub text: Vec<String>,
+    /// Attach this JSON as a data part
+    #[arg(long, value_name = "JSON", value_parser = json)]
+    pub json: Option<Box<serde_json::value::RawValue>>,
+    /// Stream the answer as it arrives
+    #[arg(long)]
+    pub stream: bool,
+    /// If the task is still running, print its ID instead of waiting
+    #[arg(long)]
+    pub no_wait: bool,
+    /// The class of the data in the request, for policies
+    #[arg(long, value_name = "CLASS")]
+    pub data_class: Option<Label>,
+}
+
+/// `kgents token`
+#[derive(Debug, Args)]
+pub struct TokenArgs {
+    /// Issue the token for this user [default: you]
+    #[arg(long, value_name = "NAME", group = "subject")]
+    pub user: Option<String>,
+    /// Issue the token for this agent
+    #[arg(long, value_name = "NAME", group = "subject")]
+    pub agent: Option<String>,
+    /// Issue the token for this gateway
+    #[arg(long, value_name = "NAME", group = "subject")]
+    pub gateway: Option<String>,
+    /// Token audience [default: the trust domain, which every listener accepts]
+    #[arg(long)]
+    pub audience: Option<String>,
+    /// Token lifetime, at most one day
+    #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub ttl: Duration,
+}
+
+/// `kgents pheromones …`
+#[derive(Debug, Subcommand)]
+pub enum PheromonesCommand {
+    /// List active pheromones, strongest first
+    #[command(
+        after_help = "Examples:\n  kgents pheromones list --type WARNING --min-intensity 0.5"
+    )]
+    List(PheromoneListArgs),
+    /// Emit a pheromone
+    #[command(
+        after_help = "Examples:\n  kgents pheromones emit WARNING --intensity 0.9 --target planner --payload '{\"about\": \"rail strike\"}'"
+    )]
+    Emit(EmitArgs),
+}
+
+/// `kgents pheromones list`
+#[derive(Debug, Args)]
+pub struct PheromoneListArgs {
+    /// Filter by type
+    #[arg(long = "type", value_name = "TYPE")]
+    pub kind: Option<String>,
+    /// List only pheromones that target this agent, and broadcasts
+    #[arg(long, value_name = "AGENT")]
+    pub target: Option<String>,
+    /// Minimum intensity, 0 to 1
+    #[arg(long, value_name = "SHARE", value_parser = share)]
+    pub min_intensity: Option<f64>,
+    /// Maximum number of pheromones to list
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub limit: u32,
+}
+
+/// `kgents pheromones emit`
+#[derive(Debug, Args)]
+pub struct EmitArgs {
+    /// Pheromone type: METAPHOR, WARNING, MEMORY, NARRATIVE, OPPORTUNITY, SCARCITY, CAPABILITY,
+    /// STATE, TEST, INTENT, DREAM, CHAOS
+    #[arg(value_name = "TYPE")]
+    pub kind: String,
+    /// Initial intensity, 0 to 1 [default: 1]
+    #[arg(long, value_name = "SHARE", value_parser = share)]
+    pub intensity: Option<f64>,
+    /// Half-life of the intensity, in minutes [default: 10]
+    #[arg(long, value_name = "MINUTES")]
+    pub half_life_minutes: Option<f64>,
+    /// Target agent [default: all]
+    #[arg(long, value_name = "AGENT")]
+    pub target: Option<String>,
+    /// Expire after this many seconds, regardless of intensity
+    #[arg(long, value_name = "SECONDS")]
+    pub ttl_seconds: Option<f64>,
+    /// JSON payload, at most 64 KiB
+    #[arg(long, value_name = "JSON", value_parser = json)]
+    pub payload: Option<Box<serde_json::value::RawValue>>,
+}
+
+/// `kgents mcp`
+#[derive(Debug, Subcommand)]
+pub enum McpCommand {
+    /// Serve the running mesh over stdio; without --stdio, print its MCP URL and a client
+    /// configuration
+    #[command(after_help = "Examples:\n  kgents mcp serve --stdio\n  kgents mcp serve")]
+    Serve(McpServeArgs),
+}
+
+/// `kgents mcp serve`
+#[derive(Debug, Args)]
+pub struct McpServeArgs {
+    /// Use the stdio transport; exits when stdin closes
+    #[arg(long)]
+    pub stdio: bool,
+}
+
+/// `kgents model …`
+#[derive(Debug, Subcommand)]
+pub enum ModelCommand {
+    /// Download the model from Hugging Face, verify its digest and pack it into the cache
+    /// folder
+    #[command(
+        after_help = "Examples:\n  kgents model install\n  kgents model install --from ./all-MiniLM-L6-v2    # no network"
+    )]
+    Install(ModelInstallArgs),
+    /// Check that the model is installed and intact
+    #[command(after_help = "Examples:\n  kgents model status --output json")]
+    Status,
+}
+
+/// `kgents model install`
+#[derive(Debug, Args)]
+pub struct ModelInstallArgs {
+    /// Install from a folder with model.safetensors and vocab.txt instead of downloading
+    #[arg(long, value_name = "DIR")]
+    pub from: Option<PathBuf>,
+}
+
+/// `kgents check`
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    /// The mesh folder [default: the running mesh's folder, or the current folder]
+    #[arg(value_name = "MESH_DIR")]
+    pub mesh_dir: Option<PathBuf>,
+    /// Check the installation in this context of the kubeconfig instead
+    #[arg(long, value_name = "NAME", conflicts_with = "mesh_dir")]
+    pub context: Option<String>,
+    /// The mesh's namespace in that cluster [default: kgents]
+    #[arg(long, value_name = "NAME", requires = "context")]
+    pub namespace: Option<String>,
+}
+
+/// `kgents schema`
+#[derive(Debug, Args)]
+pub struct SchemaArgs {
+    /// The schema to print
+    #[arg(value_enum)]
+    pub which: SchemaName,
+}
+
+/// The published schemas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum SchemaName {
+    /// mesh.yaml
+    Mesh,
+    /// agents/*.yaml
+    AgentCard,
+    /// budgets/*.yaml
+    Budget,
+    /// policies/*.yaml
+    Policy,
+    /// pheromones/*.yaml
+    Pheromone,
+    /// The Kubernetes CRDs, for `kubectl apply -f -`
+    Crds,
+    /// routing/*.yaml
+    RoutingExamples,
+    /// reflexes/*.yaml
+    Reflex,
+    /// The candidate configuration for `kgents router replay`
+    Candidate,
+    /// The REST API, as an OpenAPI document
+    Openapi,
+}
+
+/// `kgents completions`
+#[derive(Debug, Args)]
+pub struct CompletionsArgs {
+    /// The shell to generate completions for
+    #[arg(value_enum)]
+    pub shell: clap_complete::Shell,
+}
+
+fn json(text: &str) -> Result<Box<serde_json::value::RawValue>, String> {
+    serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))
+}
+
+fn share(text: &str) -> Result<f64, String> {
+    match text.parse() {
+        Ok(share) if (0.0..=1.0).contains(&share) => Ok(share),
+        _ => Err("must be a number from 0 to 1".to_owned()),
+    }
+}

@@ -1,0 +1,72 @@
+//! The arguments of `kgents audit`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+/// `kgents audit …`
+#[derive(Debug, Subcommand)]
+pub enum AuditCommand {
+    /// Show the latest events
+    #[command(
+        after_help = "Examples:\n  kgents audit tail -n 50\n  kgents audit tail --follow --output json"
+    )]
+    Tail(TailArgs),
+    /// Verify that no event was modified, removed or inserted
+    ///
+    /// If verification fails, prints the first bad event and exits with 1.
+    #[command(
+        after_help = "Examples:\n  kgents audit verify\n  kgents audit verify --data /backup/mesh --key audit.vkey"
+    )]
+    Verify(VerifyArgs),
+    /// Find events by day, caller, target, outcome, task or trace
+    #[command(
+        after_help = "Examples:\n  kgents audit search --caller planner --outcome denied --start 2025-12-01"
+    )]
+    Search(super::compliance::SearchArgs),
+    /// Write events as Parquet, JSON Lines or OCSF
+    #[command(
+        after_help = "Examples:\n  kgents audit export events.parquet\n  kgents audit export - --format ocsf --start 2025-12-01"
+    )]
+    Export(super::compliance::ExportArgs),
+    /// Copy a running mesh's trail to DIR/audit, for use with --data or --trail
+    #[command(after_help = "Examples:\n  kgents audit copy eu-trail --cluster eu")]
+    Copy {
+        /// A new folder
+        dir: PathBuf,
+        /// Copy the trail of this other cluster
+        #[arg(long, value_name = "NAME")]
+        cluster: Option<kgents_config::values::Label>,
+    },
+    /// Prove that the trail includes an event
+    #[command(
+        after_help = "Examples:\n  kgents audit prove evt-2025-12-11-143052-b7d9f0a1c2 --output json > proof.json"
+    )]
+    Prove {
+        /// The event's name
+        event: String,
+    },
+}
+
+/// `kgents audit tail`
+#[derive(Debug, Args)]
+pub struct TailArgs {
+    /// Number of events to show
+    #[arg(short = 'n', long = "lines", default_value_t = 10, value_name = "N")]
+    pub count: usize,
+    /// Keep running and print new events
+    #[arg(short, long)]
+    pub follow: bool,
+}
+
+/// `kgents audit verify`
+#[derive(Debug, Args)]
+pub struct VerifyArgs {
+    /// Public key (C2SP verifier key) to verify the signed tree heads with [default: the key
+    /// stored with the trail]
+    #[arg(long, value_name = "FILE")]
+    pub key: Option<PathBuf>,
+    /// Also compare with the checkpoints that other clusters have cosigned; the mesh must run
+    #[arg(long)]
+    pub witnesses: bool,
+}

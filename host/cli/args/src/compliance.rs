@@ -1,0 +1,174 @@
+//! The arguments for reports, and for searching and exporting the audit trail.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use kgents_a2a::card::declarations::{SUBJECT_RULE, is_subject};
+
+use kgents_config::values::Label;
+
+/// `kgents compliance …`
+#[derive(Debug, Subcommand)]
+pub enum ComplianceCommand {
+    /// Report a period's interactions, data residency, audit coverage and anomalies
+    #[command(
+        after_help = "Examples:\n  kgents compliance report --start 2025-12-01 --end 2025-12-11\n  kgents compliance report --start 2025-12-01 --end 2025-12-11 --format html > report.html"
+    )]
+    Report(ReportArgs),
+    /// Recompute a report from the trail, or check a proof of `kgents audit prove`
+    #[command(
+        after_help = "Examples:\n  kgents compliance verify report.json --data copy --key mesh.vkey"
+    )]
+    Verify {
+        /// The report or proof, as `--output json` wrote it
+        file: PathBuf,
+        /// The public key to trust (C2SP verifier key) [default: the one stored with it]
+        #[arg(long, value_name = "FILE")]
+        key: Option<PathBuf>,
+        /// Further trails.
+        #[command(flatten)]
+        trails: TrailArgs,
+    },
+    /// Erase a data subject on all clusters; exits with 5 until each has done it
+    #[command(after_help = "Examples:\n  kgents compliance erase --subject customer-1842")]
+    Erase {
+        /// The value of `x-kgents-subject`, or a caller's SPIFFE ID
+        #[arg(long, value_name = "ID")]
+        subject: String,
+    },
+    /// Place or release a legal hold, which suspends retention; without NAME, list them
+    #[command(
+        after_help = "Examples:\n  kgents compliance hold case-17 --reason \"pending litigation\"\n  kgents compliance hold case-17 --release"
+    )]
+    Hold {
+        /// The hold's name
+        #[arg(requires = "change")]
+        name: Option<Label>,
+        /// Place it, for this reason
+        #[arg(long, group = "change", requires = "name")]
+        reason: Option<String>,
+        /// Release it
+        #[arg(long, group = "change", requires = "name")]
+        release: bool,
+    },
+}
+
+/// The trails besides the data folder's.
+#[derive(Debug, Args)]
+pub struct TrailArgs {
+    /// Also read this copy of another cluster's audit/ folder; may be repeated
+    #[arg(long, value_name = "DIR")]
+    pub trail: Vec<PathBuf>,
+    /// Also fetch and read the trails of the other clusters; the mesh must run
+    #[arg(long, conflicts_with = "trail")]
+    pub all_clusters: bool,
+}
+
+/// `kgents compliance report`
+#[derive(Debug, Args)]
+pub struct ReportArgs {
+    /// The first day, such as 2025-12-01
+    #[arg(long, value_name = "DATE")]
+    pub start: String,
+    /// The last day, inclusive
+    #[arg(long, value_name = "DATE")]
+    pub end: String,
+    /// The time zone of the days, such as Europe/Berlin
+    #[arg(long, default_value = "UTC", value_name = "ZONE")]
+    pub tz: String,
+    /// Data of the classes PREFIX and PREFIX-* belongs in the regions PREFIX and PREFIX-*
+    #[arg(long, default_value = "eu", value_name = "PREFIX")]
+    pub residency: Label,
+    /// A document format, instead of --output
+    #[arg(long, value_enum)]
+    pub format: Option<ReportFormat>,
+    /// Further trails.
+    #[command(flatten)]
+    pub trails: TrailArgs,
+}
+
+/// A report's document format.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum ReportFormat {
+    /// One self-contained page
+    Html,
+    /// Tables and lists
+    Markdown,
+    /// One row for each figure
+    Csv,
+}
+
+/// Which events are meant.
+#[derive(Debug, Args)]
+pub struct FilterArgs {
+    /// From this day on, such as 2025-12-01
+    #[arg(long, value_name = "DATE")]
+    pub start: Option<String>,
+    /// Up to this day, inclusive
+    #[arg(long, value_name = "DATE")]
+    pub end: Option<String>,
+    /// The time zone of the days, such as Europe/Berlin
+    #[arg(long, default_value = "UTC", value_name = "ZONE")]
+    pub tz: String,
+    /// The caller's name or SPIFFE ID
+    #[arg(long, value_name = "NAME")]
+    pub caller: Option<String>,
+    /// The agent or other target
+    #[arg(long, value_name = "NAME")]
+    pub target: Option<String>,
+    /// How it ended
+    #[arg(long, value_parser = ["allowed", "denied", "failed"], ignore_case = true)]
+    pub outcome: Option<String>,
+    /// The task's ID
+    #[arg(long, value_name = "ID")]
+    pub task: Option<String>,
+    /// The W3C trace ID
+    #[arg(long, value_name = "ID")]
+    pub trace: Option<String>,
+    /// The data subject, unless it was erased
+    #[arg(long, value_name = "ID", value_parser = subject)]
+    pub subject: Option<String>,
+    /// Further trails.
+    #[command(flatten)]
+    pub trails: TrailArgs,
+}
+
+fn subject(text: &str) -> Result<String, &'static str> {
+    let id = text.trim();
+    is_subject(id).then(|| id.to_owned()).ok_or(SUBJECT_RULE)
+}
+
+/// `kgents audit search`
+#[derive(Debug, Args)]
+pub struct SearchArgs {
+    /// Which events.
+    #[command(flatten)]
+    pub filter: FilterArgs,
+    /// Show at most this many, the latest
+    #[arg(short = 'n', long = "lines", default_value_t = 100, value_name = "N")]
+    pub count: usize,
+}
+
+/// `kgents audit export`
+#[derive(Debug, Args)]
+pub struct ExportArgs {
+    /// The file to create; `-` is stdout
+    pub file: PathBuf,
+    /// Its format [default: parquet for *.parquet, else jsonl]
+    #[arg(long, value_enum)]
+    pub format: Option<ExportFormat>,
+    /// Which events.
+    #[command(flatten)]
+    pub filter: FilterArgs,
+}
+
+/// An export's format.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum ExportFormat {
+    /// One flat row for each event
+    Parquet,
+    /// The events as they are stored, one to a line
+    Jsonl,
+    /// OCSF API Activity, one to a line
+    Ocsf,
+}

@@ -1,0 +1,493 @@
+//! The clap definitions of every command, its arguments and its help. Other crates
+//! implement the commands.
+
+mod add;
+mod args;
+mod audit;
+mod card;
+mod cluster;
+mod compliance;
+mod federation;
+mod governance;
+mod reflex;
+mod router;
+mod sidecar;
+mod spin;
+mod tasks;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Parser, Subcommand};
+
+pub use add::*;
+pub use args::*;
+pub use audit::*;
+pub use card::*;
+pub use cluster::*;
+pub use compliance::*;
+pub use federation::FederationCommand;
+pub use governance::*;
+pub use reflex::*;
+pub use router::*;
+pub use sidecar::*;
+pub use spin::*;
+pub use tasks::*;
+
+use kgents_cli_base::output::{Colour, Format};
+use kgents_cli_base::remote::RemoteArgs;
+
+/// An agent mesh with routing and policy decisions in WebAssembly components.
+///
+/// One process routes each question to an agent that can answer it, authorizes callers with
+/// Cedar policies, enforces token budgets, and records everything in a tamper-evident audit
+/// trail.
+#[derive(Debug, Parser)]
+#[command(
+    name = "kgents",
+    version,
+    arg_required_else_help = true,
+    after_help = "\
+Start here:
+  kgents init my-mesh && kgents up my-mesh
+  kgents agents add http://127.0.0.1:9999/.well-known/agent-card.json --allow everyone
+  kgents call b-gent \"allocate 2000 tokens to translation\"
+  kgents ask \"how many tokens does the translation team have left?\"
+
+Exit codes: 0 success, 1 other error, 2 usage error, 3 fallback or no agent found,
+4 denied, 5 unavailable."
+)]
+pub struct Cli {
+    /// Options of every command.
+    #[command(flatten)]
+    pub global: Global,
+    /// The mesh to use, if it is not the local one.
+    #[command(flatten)]
+    pub remote: RemoteArgs,
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+impl Cli {
+    /// The data folder, if the command line gives one. For `router eval` and `router fit`,
+    /// `--data` names a file of questions instead, so they take the data folder from the
+    /// environment.
+    pub fn data_dir(&self) -> Option<&Path> {
+        match &self.command {
+            Command::Router(RouterCommand::Eval(_)) => None,
+            Command::Router(RouterCommand::Fit(fit)) if fit.questions().is_some() => None,
+            _ => self.global.data.as_deref(),
+        }
+    }
+}
+
+/// Options of every command.
+#[derive(Clone, Debug, Args)]
+pub struct Global {
+    /// Output format
+    #[arg(
+        long,
+        short,
+        global = true,
+        value_enum,
+        default_value_t,
+        help_heading = "Global options"
+    )]
+    pub output: Format,
+    /// Data folder for the mesh's state and keys [env: KGENTS_DATA] [default: the user's data
+    /// folder]
+    // The environment is read elsewhere: what clap takes from there stands in
+    // every usage line as if it had to be given.
+    #[arg(
+        long,
+        global = true,
+        value_name = "DIR",
+        help_heading = "Global options"
+    )]
+    pub data: Option<PathBuf>,
+    /// Increase verbosity; repeat for the most detail
+    #[arg(long, short, global = true, action = clap::ArgAction::Count, help_heading = "Global options")]
+    pub verbose: u8,
+    /// When to use colors (respects NO_COLOR)
+    #[arg(
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        value_name = "WHEN",
+        help_heading = "Global options"
+    )]
+    pub color: Colour,
+}
+
+/// The subcommand.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a mesh folder with default configuration, policies and budget
+    #[command(after_help = "Examples:\n  kgents init my-mesh && kgents up my-mesh")]
+    Init(InitArgs),
+    /// Run a mesh in the foreground
+    ///
+    /// Without MESH_DIR, uses the current folder if it contains a mesh.yaml, and otherwise the
+    /// defaults that `init` writes. The folder is watched for changes while the mesh runs.
+    ///
+    /// With -f APP, runs a Spin application instead, like `spin up`.
+    #[command(
+        after_help = "Examples:\n  kgents up my-mesh\n  kgents up --listen 127.0.0.1:0 --data /tmp/mesh-data\n  kgents up -f my-app/spin.toml --listen 127.0.0.1:3000"
+    )]
+    Up(UpArgs),
+    /// Run the Kubernetes controller; the Helm chart starts it
+    #[command(
+        after_help = "Examples:\n  kgents controller --nucleus http://kgents-admin:8421 --token-file token --identity pod-1"
+    )]
+    Controller(ControllerArgs),
+    /// Run a sidecar beside one agent
+    ///
+    /// The agent calls the mesh at --listen, without a token. Others call it through the sidecar,
+    /// over mutual TLS. Without --data, its files are in sidecars/NAME in the data folder.
+    #[command(
+        after_help = "Examples:\n  kgents sidecar --agent planner --upstream http://127.0.0.1:9999 --server http://127.0.0.1:8420 --join TOKEN"
+    )]
+    Sidecar(Box<SidecarArgs>),
+    /// Show the mesh's sidecars
+    #[command(subcommand, after_help = "Examples:\n  kgents sidecars list")]
+    Sidecars(SidecarsCommand),
+    /// Manage the certificate authority and the identities of sidecars
+    #[command(subcommand, after_help = "Examples:\n  kgents identity join planner")]
+    Identity(IdentityCommand),
+    /// Connect this cluster to others, so that they find and call each other's agents
+    #[command(subcommand, after_help = "Examples:\n  kgents federation status")]
+    Federation(FederationCommand),
+    /// Add the sidecar to the pods of Kubernetes manifests, and print them
+    #[command(after_help = "Examples:\n  kgents inject -f deployment.yaml | kubectl apply -f -")]
+    Inject(InjectArgs),
+    /// Push and pull Spin applications
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents app push registry.example/team/mesh:1.0\n  kgents up -f registry.example/team/mesh:1.0"
+    )]
+    App(AppCommand),
+    /// Run a guided demo on a temporary mesh
+    ///
+    /// Starts a mesh with real agents, sends it real requests and explains the results. Its
+    /// temporary folder is deleted afterwards. Exits with 1 if a step has an unexpected result.
+    #[command(after_help = "Examples:\n  kgents demo\n  kgents demo --output json > demo.json")]
+    Demo(DemoArgs),
+    /// Register, list, show and remove agents
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents agents add http://127.0.0.1:9999/.well-known/agent-card.json --allow everyone"
+    )]
+    Agents(AgentsCommand),
+    /// Verify, sign and inspect agent card signatures
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents card verify planner\n  kgents card sign agent-card.json --key card.key > signed.json"
+    )]
+    Card(CardCommand),
+    /// Show which agent a question would be routed to, without calling it
+    ///
+    /// Exits with 3 if no agent or only the fallback matches, and with 4 if policy denies you
+    /// access to the matching agent.
+    #[command(
+        after_help = "Examples:\n  kgents route \"how many tokens does the translation team have left?\"\n  kgents route --explain \"who reviews contracts?\""
+    )]
+    Route(RouteArgs),
+    /// Evaluate, tune and train the router, and lint agent cards
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents router eval --data questions.jsonl && kgents router lint"
+    )]
+    Router(RouterCommand),
+    /// Route a question to an agent, and print the answer and the agent's name
+    #[command(
+        after_help = "Examples:\n  kgents ask \"how many tokens does the translation team have left?\"\n  cat report.txt | kgents ask - --stream"
+    )]
+    Ask(AskArgs),
+    /// Send a message to an agent by name
+    #[command(
+        after_help = "Examples:\n  kgents call b-gent \"allocate 2000 tokens to translation\"\n  kgents call b-gent allocate --json '{\"operation\": \"allocate\", \"account\": \"translation\", \"tokens\": 2000}'"
+    )]
+    Call(CallArgs),
+    /// List, show, cancel and wait for your tasks
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents tasks list\n  kgents tasks watch 7f3a"
+    )]
+    Tasks(TasksCommand),
+    /// Read and verify the audit trail (no running mesh needed)
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents audit verify && kgents audit tail -n 20"
+    )]
+    Audit(AuditCommand),
+    /// Make and check signed reports, erase data subjects, and place legal holds
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents compliance report --start 2025-12-01 --end 2025-12-11"
+    )]
+    Compliance(ComplianceCommand),
+    /// Show agent health, routing, tokens, proposals, cross-cluster traffic and alerts
+    #[command(
+        after_help = "Examples:\n  kgents status\n  kgents status --all-clusters --output json"
+    )]
+    Status(StatusArgs),
+    /// Watch and operate the mesh in a terminal UI
+    #[command(after_help = "Examples:\n  kgents terrarium")]
+    Terrarium(StatusArgs),
+    /// Open the web console, logged in
+    #[command(after_help = "Examples:\n  kgents ui")]
+    Ui(UiArgs),
+    /// Show the use of budgets
+    #[command(subcommand, after_help = "Examples:\n  kgents budget list")]
+    Budget(BudgetCommand),
+    /// Check, format, test, explain and replay policies
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents policy explain --as eve invoke planner"
+    )]
+    Policy(PolicyCommand),
+    /// Propose, review and approve changes to the mesh
+    #[command(subcommand, after_help = "Examples:\n  kgents proposals list")]
+    Proposals(ProposalsCommand),
+    /// Print a bearer token (JWT-SVID) for the mesh
+    ///
+    /// Only the token is written to stdout. Its subject is the local operator unless you pass
+    /// --user, --agent or --gateway.
+    #[command(
+        after_help = "Examples:\n  curl -H \"Authorization: Bearer $(kgents token)\" http://127.0.0.1:8420/v1/agents\n  kgents token --agent planner --ttl 10m"
+    )]
+    Token(TokenArgs),
+    /// Emit and list pheromones (signals between agents that decay over time)
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents pheromones emit WARNING --target planner --payload '{\"about\": \"rail strike\"}'"
+    )]
+    Pheromones(PheromonesCommand),
+    /// Create, test, build and explain reflexes (event-driven rules that the mesh runs)
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  kgents reflex new quiet-nights --on request\n  kgents reflex test quiet-nights.yaml"
+    )]
+    Reflex(ReflexCommand),
+    /// Expose the mesh to MCP (Model Context Protocol) clients
+    #[command(subcommand, after_help = "Examples:\n  kgents mcp serve --stdio")]
+    Mcp(McpCommand),
+    /// Install and check the embedding model for semantic routing
+    #[command(subcommand, after_help = "Examples:\n  kgents model install")]
+    Model(ModelCommand),
+    /// Diagnose problems with this installation and suggest fixes
+    #[command(after_help = "Examples:\n  kgents check my-mesh")]
+    Check(CheckArgs),
+    /// Print the JSON Schema of a configuration file, or the REST API's OpenAPI document
+    #[command(after_help = "Examples:\n  kgents schema mesh > mesh.schema.json")]
+    Schema(SchemaArgs),
+    /// Print a shell completion script
+    #[command(
+        after_help = "Examples:\n  source <(kgents completions bash)\n  kgents completions fish > ~/.config/fish/completions/kgents.fish"
+    )]
+    Completions(CompletionsArgs),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory as _;
+    use proptest::prelude::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn questions_are_not_taken_for_the_folder_of_the_mesh() {
+        for (line, folder) in [
+            ("kgents router eval --data q.jsonl", None),
+            ("kgents router fit --data q.jsonl", None),
+            ("kgents router lint --data mesh-data", Some("mesh-data")),
+        ] {
+            let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+            assert_eq!(cli.data_dir(), folder.map(Path::new), "{line}");
+        }
+    }
+
+    #[test]
+    fn an_image_has_to_be_a_reference() {
+        for (image, is_one) in [("ghcr.io/acme/rules:1", true), ("bad image: \"x\"", false)] {
+            let line = [
+                "kgents", "reflex", "build", "a.yaml", "--spin", "d", "--image", image,
+            ];
+            let told = Cli::try_parse_from(line)
+                .err()
+                .map(|error| error.to_string());
+            assert_eq!(told.is_none(), is_one, "{told:?}");
+            assert!(told.is_none_or(|told| told.contains("--image")));
+        }
+    }
+
+    #[test]
+    fn building_a_reflex_names_a_file_by_o_and_still_knows_output() {
+        for (line, format, out) in [
+            (
+                "reflex build a.yaml -o a.wasm",
+                Format::Text,
+                Some("a.wasm"),
+            ),
+            (
+                "reflex build a.yaml -o a.wasm --output json",
+                Format::Json,
+                Some("a.wasm"),
+            ),
+            ("--output yaml reflex build a.yaml", Format::Yaml, None),
+            ("-o json reflex build a.yaml", Format::Json, None),
+        ] {
+            let line = std::iter::once("kgents").chain(line.split(' '));
+            let cli = Cli::try_parse_from(line.clone()).unwrap();
+            let Command::Reflex(ReflexCommand::Build(args)) = cli.command else {
+                panic!("{line:?}");
+            };
+            assert_eq!(args.out.as_deref(), out.map(Path::new), "{line:?}");
+            assert_eq!(cli.global.output, format, "{line:?}");
+        }
+        let build = |out: &str| {
+            Cli::try_parse_from(["kgents", "reflex", "build", "a.yaml", "-o", out])
+                .map_err(|error| error.to_string())
+        };
+        assert!(build("json").unwrap_err().contains("`--output json`"));
+        assert!(build("./json").is_ok());
+    }
+
+    #[test]
+    fn options_of_a_mesh_and_of_a_spin_application_are_not_mixed() {
+        for (line, words) in [
+            ("up --component-id web", ["required", "--from <APP>"]),
+            (
+                "up --runtime-config-file r.toml",
+                ["required", "--from <APP>"],
+            ),
+            ("up --insecure", ["required", "--from <APP>"]),
+            ("up -f app --admin 127.0.0.1:1", ["--admin", "--from <APP>"]),
+            (
+                "up -f app --gateway-only",
+                ["--gateway-only", "--from <APP>"],
+            ),
+            ("up -f app my-mesh", ["MESH_DIR", "--from <APP>"]),
+        ] {
+            let line = std::iter::once("kgents").chain(line.split(' '));
+            let error = Cli::try_parse_from(line).unwrap_err().to_string();
+            for word in words {
+                assert!(error.contains(word), "no {word} in {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_command_shows_an_example() {
+        fn visit(command: &clap::Command) {
+            let help = command
+                .get_after_help()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            assert!(
+                help.contains("kgents"),
+                "`{}` has no example",
+                command.get_name()
+            );
+            assert!(
+                command.get_about().is_some(),
+                "`{}` says nothing",
+                command.get_name()
+            );
+            command.get_subcommands().for_each(visit);
+        }
+        visit(&Cli::command());
+    }
+
+    #[test]
+    fn help_in_short_and_in_full_shows_the_examples() {
+        fn visit(command: &mut clap::Command) {
+            let name = command.get_name().to_owned();
+            for help in [command.render_help(), command.render_long_help()] {
+                let help = help.to_string();
+                assert!(help.contains("Examples:\n  "), "`{name}`: {help}");
+            }
+            // Rendering adds clap's own `help` command.
+            let ours = |command: &&mut clap::Command| command.get_name() != "help";
+            command.get_subcommands_mut().filter(ours).for_each(visit);
+        }
+        let mut root = Cli::command();
+        root.get_subcommands_mut().for_each(visit);
+        assert!(root.render_help().to_string().contains("Start here:"));
+    }
+
+    #[test]
+    fn a_usage_line_asks_for_nothing_that_the_environment_gave() {
+        fn visit(command: &clap::Command) {
+            for argument in command.get_arguments() {
+                assert!(argument.get_env().is_none(), "{}", argument.get_id());
+            }
+            // Its flags are those of `kgents-sidecar`, which containers set by variables.
+            command
+                .get_subcommands()
+                .filter(|one| one.get_name() != "sidecar")
+                .for_each(visit);
+        }
+        visit(&Cli::command());
+        let help = Cli::command().render_help().to_string();
+        assert!(help.contains("KGENTS_DATA"), "{help}");
+    }
+
+    #[test]
+    fn every_example_parses() {
+        fn visit(command: &clap::Command, seen: &mut usize) {
+            let help = command
+                .get_after_help()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            for line in help
+                .lines()
+                .filter(|line| line.trim_start().starts_with("kgents "))
+            {
+                for part in line.split("&&") {
+                    let words = words(part.split(['>', '#', '|']).next().unwrap());
+                    Cli::try_parse_from(&words)
+                        .unwrap_or_else(|error| panic!("{words:?}: {error}"));
+                    *seen += 1;
+                }
+            }
+            command
+                .get_subcommands()
+                .for_each(|command| visit(command, seen));
+        }
+        let mut seen = 0;
+        visit(&Cli::command(), &mut seen);
+        assert!(seen > 20, "{seen}");
+    }
+
+    /// Splits a line as a shell would, as far as the examples need it.
+    fn words(line: &str) -> Vec<String> {
+        let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+        for letter in line.chars() {
+            match (letter, quote) {
+                (c, Some(open)) if c == open => quote = None,
+                ('"' | '\'', None) => quote = Some(letter),
+                (' ', None) => {
+                    if !word.is_empty() {
+                        words.push(std::mem::take(&mut word));
+                    }
+                }
+                _ => word.push(letter),
+            }
+        }
+        words.extend((!word.is_empty()).then_some(word));
+        words
+    }
+
+    proptest! {
+        #[test]
+        fn no_arguments_make_the_parser_panic(words in proptest::collection::vec("[a-z-]{0,10}|up|call|agents|--[a-z]{1,6}", 0..6)) {
+            let _ = Cli::try_parse_from(std::iter::once("kgents".to_owned()).chain(words));
+        }
+    }
+}

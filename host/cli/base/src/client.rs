@@ -1,0 +1,325 @@
+//! Connects commands to the local mesh: finds it by its data folder, issues a short-lived
+//! token, and maps client errors to exit codes.
+
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kgents_client::Client;
+pub use kgents_client::{
+    Answer, Body, Error, Events, Head, MCP_PATH, Message, MessageId, Refusal, Stream, chain,
+};
+use kgents_identity::{Authority, Grant};
+use kgents_types::FailureKind;
+
+use crate::exit::{Exit, Failure};
+use kgents_config::paths::make_data_dir;
+use kgents_config::run::{self, Found, RUN_FILE, Run};
+
+/// How long a command's own token is good for: longer than a command takes,
+/// short enough that one in a core dump is worthless soon.
+const TOKEN_LIFE: Duration = Duration::from_secs(5 * 60);
+/// Where the authority's key lies in the data folder.
+const IDENTITY_DIR: &str = "identity";
+
+const CHECK: &str = "run `kgents check`";
+
+/// A client of the local mesh, as one principal.
+pub struct Mesh {
+    run: Run,
+    client: Client,
+}
+
+/// The local mesh cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// No mesh runs on this data folder.
+    #[error("no mesh is running on `{}`", .0.display())]
+    NotRunning(PathBuf),
+    /// One ran, and was killed.
+    #[error("the mesh on `{}` (process {pid}) is no longer running", data_dir.display())]
+    Gone {
+        /// The data folder.
+        data_dir: PathBuf,
+        /// The process it was.
+        pid: u32,
+    },
+    /// The file of `--token-file` cannot be read.
+    #[error("cannot read the token file `{}`: {why}", path.display())]
+    TokenFile {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        why: String,
+    },
+    /// run.json cannot be read.
+    #[error("cannot read `{}`: {why}", path.display())]
+    RunFile {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        why: String,
+    },
+    /// The data folder cannot be made.
+    #[error("cannot create the data folder `{}`", path.display())]
+    DataDir {
+        /// The folder.
+        path: PathBuf,
+        /// Why.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The mesh's key cannot be used to make a token.
+    #[error("cannot issue a token")]
+    Token(#[source] kgents_identity::Error),
+    /// The client failed.
+    #[error(transparent)]
+    Client(#[from] Error),
+}
+
+/// Opens the authority that issues this mesh's tokens, making the data folder
+/// and its key on first use.
+///
+/// # Errors
+/// When the key in the data folder cannot be used.
+pub fn authority(data_dir: &Path, trust_domain: &str) -> Result<Authority, ConnectError> {
+    make_data_dir(data_dir).map_err(|source| ConnectError::DataDir {
+        path: data_dir.to_owned(),
+        source,
+    })?;
+    Authority::open(&data_dir.join(IDENTITY_DIR), trust_domain).map_err(ConnectError::Token)
+}
+
+impl Mesh {
+    /// Finds the mesh that runs on `data_dir` and speaks to it as the SPIFFE
+    /// path `principal`.
+    ///
+    /// # Errors
+    /// When none runs, or no token can be made.
+    pub fn find(data_dir: &Path, principal: &str, now_ms: u64) -> Result<Self, ConnectError> {
+        let run = match run::find(data_dir) {
+            Found::Running(run) => run,
+            Found::Stopped => return Err(ConnectError::NotRunning(data_dir.to_owned())),
+            Found::Stale(run) => {
+                return Err(ConnectError::Gone {
+                    data_dir: data_dir.to_owned(),
+                    pid: run.pid,
+                });
+            }
+            Found::Unreadable(why) => {
+                return Err(ConnectError::RunFile {
+                    path: data_dir.join(RUN_FILE),
+                    why,
+                });
+            }
+        };
+        let authority = authority(data_dir, &run.trust_domain)?;
+        let issue = |path: &str| {
+            let grant = Grant {
+                path: path.to_owned(),
+                audience: run.trust_domain.clone(),
+                ttl: TOKEN_LIFE,
+            };
+            authority.issue(&grant, now_ms).map_err(ConnectError::Token)
+        };
+        let gateway = run.gateway_only.then(|| issue("/gateways/cli"));
+        let (token, gateway) = (issue(principal)?, gateway.transpose()?);
+        Self::new(run, Some(token), gateway)
+    }
+
+    /// A client of the mesh that `run` describes. One that serves only gateways needs a
+    /// gateway's token too.
+    ///
+    /// # Errors
+    /// When TLS cannot be set up.
+    pub fn new(
+        run: Run,
+        token: Option<String>,
+        gateway: Option<String>,
+    ) -> Result<Self, ConnectError> {
+        let client = Client::new(&run.listen)?.with_token(token);
+        let client = client.with_gateway_token(gateway);
+        Ok(Self { run, client })
+    }
+
+    /// The same mesh, as it is for somebody who shows no token.
+    pub fn without_identity(&self) -> Self {
+        Self {
+            run: self.run.clone(),
+            client: self.client.clone().with_token(None),
+        }
+    }
+
+    /// The same mesh, for requests with data of this class.
+    #[must_use]
+    pub fn declaring(self, class: Option<&kgents_config::values::Label>) -> Self {
+        Self {
+            client: self.client.with_data_class(class.map(|class| class.get())),
+            ..self
+        }
+    }
+
+    /// A client for requests that may take minutes.
+    pub fn patient(&self) -> Client {
+        self.client.clone().with_timeout(Duration::from_secs(600))
+    }
+
+    /// What the mesh wrote about itself.
+    pub const fn run(&self) -> &Run {
+        &self.run
+    }
+
+    /// Gets a page of the admin listener, such as `/metrics`. It needs no token.
+    ///
+    /// # Errors
+    /// When the listener is unreachable or returns an error status.
+    pub async fn admin(&self, path: &str) -> Result<String, Error> {
+        if self.run.admin.is_empty() {
+            return Err(Error::Unreachable {
+                url: self.run.listen.clone(),
+                source: "this command needs the admin listener, which --server does not reach"
+                    .into(),
+            });
+        }
+        Client::new(&self.run.admin)?.text(path).await
+    }
+}
+
+impl Deref for Mesh {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+/// The exit code for an error response.
+pub fn exit_of(refusal: &Refusal) -> Exit {
+    match (refusal.kind(), refusal.status) {
+        (Some(kind), _) => exit_of_kind(kind),
+        (None, 401 | 403) => Exit::Denied,
+        (None, 502..=504) => Exit::Unavailable,
+        (None, _) => Exit::Failed,
+    }
+}
+
+/// How a command ends by what the mesh said; exhaustive, so that a new kind
+/// needs a decision here.
+const fn exit_of_kind(kind: FailureKind) -> Exit {
+    use FailureKind as K;
+    match kind {
+        K::Unauthenticated | K::Denied => Exit::Denied,
+        K::NobodyFound => Exit::NobodyFound,
+        K::Unreachable | K::TimedOut | K::Unavailable => Exit::Unavailable,
+        K::Malformed
+        | K::InvalidRequest
+        | K::UnknownMethod
+        | K::InvalidParams
+        | K::TooLarge
+        | K::MethodNotAllowed
+        | K::MediaType
+        | K::TaskNotFound
+        | K::TaskNotCancelable
+        | K::PushNotSupported
+        | K::Unsupported
+        | K::ContentType
+        | K::InvalidAgentResponse
+        | K::NoExtendedCard
+        | K::ExtensionRequired
+        | K::VersionNotSupported
+        | K::Agent
+        | K::UnknownAgent
+        | K::BudgetExhausted
+        | K::RateLimited
+        | K::Refused
+        | K::Internal => Exit::Failed,
+    }
+}
+
+/// A path with these query parameters, encoded.
+pub fn with_query(path: &str, parameters: &[(&str, Option<&str>)]) -> String {
+    let present = parameters
+        .iter()
+        .filter_map(|(name, value)| Some((*name, (*value)?)));
+    let url = reqwest::Url::parse_with_params("http://mesh", present);
+    format!(
+        "{path}?{}",
+        url.as_ref()
+            .ok()
+            .and_then(reqwest::Url::query)
+            .unwrap_or_default()
+    )
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        let message = chain(&error);
+        match error {
+            ConnectError::NotRunning(_) => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
+                .hint("start one with `kgents up`, or set its data folder with --data"),
+            ConnectError::Gone { .. } => Self::new(Exit::Unavailable, "NOT_RUNNING", message)
+                .hint("start it again with `kgents up`"),
+            ConnectError::TokenFile { .. } => Self::new(Exit::Usage, "TOKEN", message),
+            ConnectError::RunFile { .. } => {
+                Self::new(Exit::Unavailable, "RUN_FILE", message).hint(CHECK)
+            }
+            ConnectError::DataDir { .. } => Self::new(Exit::Failed, "DATA_DIR", message)
+                .hint("choose another folder with --data or KGENTS_DATA"),
+            ConnectError::Token(_) => Self::new(Exit::Failed, "TOKEN", message).hint(CHECK),
+            ConnectError::Client(error) => error.into(),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let message = chain(&error);
+        match error {
+            Error::Unreachable { .. } => {
+                Self::new(Exit::Unavailable, "MESH_UNREACHABLE", message).hint(CHECK)
+            }
+            Error::Timeout { .. } => Self::new(Exit::Unavailable, "MESH_LATE", message).hint(CHECK),
+            Error::Malformed(_) => Self::new(Exit::Failed, "MALFORMED_ANSWER", message).hint(
+                "the mesh may run another version; compare `kgents --version` with `kgents check`",
+            ),
+            Error::Refused(refusal) => Self {
+                exit: exit_of(&refusal),
+                code: refusal.reason,
+                message: refusal.message,
+                hint: refusal.hint,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_decides_the_exit_code_and_else_the_status() {
+        for (reason, status, exit) in [
+            ("UNAUTHENTICATED", 401, Exit::Denied),
+            ("DENIED", 403, Exit::Denied),
+            ("UNKNOWN_AGENT", 404, Exit::Failed),
+            ("NOBODY_FOUND", 200, Exit::NobodyFound),
+            ("BUDGET_EXHAUSTED", 429, Exit::Failed),
+            ("UNREACHABLE", 200, Exit::Unavailable),
+            ("TIMED_OUT", 504, Exit::Unavailable),
+            ("UNAVAILABLE", 503, Exit::Unavailable),
+            ("SOMETHING_NEW", 503, Exit::Unavailable),
+            ("SOMETHING_NEW", 200, Exit::Failed),
+            ("403", 403, Exit::Denied),
+        ] {
+            let refusal = Refusal {
+                reason: reason.to_owned(),
+                ..Refusal::bare(status.try_into().unwrap())
+            };
+            assert_eq!(
+                Failure::from(Error::Refused(refusal)).exit,
+                exit,
+                "{reason}"
+            );
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! What all commands share: exit codes, output formatting, and access to a local or remote
+//! mesh.
+
+// `println!` panics on a closed pipe, as with `| head`. `output` does not.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod client;
+pub mod clock;
+mod context;
+pub mod exit;
+pub mod input;
+pub mod output;
+pub mod remote;
+pub mod signal;
+
+pub use context::Context;

@@ -1,0 +1,246 @@
+//! Connects commands to a mesh that is not the local one: by URL and token, or through the
+//! Kubernetes API server with the user's kubeconfig.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use kgents_client::Client;
+use kgents_client::sync::{LOGIN_PATH, Login, LoginRequest};
+use kgents_kubernetes_api::{ADMIN_PORT, Error, MESH_PORT, forward, login};
+
+use crate::client::{ConnectError, Mesh};
+use crate::exit::{Exit, Failure};
+use kgents_config::run::Run;
+
+/// The namespace that the documentation installs the chart in.
+pub const NAMESPACE: &str = "kgents";
+
+const HEADING: &str = "Remote mesh (before the command)";
+
+/// Selects a mesh other than the local one.
+// Not global: `ask` and `call` have a `--context` of their own.
+#[derive(Clone, Debug, Default, Args)]
+pub struct RemoteArgs {
+    /// Use the mesh in this context of the kubeconfig [env: KGENTS_CONTEXT]
+    #[arg(long, value_name = "NAME", conflicts_with = "server", help_heading = HEADING)]
+    pub context: Option<String>,
+    /// The mesh's namespace in that cluster [env: KGENTS_NAMESPACE] [default: kgents]
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    pub namespace: Option<String>,
+    /// Use the mesh or gateway at this URL [env: KGENTS_SERVER]
+    #[arg(long, value_name = "URL", help_heading = HEADING)]
+    pub server: Option<String>,
+    /// A file with the token for --server; KGENTS_TOKEN may hold the token instead
+    #[arg(long, value_name = "FILE", conflicts_with = "context", help_heading = HEADING)]
+    pub token_file: Option<PathBuf>,
+}
+
+/// Which mesh the arguments and the environment select.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Target {
+    /// One at a URL.
+    Server {
+        /// Without a trailing slash.
+        url: String,
+        /// Read for each request, since Kubernetes rotates projected tokens.
+        token_file: Option<PathBuf>,
+        /// The token, if there is no file.
+        token: Option<String>,
+    },
+    /// One in a cluster.
+    Cluster {
+        /// The kubeconfig's context.
+        context: String,
+        /// The mesh's namespace.
+        namespace: String,
+    },
+}
+
+/// A remote mesh that commands can call.
+pub struct Remote {
+    /// How it was selected.
+    pub target: Target,
+    /// For a cluster: the user's login.
+    pub login: Option<Login>,
+    listen: String,
+    admin: String,
+}
+
+impl Target {
+    /// `None` for the local mesh. A flag overrides every variable.
+    ///
+    /// # Errors
+    /// When the arguments do not fit together.
+    pub fn of(
+        args: &RemoteArgs,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Option<Self>, Failure> {
+        let usage = |message: &str| Err(Failure::new(Exit::Usage, "USAGE", message));
+        let chosen = match (&args.context, &args.server) {
+            (None, None) => (variable("KGENTS_CONTEXT"), variable("KGENTS_SERVER")),
+            (context, server) => (context.clone(), server.clone()),
+        };
+        match chosen {
+            (Some(_), Some(_)) => usage("KGENTS_CONTEXT and KGENTS_SERVER are both set; unset one"),
+            (Some(context), None) => {
+                let namespace = args
+                    .namespace
+                    .clone()
+                    .or_else(|| variable("KGENTS_NAMESPACE"));
+                let namespace = namespace.unwrap_or_else(|| NAMESPACE.to_owned());
+                Ok(Some(Self::Cluster { context, namespace }))
+            }
+            _ if args.namespace.is_some() => usage("--namespace needs --context"),
+            (None, Some(url)) if !url.starts_with("http://") && !url.starts_with("https://") => {
+                usage("--server must be a URL like http://kgents.kgents:8420")
+            }
+            (None, Some(url)) => Ok(Some(Self::Server {
+                url: url.trim_end_matches('/').to_owned(),
+                token_file: args.token_file.clone(),
+                token: variable("KGENTS_TOKEN"),
+            })),
+            (None, None) if args.token_file.is_some() => usage("--token-file needs --server"),
+            (None, None) => Ok(None),
+        }
+    }
+
+    /// For a cluster, forwards the nucleus's ports and logs in.
+    ///
+    /// # Errors
+    /// When the cluster or the nucleus refuses, or cannot be reached.
+    pub async fn connect(self) -> Result<Remote, Failure> {
+        let (listen, admin, login) = match &self {
+            Self::Server { url, .. } => (url.clone(), String::new(), None),
+            Self::Cluster { context, namespace } => {
+                let client = kgents_kubernetes_api::connect(Some(context)).await?;
+                let (listen, admin) = tokio::try_join!(
+                    forward(&client, namespace, MESH_PORT),
+                    forward(&client, namespace, ADMIN_PORT),
+                )?;
+                let admin = format!("http://{admin}");
+                let secret = login::begin(&client).await?;
+                let request = serde_json::to_vec(&LoginRequest { secret }).unwrap_or_default();
+                let login = Client::new(&admin)?.post(LOGIN_PATH, request).await?;
+                (format!("http://{listen}"), admin, Some(login))
+            }
+        };
+        Ok(Remote {
+            target: self,
+            login,
+            listen,
+            admin,
+        })
+    }
+
+    /// The arguments that select this mesh again. A token in a variable is not among them.
+    pub fn arguments(&self) -> Vec<String> {
+        let pair = |flag: &str, value: &str| [flag.to_owned(), value.to_owned()];
+        match self {
+            Self::Cluster { context, namespace } => {
+                [pair("--context", context), pair("--namespace", namespace)].concat()
+            }
+            Self::Server {
+                url, token_file, ..
+            } => {
+                let file = token_file.iter();
+                let file = file.flat_map(|file| pair("--token-file", &file.to_string_lossy()));
+                pair("--server", url).into_iter().chain(file).collect()
+            }
+        }
+    }
+}
+
+impl Remote {
+    /// The bearer token for it.
+    ///
+    /// # Errors
+    /// When the token file cannot be read.
+    pub fn token(&self) -> Result<Option<String>, ConnectError> {
+        let login = self.login.as_ref();
+        let token = match &self.target {
+            Target::Server {
+                token_file: Some(path),
+                ..
+            } => {
+                let read = kgents_upstream::dial::secret_file(path);
+                Some(read.map_err(|error| ConnectError::TokenFile {
+                    path: path.clone(),
+                    why: error.to_string(),
+                })?)
+            }
+            Target::Server { token, .. } => token.clone(),
+            Target::Cluster { .. } => login.map(|login| login.user.token.clone()),
+        };
+        Ok(token.map(|token| token.trim().to_owned()))
+    }
+
+    /// A client of it.
+    ///
+    /// # Errors
+    /// When the token file cannot be read.
+    pub fn mesh(&self) -> Result<Mesh, ConnectError> {
+        let login = self.login.as_ref();
+        let gateway = login.and_then(|login| login.gateway.clone());
+        let run = Run {
+            listen: self.listen.clone(),
+            admin: self.admin.clone(),
+            pid: 0,
+            mesh_dir: None,
+            trust_domain: login
+                .map(|one| one.trust_domain.clone())
+                .unwrap_or_default(),
+            cluster: String::new(),
+            version: login.map(|one| one.version.clone()).unwrap_or_default(),
+            gateway_only: gateway.is_some(),
+        };
+        Mesh::new(run, self.token()?, gateway)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let (exit, hint) = match error.reason {
+            "Kubeconfig" => (
+                Exit::Usage,
+                "list the contexts with `kubectl config get-contexts`",
+            ),
+            Error::FORBIDDEN | "Unauthorized" => (
+                Exit::Denied,
+                "ask an administrator to add you to the chart's `access.users`",
+            ),
+            _ => (
+                Exit::Unavailable,
+                "diagnose the installation with `kgents check --context NAME`",
+            ),
+        };
+        Self::new(exit, "KUBERNETES", error.message).hint(hint)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_overrides_the_environment() {
+        let variable = |name: &str| (name == "KGENTS_SERVER").then(|| "http://a/".to_owned());
+        let selected = |args| Target::of(&args, variable).map(|target| target.unwrap().arguments());
+        assert_eq!(
+            selected(RemoteArgs::default()).unwrap(),
+            ["--server", "http://a"]
+        );
+        let cluster = RemoteArgs {
+            context: Some("prod".into()),
+            ..RemoteArgs::default()
+        };
+        assert_eq!(
+            selected(cluster).unwrap(),
+            ["--context", "prod", "--namespace", "kgents"]
+        );
+        let stray = RemoteArgs {
+            namespace: Some("x".into()),
+            ..RemoteArgs::default()
+        };
+        assert_eq!(selected(stray).unwrap_err().exit, Exit::Usage);
+    }
+}

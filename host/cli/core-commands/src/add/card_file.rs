@@ -1,0 +1,176 @@
+//! Adds an agent by writing its card to agents/ of the mesh folder, which the running mesh
+//! watches. If the agent does not come up, the file is removed again.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use kgents_types::Payload;
+use kgents_types::resources::AgentCard;
+use serde_json::Value;
+
+use crate::agents::{Registered, server_status};
+use crate::allow::{POLL_INTERVAL, RELOAD_TIMEOUT_MS};
+use kgents_cli_base::Context;
+use kgents_cli_base::client::{Error, chain};
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_config::folder::AGENTS;
+use kgents_config::templates;
+
+/// How long the mesh may take to notice a file.
+const RELOAD_TIMEOUT: Duration = Duration::from_millis(RELOAD_TIMEOUT_MS);
+
+/// Writes the card and waits until the mesh has the agent and, of an MCP server, its tools.
+///
+/// # Errors
+/// When the mesh has no folder, the name is taken, or the agent is not up within `timeout`.
+pub async fn add(
+    card: &AgentCard,
+    timeout: Duration,
+    context: &Context,
+) -> Result<Registered, Failure> {
+    let name = &card.metadata.name;
+    let refused = |why: String| Failure::new(Exit::Usage, "MCP", why);
+    let parsed = kgents_a2a::Card::parse(Payload::of(card));
+    let is_server = parsed
+        .map_err(|failure| refused(failure.message))?
+        .is_server();
+    let folder = context.mesh()?.run().mesh_dir.clone().ok_or_else(|| {
+        refused(
+            "programs and credentials can only be configured in a mesh folder, and this mesh \
+             has none"
+                .to_owned(),
+        )
+        .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
+    })?;
+    let path = folder.join(AGENTS).join(format!("{name}.yaml"));
+    if path.exists() {
+        let why = format!("`{}` already exists", path.display());
+        return Err(refused(why).hint("edit that file, or choose another name"));
+    }
+    if described(name, context).await?.is_some() {
+        let why = format!("an agent named `{name}` already exists");
+        return Err(refused(why).hint("remove it first, or choose another name"));
+    }
+    templates::put_card(&path, card).map_err(|error| not_added(chain(&error)))?;
+    let coming_up = async {
+        let agent = wait_for(name, true, context).await?.ok_or_else(|| {
+            not_added(format!("the mesh did not load `{}`", path.display())).hint(
+                "see the mesh's log for the cause; `kgents check` reports errors in other \
+                     cards",
+            )
+        })?;
+        let warnings = match is_server {
+            true => wait_for_tools(name, &path, timeout, context).await?,
+            false => problems_of(name, context).await?,
+        };
+        let revision = agent.get("revision").cloned().unwrap_or_default();
+        Ok(Registered {
+            name: name.clone(),
+            revision,
+            created: true,
+            warnings,
+        })
+    };
+    let mut failure: Failure = match coming_up.await {
+        Ok(registered) => return Ok(registered),
+        Err(failure) => failure,
+    };
+    match std::fs::remove_file(&path) {
+        // The failure to report is the first one.
+        Ok(()) => drop(wait_for(name, false, context).await),
+        Err(error) => failure.message += &format!("\ncannot remove `{}`: {error}", path.display()),
+    }
+    Err(failure)
+}
+
+/// Waits until the agent is there, or until it is gone, and returns what the mesh has by then.
+async fn wait_for(
+    name: &str,
+    is_wanted: bool,
+    context: &Context,
+) -> Result<Option<Value>, Failure> {
+    let deadline = Instant::now() + RELOAD_TIMEOUT;
+    loop {
+        let agent = described(name, context).await?;
+        if agent.is_some() == is_wanted || Instant::now() >= deadline {
+            return Ok(agent);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until a server's tools are the agent's skills, and returns a warning for each item
+/// that was left out.
+async fn wait_for_tools(
+    name: &str,
+    path: &Path,
+    timeout: Duration,
+    context: &Context,
+) -> Result<Vec<String>, Failure> {
+    let started = Instant::now();
+    let mut is_told = false;
+    let mesh = context.mesh()?;
+    let why = loop {
+        let status = server_status(&mesh, name).await?;
+        if let Some(error) = status.error {
+            break format!("`{name}` failed to start: {error}");
+        }
+        if let Some(tools) = status.tools {
+            let agent = described(name, context).await?.unwrap_or_default();
+            if agent.get("skills").and_then(Value::as_array).map(Vec::len) == Some(tools) {
+                return Ok(status
+                    .left_out
+                    .iter()
+                    .map(|item| format!("left out {item}"))
+                    .collect());
+            }
+        }
+        if started.elapsed() >= timeout {
+            let timeout = humantime::format_duration(timeout);
+            break format!(
+                "timed out after {timeout} waiting for `{name}` to list its tools (--timeout)"
+            );
+        }
+        if started.elapsed() >= RELOAD_TIMEOUT && !std::mem::replace(&mut is_told, true) {
+            context.output.note(&format!(
+                "wrote {}; waiting for `{name}` to start",
+                path.display()
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    // A program's last lines may arrive after its exit has been noticed.
+    tokio::time::sleep(POLL_INTERVAL).await;
+    let output = server_status(&mesh, name).await?.output;
+    let lines: Vec<String> = std::iter::once(why).chain(output).collect();
+    let failure = Failure::new(Exit::Failed, "MCP_START", lines.join("\n  "));
+    Err(failure.hint("nothing was added; fix the cause and try again"))
+}
+
+/// An entry of the admin listener's `/problems`.
+#[derive(serde::Deserialize)]
+struct Problem {
+    message: String,
+}
+
+/// The problems that the mesh reports for an agent.
+async fn problems_of(name: &str, context: &Context) -> Result<Vec<String>, Failure> {
+    let page = context.mesh()?.admin("/problems").await?;
+    let problems: Vec<Problem> = serde_json::from_str(&page)
+        .map_err(|error| Error::Malformed(format!("/problems: {error}")))?;
+    let start = format!("`{name}` ");
+    let about = |problem: &Problem| Some(format!("it {}", problem.message.strip_prefix(&start)?));
+    Ok(problems.iter().filter_map(about).collect())
+}
+
+async fn described(name: &str, context: &Context) -> Result<Option<Value>, Failure> {
+    match context.mesh()?.get(&format!("/v1/agents/{name}")).await {
+        Ok(agent) => Ok(Some(agent)),
+        Err(Error::Refused(_)) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn not_added(message: String) -> Failure {
+    Failure::new(Exit::Failed, "CARD_FILE", message)
+}

@@ -1,0 +1,185 @@
+//! Adds an A2A agent that needs credentials: fetches its card with them, and turns the card into
+//! an AgentCard resource that names them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use http::{HeaderMap, StatusCode};
+use kgents_a2a::Card;
+use kgents_types::resources::{
+    AgentCard, ApiVersion, CredentialList, Credentials, Kind, Metadata, Spec, SpecInterface,
+    SpecSkill,
+};
+use kgents_types::{Binding, Payload};
+use kgents_upstream::dial::{InternalHttpClient, secret_file, stored_header};
+use kgents_upstream::endpoint;
+
+use kgents_cli_args::AddArgs;
+use kgents_cli_base::Context;
+use kgents_cli_base::exit::failure_of;
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_config::values::HttpUrl;
+use kgents_config::{Problems, folder};
+
+/// The largest card that is read.
+const BYTES_MAX: usize = 1024 * 1024;
+/// A card is served at once.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The credentials on the command line; files are looked for from `dir`.
+pub fn of(args: &AddArgs, dir: &Path) -> Result<Vec<Credentials>, Failure> {
+    let mut all: Vec<Credentials> = args
+        .headers
+        .iter()
+        .cloned()
+        .map(Credentials::Header)
+        .collect();
+    all.extend(args.bearer_env.clone().map(Credentials::BearerEnv));
+    if let Some(file) = args.bearer_file.as_ref().map(|file| dir.join(file)) {
+        let shown = file.display().to_string();
+        secret_file(&file).map_err(|error| failed(format!("cannot read `{shown}`: {error}")))?;
+        all.push(Credentials::BearerFile(shown));
+    }
+    Ok(all)
+}
+
+/// Refuses where mesh.yaml requires signed cards: the file that would be written is unsigned, and
+/// the mesh trusts it as the operator's own.
+pub fn check_signatures_optional(context: &Context) -> Result<(), Failure> {
+    let Some(dir) = context.mesh()?.run().mesh_dir.clone() else {
+        return Ok(());
+    };
+    let mesh =
+        folder::read_mesh(&dir).map_err(|mistakes| failure_of(&Problems::Mistakes(mistakes)))?;
+    if mesh.cards.required {
+        let message = "`cards.required` is set, but an agent with credentials would be stored without its \
+             signature";
+        return Err(failed(message.to_owned()).hint(
+            "check the card with `kgents card verify`, then write an AgentCard for it in agents/",
+        ));
+    }
+    Ok(())
+}
+
+/// Fetches the card at or below `url`.
+///
+/// # Errors
+/// When there is none, or it would have the credentials sent to another origin.
+pub async fn fetch_card(
+    url: &str,
+    args: &AddArgs,
+    credentials: &[Credentials],
+) -> Result<Card, Failure> {
+    let headers: Result<HeaderMap, String> = credentials.iter().map(stored_header).collect();
+    let headers = headers.map_err(|why| failed(format!("cannot fetch the card: {why}")))?;
+    let given = args.url.as_ref().map(HttpUrl::get);
+    let card = Card::parse(endpoint::resolve(
+        find(url, &headers).await?,
+        Some(url),
+        given,
+    ));
+    let mut card = card.map_err(|failure| failed(failure.message))?;
+    if given.is_some() {
+        return Ok(card);
+    }
+    let numeric = |url: &str| url.replacen("://localhost:", "://127.0.0.1:", 1);
+    let preferred = card
+        .interface()
+        .map(|one| one.url.clone())
+        .unwrap_or_default();
+    card.interfaces
+        .retain(|one| endpoint::is_same_origin(&numeric(&one.url), &numeric(url)));
+    if card.interfaces.is_empty() {
+        let message =
+            format!("the card would send the credentials to a different origin, `{preferred}`");
+        return Err(failed(message).hint("confirm or correct that endpoint with --url URL"));
+    }
+    Ok(card)
+}
+
+async fn find(url: &str, headers: &HeaderMap) -> Result<Payload, Failure> {
+    let unreachable =
+        |why: String| Failure::new(Exit::Unavailable, "UNREACHABLE", format!("`{url}`: {why}"));
+    let poster =
+        InternalHttpClient::new(TIMEOUT).map_err(|error| unreachable(error.to_string()))?;
+    let mut tried = Vec::new();
+    let mut hint = "pass the card's URL or the agent's base URL";
+    for candidate in endpoint::card_urls(url) {
+        let getting = poster.get_with(candidate.clone(), headers.clone(), BYTES_MAX);
+        let answer = tokio::time::timeout(TIMEOUT, getting).await;
+        let answer =
+            answer.map_err(|_| unreachable(format!("timed out after {} s", TIMEOUT.as_secs())))?;
+        let (status, body) = answer.map_err(|error| unreachable(error.to_string()))?;
+        let card = Payload::parse(body).ok().filter(endpoint::is_card);
+        if let Some(card) = card.filter(|_| status.is_success()) {
+            return Ok(card);
+        }
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            hint = "the agent rejected these credentials";
+        }
+        tried.push(format!("`{candidate}` returned {}", status.as_u16()));
+    }
+    Err(failed(format!("no card found: {}", tried.join("; "))).hint(hint))
+}
+
+/// A resource for the agent of `card`, which is called with `credentials`. Of a fetched resource
+/// nothing is taken that only the operator may say: no program, credentials or labels.
+pub fn resource(
+    card: &Card,
+    args: &AddArgs,
+    credentials: Vec<Credentials>,
+) -> Result<AgentCard, Failure> {
+    let name = args
+        .name
+        .as_ref()
+        .map(|name| name.get().to_owned())
+        .or_else(|| card.label());
+    let name = name.ok_or_else(|| {
+        failed("cannot derive an agent name (RFC 1123 label) from the card's name".to_owned())
+            .hint("set one with --name NAME")
+    })?;
+    let is_local = matches!(args.source, kgents_cli_args::Source::File(_));
+    let interfaces = card
+        .interfaces
+        .iter()
+        .filter(|one| one.binding != Binding::Mcp || one.url.starts_with("http"));
+    let interfaces = interfaces.map(|one| SpecInterface {
+        url: one.url.clone(),
+        binding: one.binding,
+        version: one.version.clone(),
+    });
+    let skills = card.skills.iter().cloned().map(|skill| SpecSkill {
+        id: skill.id,
+        name: skill.name,
+        description: skill.description,
+        tags: skill.tags,
+        examples: skill.examples,
+    });
+    Ok(AgentCard {
+        api_version: ApiVersion::V1,
+        kind: Kind::AgentCard,
+        metadata: Metadata {
+            name,
+            ..Metadata::default()
+        },
+        spec: Spec {
+            description: card.description.clone(),
+            version: card.version.clone(),
+            interfaces: interfaces.collect(),
+            skills: skills.collect(),
+            streaming: card.streaming,
+            labels: card
+                .labels
+                .clone()
+                .into_iter()
+                .filter(|_| is_local)
+                .collect(),
+            credentials: Some(CredentialList::Many(credentials)),
+            ..Spec::default()
+        },
+    })
+}
+
+fn failed(message: String) -> Failure {
+    Failure::new(Exit::Failed, "CARD", message)
+}

@@ -1,0 +1,343 @@
+//! `kgents agents add`: registers agents from a URL, a file of cards, an MCP client's settings or
+//! a command line.
+//!
+//! Most go through the API. Programs and credentials may be named only in the mesh folder, so for
+//! those a card is written there (`card_file`).
+
+mod card_file;
+mod credentials;
+
+use std::path::Path;
+
+use kgents_types::resources::{AgentCard, CredentialList, Credentials};
+use kgents_types::{Payload, Registration};
+use serde::Serialize;
+
+use super::agents::{Added, Registered, added_text};
+use super::{Context, allow};
+use kgents_cli_args::{AddArgs, Allow, Source};
+use kgents_cli_base::client::Mesh;
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_config::cards::cards_json;
+use kgents_config::files::text_of;
+use kgents_config::servers::{self, Command, Server};
+use kgents_config::values::{HttpUrl, Label};
+use kgents_config::{mcp_settings, walk};
+
+/// One agent to add.
+enum Item {
+    /// Registered through the API.
+    Api(Registration),
+    /// Written to agents/ of the mesh folder.
+    File(Box<AgentCard>),
+}
+
+/// The items to add, each with a name for messages. An invalid item is its error.
+struct Plan {
+    items: Vec<(String, Result<Item, Failure>)>,
+    /// Whether the result is a [`Report`] rather than one [`Added`].
+    is_list: bool,
+}
+
+/// The result for a file with several agents.
+#[derive(Default, Serialize)]
+struct Report {
+    added: Vec<Added>,
+    failed: Vec<NotAdded>,
+}
+
+#[derive(Serialize)]
+struct NotAdded {
+    name: String,
+    error: Failure,
+}
+
+pub async fn run(args: &AddArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
+    let policies = match args.allow {
+        Some(Allow::Everyone) => Some(allow::policies_of(mesh)?),
+        None => None,
+    };
+    let Plan { items, is_list } = plan(args, context).await?;
+    let mut report = Report::default();
+    for (name, item) in items {
+        let adding = async { add(item?, policies.as_deref(), args, context).await };
+        match adding.await {
+            Ok(added) => report.added.push(added),
+            Err(error) if is_list => report.failed.push(NotAdded { name, error }),
+            Err(error) => return Err(error),
+        }
+    }
+    let text = |style: &_| {
+        let lines: Vec<String> = report
+            .added
+            .iter()
+            .map(|added| added_text(added, style))
+            .collect();
+        lines.join("\n")
+    };
+    match report.added.first().filter(|_| !is_list) {
+        Some(only) => context.output.show(only, text),
+        None => context.output.show(&report, text),
+    }
+    for added in &report.added {
+        for warning in &added.warnings {
+            context
+                .output
+                .note(&format!("warning: `{}`: {warning}", added.name));
+        }
+    }
+    for NotAdded { name, error } in &report.failed {
+        let hint = error
+            .hint
+            .as_ref()
+            .map(|hint| format!("\nhint: {hint}"))
+            .unwrap_or_default();
+        context
+            .output
+            .note(&format!("error: `{name}` was not added: {error}{hint}"));
+    }
+    Ok(if report.failed.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
+}
+
+async fn add(
+    item: Item,
+    policies: Option<&Path>,
+    args: &AddArgs,
+    context: &Context,
+) -> Result<Added, Failure> {
+    let registered: Registered = match item {
+        Item::Api(registration) => {
+            let body = Payload::of(&registration).as_bytes().to_vec();
+            context.mesh()?.post("/v1/agents", body).await?
+        }
+        Item::File(card) => card_file::add(&card, args.timeout, context).await?,
+    };
+    let mut added = Added::from(registered);
+    let Some(policies) = policies else {
+        return Ok(added);
+    };
+    let path = allow::write(policies, &added.name).map_err(|mut failure| {
+        failure.message = format!("`{}` is registered, but {}", added.name, failure.message);
+        failure
+    })?;
+    added.policy = Some(path.display().to_string());
+    let is_in_force = allow::is_in_force(&context.mesh()?, &added.name).await?;
+    added.in_force = Some(is_in_force);
+    if !is_in_force {
+        let warning = "the mesh has not loaded the policy yet; run `kgents check` to validate it";
+        added.warnings.push(warning.to_owned());
+    }
+    Ok(added)
+}
+
+async fn plan(args: &AddArgs, context: &Context) -> Result<Plan, Failure> {
+    let dir = &context.environment.current_dir;
+    let credentials = credentials::of(args, dir)?;
+    if !credentials.is_empty() {
+        credentials::check_signatures_optional(context)?;
+    }
+    let name = args.name.as_ref().map(|name| name.get().to_owned());
+    let registration = Registration {
+        name,
+        probe: true,
+        ..Registration::default()
+    };
+    let is_settings = |file: &Path| walk::has_extension(file, &["json", "jsonc"]);
+    let item = match &args.source {
+        Source::File(file) if args.mcp && !is_settings(file) => program(file, args, dir)?,
+        Source::File(file) => return from_file(file, args, &credentials, context),
+        Source::Url(url) if args.mcp && credentials.is_empty() => Item::Api(Registration {
+            mcp: Some(url.get().to_owned()),
+            ..registration
+        }),
+        Source::Url(url) if args.mcp => remote_server(url, args, credentials)?,
+        Source::Url(url) if credentials.is_empty() => Item::Api(Registration {
+            url: Some(url.get().to_owned()),
+            endpoint: args.url.as_ref().map(|url| url.get().to_owned()),
+            ..registration
+        }),
+        Source::Url(url) => {
+            let card = credentials::fetch_card(url.get(), args, &credentials).await?;
+            Item::File(Box::new(credentials::resource(&card, args, credentials)?))
+        }
+    };
+    Ok(Plan {
+        items: vec![(String::new(), Ok(item))],
+        is_list: false,
+    })
+}
+
+/// The cards of a file, or the servers of an MCP client's settings.
+fn from_file(
+    file: &Path,
+    args: &AddArgs,
+    credentials: &[Credentials],
+    context: &Context,
+) -> Result<Plan, Failure> {
+    let (dir, shown) = (&context.environment.current_dir, file.display());
+    let invalid = |message: String| Failure::new(Exit::Failed, "CARD", message);
+    let text = read(dir, file).map_err(|why| {
+        invalid(format!("`{shown}` {why}")).hint("pass an http:// or https:// URL, or a card file")
+    })?;
+    if let Some(settings) = mcp_settings::read(&text, &dir.join(file)) {
+        let entries = settings.map_err(|why| invalid(format!("`{shown}`: {why}")))?;
+        return imported(entries, args, context);
+    }
+    let endpoint = args.url.as_ref().map(HttpUrl::get);
+    let cards = cards_json(&text, endpoint).map_err(|mistakes| {
+        let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+        let start = if lines.len() > 1 { "\n  " } else { "" };
+        invalid(format!(
+            "`{shown}` is not a valid card: {start}{}",
+            lines.join("\n  ")
+        ))
+        .hint("`kgents schema agent-card` prints the schema")
+    })?;
+    let is_list = cards.len() > 1;
+    if cards.is_empty() {
+        return Err(invalid(format!(
+            "`{shown}` is not a valid card: the file is empty"
+        )));
+    } else if is_list && (args.name.is_some() || endpoint.is_some()) {
+        return Err(usage(format!(
+            "--name and --url apply to a single agent, but `{shown}` contains {}",
+            cards.len()
+        )));
+    }
+    let item = |json: String| {
+        let card = kgents_a2a::Card::try_from(bytes::Bytes::from(json));
+        let card = card.map_err(|failure| invalid(failure.message))?;
+        let item = match credentials {
+            [] => Item::Api(Registration {
+                name: args.name.as_ref().map(|name| name.get().to_owned()),
+                card: Some(card.raw().clone()),
+                probe: true,
+                ..Registration::default()
+            }),
+            _ => Item::File(Box::new(credentials::resource(
+                &card,
+                args,
+                credentials.to_vec(),
+            )?)),
+        };
+        Ok((card.name, Ok(item)))
+    };
+    let items = cards
+        .into_iter()
+        .map(item)
+        .collect::<Result<_, Failure>>()?;
+    Ok(Plan { items, is_list })
+}
+
+/// The text of a file, or of a pipe such as `/dev/stdin`.
+fn read(dir: &Path, file: &Path) -> Result<String, String> {
+    if dir.join(file).is_file() {
+        let first = |mistakes: Vec<kgents_config::FileError>| {
+            mistakes.first().map(|one| one.mistake.to_string())
+        };
+        return text_of(dir, file).map_err(|mistakes| first(mistakes).unwrap_or_default());
+    }
+    let bytes =
+        std::fs::read(dir.join(file)).map_err(|error| format!("cannot be read: {error}"))?;
+    let text = kgents_config_yaml::decode(&bytes).map_err(|mistake| mistake.to_string())?;
+    Ok(text.into_owned())
+}
+
+fn imported(
+    entries: Vec<mcp_settings::Entry>,
+    args: &AddArgs,
+    context: &Context,
+) -> Result<Plan, Failure> {
+    if args.url.is_some() || args.has_credentials() || (args.name.is_some() && entries.len() > 1) {
+        return Err(usage(
+            "an MCP configuration file sets its own names, URLs and credentials; omit those \
+             options"
+                .to_owned(),
+        ));
+    }
+    let mut items = Vec::new();
+    for entry in entries {
+        for note in &entry.notes {
+            context
+                .output
+                .note(&format!("warning: `{}`: {note}", entry.name));
+        }
+        let Some(server) = entry.server.transpose() else {
+            continue;
+        };
+        let name = kgents_types::slug(&entry.name).and_then(|slug| slug.parse().ok());
+        let item = server
+            .map_err(usage)
+            .and_then(|server| server_card(args.name.as_ref().or(name.as_ref()), &server));
+        items.push((entry.name, item));
+    }
+    Ok(Plan {
+        items,
+        is_list: true,
+    })
+}
+
+/// A program as the user typed it: it runs in the current folder, where its relative paths lead.
+fn program(program: &Path, args: &AddArgs, dir: &Path) -> Result<Item, Failure> {
+    if args.has_credentials() {
+        return Err(
+            usage("HTTP credentials cannot be used with a program".to_owned())
+                .hint("pass secrets with --env NAME=VALUE"),
+        );
+    }
+    let is_path = program.components().count() > 1;
+    let program = if is_path {
+        dir.join(program)
+    } else {
+        program.to_owned()
+    };
+    let server = Server {
+        command: Command::Program(program.display().to_string()),
+        args: args.arguments.clone(),
+        env: args.env.iter().cloned().collect(),
+        cwd: Some(
+            args.cwd
+                .as_ref()
+                .map_or_else(|| dir.to_owned(), |cwd| dir.join(cwd))
+                .display()
+                .to_string(),
+        ),
+        ..Server::default()
+    };
+    server_card(args.name.as_ref(), &server)
+}
+
+fn remote_server(
+    url: &HttpUrl,
+    args: &AddArgs,
+    credentials: Vec<Credentials>,
+) -> Result<Item, Failure> {
+    let server = Server {
+        url: Some(url.clone()),
+        credentials: Some(CredentialList::Many(credentials)),
+        ..Server::default()
+    };
+    server_card(args.name.as_ref(), &server)
+}
+
+fn server_card(name: Option<&Label>, server: &Server) -> Result<Item, Failure> {
+    let name = name.ok_or_else(|| {
+        let what = if server.url.is_some() {
+            "server"
+        } else {
+            "program"
+        };
+        usage(format!("a {what} requires a name (--name)"))
+            .hint("kgents agents add --mcp --name files -- npx -y SERVER; or pass a server URL")
+    })?;
+    let card = servers::resource(name, server).map_err(|mistake| usage(mistake.message))?;
+    Ok(Item::File(Box::new(card)))
+}
+
+fn usage(message: String) -> Failure {
+    Failure::new(Exit::Usage, "MCP", message)
+}

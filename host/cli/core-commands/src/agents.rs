@@ -1,0 +1,366 @@
+//! `kgents agents`: register, list, show, remove.
+
+use std::collections::BTreeMap;
+
+use kgents_exchange::ports::ServerStatus;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{Context, add};
+use kgents_cli_args::{AgentsCommand, NameArgs};
+use kgents_cli_base::client::{Error, Mesh};
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_cli_base::output::{Style, one_line, safe, table};
+
+/// What the mesh answers to a registration.
+#[derive(Debug, Deserialize)]
+pub struct Registered {
+    /// The agent's name in this mesh.
+    pub name: String,
+    /// The registry's, since it came.
+    #[serde(default)]
+    pub revision: Value,
+    /// Whether there was none of that name.
+    #[serde(default)]
+    pub created: bool,
+    /// Why calls to it may fail.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+/// The same for a program, with what became of the policy.
+#[derive(Serialize)]
+pub struct Added {
+    /// The agent's name in this mesh.
+    pub name: String,
+    revision: Value,
+    created: bool,
+    /// The file of the policy that lets everyone use it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+    /// Whether the mesh has taken that policy up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_force: Option<bool>,
+    /// Why calls to it may fail.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+impl From<Registered> for Added {
+    fn from(registered: Registered) -> Self {
+        Self {
+            name: registered.name,
+            revision: registered.revision,
+            created: registered.created,
+            policy: None,
+            in_force: None,
+            warnings: registered.warnings,
+        }
+    }
+}
+
+/// Runs `kgents agents`.
+pub async fn run(command: AgentsCommand, context: &Context) -> Result<Exit, Failure> {
+    let mesh = context.mesh()?;
+    match command {
+        AgentsCommand::Add(args) => add::run(&args, &mesh, context).await,
+        AgentsCommand::List => list(&mesh, context).await,
+        AgentsCommand::Show(args) => show(&args, &mesh, context).await,
+        AgentsCommand::Remove(args) => remove(&args, &mesh, context).await,
+    }
+}
+
+/// How listing an MCP server's tools went; empty for any other agent. It comes from the admin
+/// listener, since a program's output is not for every caller.
+pub async fn server_status(mesh: &Mesh, name: &str) -> Result<ServerStatus, Error> {
+    let servers = serde_json::from_str(&mesh.admin("/servers").await?);
+    let mut servers: BTreeMap<String, ServerStatus> =
+        servers.map_err(|error| Error::Malformed(format!("/servers: {error}")))?;
+    Ok(servers.remove(name).unwrap_or_default())
+}
+
+/// What a person is told of it.
+pub fn added_text(added: &Added, style: &Style) -> String {
+    let verb = if added.created {
+        "registered"
+    } else {
+        "replaced"
+    };
+    let mut text = format!("{} {}", style.green(verb), style.bold(&safe(&added.name)));
+    match (&added.policy, added.in_force) {
+        (Some(path), Some(true)) => {
+            text.push_str(&format!("; everyone may use it ({path})"));
+        }
+        (Some(path), _) => text.push_str(&format!("; wrote {path}")),
+        (None, _) => text.push_str(&style.dim(
+            "\ncallers need a policy that permits them to use it (--allow everyone writes \
+                 one)",
+        )),
+    }
+    text
+}
+
+async fn list(mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
+    let listing: Value = mesh.get("/v1/agents").await?;
+    context.output.show(&listing, |style| {
+        list_text(&listing, context.output.columns, style)
+    });
+    Ok(Exit::Done)
+}
+
+/// The agents of a listing in columns, or that there are none.
+pub fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> String {
+    let empty = Vec::new();
+    let agents = listing
+        .get("agents")
+        .and_then(Value::as_array)
+        .unwrap_or(&empty);
+    if agents.is_empty() {
+        return format!(
+            "no agents are visible to you\n{} add one with `kgents agents add URL`",
+            style.cyan("hint:")
+        );
+    }
+    let rows: Vec<Vec<String>> = agents
+        .iter()
+        .map(|agent| {
+            let skills = agent
+                .get("skills")
+                .and_then(Value::as_array)
+                .map_or(0, Vec::len);
+            vec![
+                text(agent, "name"),
+                health(agent),
+                skills.to_string(),
+                text(agent, "cluster"),
+                signer(agent),
+                description(agent),
+            ]
+        })
+        .collect();
+    table(
+        style,
+        columns,
+        &[
+            "NAME",
+            "HEALTH",
+            "SKILLS",
+            "CLUSTER",
+            "SIGNED BY",
+            "WHAT IT DOES",
+        ],
+        &rows,
+        |row, column, cell| match column {
+            0 => style.bold(cell),
+            1 => agents
+                .get(row)
+                .map_or_else(|| cell.to_owned(), |agent| painted(&health(agent), style)),
+            _ => cell.to_owned(),
+        },
+    )
+}
+
+async fn show(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
+    let mut agent: Value = mesh.get(&format!("/v1/agents/{}", args.name)).await?;
+    if items(&agent, "interfaces").any(|interface| text(interface, "binding") == "MCP")
+        && let Ok(status) = server_status(mesh, args.name.get()).await
+        && let Some(fields) = agent.as_object_mut()
+    {
+        fields.insert("server".to_owned(), json!(status));
+    }
+    context
+        .output
+        .show(&agent, |style| agent_text(&agent, style));
+    Ok(Exit::Done)
+}
+
+fn agent_text(agent: &Value, style: &Style) -> String {
+    let mut lines = vec![format!(
+        "{}  {}",
+        style.bold(&text(agent, "name")),
+        description(agent)
+    )];
+    let mut fact = |name: &str, value: String| {
+        if !value.is_empty() {
+            lines.push(format!("{}  {value}", style.dim(&format!("{name:<10}"))));
+        }
+    };
+    let reason = text(agent, "health_reason");
+    let why = if reason.is_empty() {
+        String::new()
+    } else {
+        format!(" ({reason})")
+    };
+    fact("health", format!("{}{why}", painted(&health(agent), style)));
+    let server = agent.get("server").unwrap_or(&Value::Null);
+    let error = text(server, "error");
+    let lines_of = |name| items(server, name).filter_map(Value::as_str).map(one_line);
+    let output = lines_of("output").filter(|_| !error.is_empty());
+    fact("error", error.clone());
+    output.for_each(|line| fact("stderr", line));
+    lines_of("left_out").for_each(|item| fact("left out", item));
+    fact("cluster", text(agent, "cluster"));
+    fact("version", text(agent, "version"));
+    fact("source", text(agent, "source"));
+    fact("signed by", signer(agent));
+    fact("not signed", why_unsigned(agent));
+    for interface in items(agent, "interfaces") {
+        fact(
+            "interface",
+            format!("{}  {}", text(interface, "binding"), text(interface, "url")),
+        );
+    }
+    for skill in items(agent, "skills") {
+        fact(
+            "skill",
+            format!("{}  {}", text(skill, "id"), text(skill, "description")),
+        );
+    }
+    lines.join("\n")
+}
+
+async fn remove(args: &NameArgs, mesh: &Mesh, context: &Context) -> Result<Exit, Failure> {
+    mesh.delete(&format!("/v1/agents/{}", args.name)).await?;
+    let removed = json!({ "name": args.name.get(), "removed": true });
+    context.output.show(&removed, |style| {
+        format!("{} {}", style.green("removed"), args.name)
+    });
+    let policy = mesh.run().mesh_dir.as_ref().map(|dir| {
+        dir.join(kgents_config::folder::POLICIES)
+            .join(format!("allow-{}.cedar", args.name))
+    });
+    if let Some(policy) = policy.filter(|policy| policy.exists()) {
+        let left = format!(
+            "its policy file {} was kept; delete it unless you will add an agent with this name \
+             again",
+            policy.display()
+        );
+        context.output.note(&left);
+    }
+    Ok(Exit::Done)
+}
+
+fn description(agent: &Value) -> String {
+    let is_deprecated = agent.get("deprecated") == Some(&Value::Bool(true));
+    let mark = if is_deprecated { "(deprecated) " } else { "" };
+    format!("{mark}{}", text(agent, "description"))
+}
+
+fn health(agent: &Value) -> String {
+    let health = text(agent, "health").to_lowercase();
+    if health.is_empty() {
+        "unknown".to_owned()
+    } else {
+        health
+    }
+}
+
+/// Whose signature holds over its card.
+fn signer(agent: &Value) -> String {
+    let signature = agent.get("signature").unwrap_or(&Value::Null);
+    match text(signature, "signer") {
+        signer if signer.is_empty() => "nobody".to_owned(),
+        signer => signer,
+    }
+}
+
+/// Why its signatures do not count, or which members they do not cover.
+fn why_unsigned(agent: &Value) -> String {
+    let signature = agent.get("signature").unwrap_or(&Value::Null);
+    let members = items(signature, "not_covered").filter_map(Value::as_str);
+    let members: Vec<String> = members.map(one_line).collect();
+    match text(signature, "reason") {
+        reason if reason.is_empty() => members.join(", "),
+        reason => reason,
+    }
+}
+
+fn painted(health: &str, style: &Style) -> String {
+    match health {
+        "healthy" => style.green(health),
+        "degraded" => style.yellow(health),
+        "failed" => style.red(health),
+        _ => style.dim(health),
+    }
+}
+
+fn text(value: &Value, name: &str) -> String {
+    value
+        .get(name)
+        .and_then(Value::as_str)
+        .map(one_line)
+        .unwrap_or_default()
+}
+
+fn items<'a>(value: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> {
+    value
+        .get(name)
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn agents() -> Value {
+        json!({"revision": 2, "agents": [
+            {"name": "b-gent", "description": "Keeps the token budget.", "cluster": "local",
+             "health": "healthy", "health_reason": "answered in 3 ms",
+             "skills": [{"id": "balance", "name": "Balance", "description": "What is left"}],
+             "interfaces": [{"binding": "JSONRPC", "url": "http://127.0.0.1:8420/agents/b-gent"}],
+             "source": "built-in", "version": "0.1.0", "signature": {"state": "verified", "signer": "acme",
+             "not_covered": ["x-price"]}},
+            {"name": "translator", "description": "Translates.\u{1b}[2J", "cluster": "local", "health": "Failed",
+             "deprecated": true},
+        ]})
+    }
+
+    #[test]
+    fn agents_are_listed_in_columns() {
+        assert_eq!(
+            list_text(&agents(), None, &Style::plain()),
+            "NAME        HEALTH   SKILLS  CLUSTER  SIGNED BY  WHAT IT DOES\n\
+             b-gent      healthy  1       local    acme       Keeps the token budget.\n\
+             translator  failed   0       local    nobody     (deprecated) Translates.[2J"
+        );
+        assert!(list_text(&json!({}), None, &Style::plain()).starts_with("no agents"));
+    }
+
+    #[test]
+    fn what_became_of_the_policy_is_told_with_its_file() {
+        let check = |in_force, expected: &str| {
+            let added = Added {
+                warnings: Vec::new(),
+                name: "calc".into(),
+                revision: json!(3),
+                created: true,
+                policy: Some("m/policies/allow-calc.cedar".into()),
+                in_force,
+            };
+            assert_eq!(added_text(&added, &Style::plain()), expected);
+        };
+        check(
+            Some(true),
+            "registered calc; everyone may use it (m/policies/allow-calc.cedar)",
+        );
+        check(
+            Some(false),
+            "registered calc; wrote m/policies/allow-calc.cedar",
+        );
+    }
+
+    #[test]
+    fn an_agent_is_shown_with_its_skills() {
+        assert_eq!(
+            agent_text(&agents()["agents"][0], &Style::plain()),
+            "b-gent  Keeps the token budget.\n\
+             health      healthy (answered in 3 ms)\n\
+             cluster     local\nversion     0.1.0\nsource      built-in\n\
+             signed by   acme\nnot signed  x-price\n\
+             interface   JSONRPC  http://127.0.0.1:8420/agents/b-gent\n\
+             skill       balance  What is left"
+        );
+    }
+}

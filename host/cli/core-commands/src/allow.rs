@@ -1,0 +1,89 @@
+//! Writes the policy for `agents add --allow everyone` to the mesh folder, and waits until the
+//! running mesh has loaded it.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use kgents_cli_base::client::{Error, Mesh, chain};
+use kgents_cli_base::clock;
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_config::folder::POLICIES;
+use kgents_config::templates;
+
+/// How long the mesh may take to notice: its watcher needs well below a second.
+pub const RELOAD_TIMEOUT_MS: u64 = 5_000;
+/// Between two looks.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Where policies are written.
+///
+/// # Errors
+/// When the running mesh has no folder, or no policy can be written there.
+pub fn policies_of(mesh: &Mesh) -> Result<PathBuf, Failure> {
+    let dir = mesh.run().mesh_dir.as_deref().ok_or_else(|| {
+        Failure::new(
+            Exit::Failed,
+            "NO_MESH_DIR",
+            "--allow writes a policy file, but this mesh has no mesh folder",
+        )
+        .hint("start the mesh from a folder: kgents init my-mesh && kgents up my-mesh")
+    })?;
+    let policies = dir.join(POLICIES);
+    // Found out first, so that no agent is registered without its policy.
+    let probe = policies.join(format!(".write-test-{}", std::process::id()));
+    if let Err(error) = templates::put(&probe, "") {
+        let cause = std::error::Error::source(&error)
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let message = format!(
+            "cannot write the policy for --allow to `{}`: {cause}",
+            policies.display()
+        );
+        return Err(Failure::new(Exit::Failed, "POLICY_FILE", message)
+            .hint("nothing was registered; make the folder writable, or omit --allow"));
+    }
+    let _ = std::fs::remove_file(probe);
+    Ok(policies)
+}
+
+/// Writes the policy that lets every identified principal use `agent`.
+///
+/// # Errors
+/// When the disk says no.
+pub fn write(policies: &Path, agent: &str) -> Result<PathBuf, Failure> {
+    let (name, text) = templates::allow_policy(agent);
+    let path = policies.join(name);
+    templates::put(&path, &text)
+        .map_err(|error| Failure::new(Exit::Failed, "POLICY_FILE", chain(&error)))?;
+    Ok(path)
+}
+
+/// Waits until the mesh says that the policy of `agent` is in force; false when
+/// that has not come true in five seconds.
+///
+/// # Errors
+/// When the mesh cannot be asked.
+pub async fn is_in_force(mesh: &Mesh, agent: &str) -> Result<bool, Failure> {
+    let wanted = templates::allow_policy_id(agent);
+    let until_ms = clock::now_ms().saturating_add(RELOAD_TIMEOUT_MS);
+    loop {
+        let page = mesh.admin("/policies").await?;
+        let known: ActivePolicies = serde_json::from_str(&page)
+            .map_err(|error| Error::Malformed(format!("/policies: {error}")))?;
+        if known.ids.contains(&wanted) {
+            return Ok(true);
+        }
+        if clock::now_ms() >= until_ms {
+            return Ok(false);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// What of the admin listener's `/policies` is read here.
+#[derive(Deserialize)]
+struct ActivePolicies {
+    ids: Vec<String>,
+}

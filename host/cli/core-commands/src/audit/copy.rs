@@ -1,0 +1,101 @@
+//! Copies trails through the API: a remote mesh's, and those of other clusters.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use serde::Deserialize;
+
+use kgents_cli_base::Context;
+use kgents_cli_base::client::with_query;
+use kgents_cli_base::exit::{Exit, Failure};
+
+#[derive(Deserialize)]
+struct Listing {
+    files: Vec<File>,
+}
+
+#[derive(Deserialize)]
+struct File {
+    name: String,
+    bytes: u64,
+}
+
+#[derive(Deserialize)]
+struct Chunk {
+    base64: String,
+}
+
+fn failed(error: impl std::fmt::Display) -> Failure {
+    Failure::new(
+        Exit::Failed,
+        "WRITE",
+        format!("cannot copy the trail: {error}"),
+    )
+}
+
+/// Copies the mesh's trail, or that of `cluster`, to the new folder `to/audit`, and returns that.
+pub async fn trail(
+    cluster: Option<&str>,
+    to: &Path,
+    context: &Context,
+) -> Result<PathBuf, Failure> {
+    let listing: Listing = context
+        .mesh()?
+        .get(&with_query("/v1/audit/files", &[("cluster", cluster)]))
+        .await?;
+    std::fs::create_dir_all(to).map_err(failed)?;
+    let (partial, dir) = (tempfile::tempdir_in(to).map_err(failed)?, to.join("audit"));
+    if dir.exists() {
+        return Err(failed(format!("`{}` exists", dir.display())));
+    }
+    for File { name, bytes } in listing.files {
+        // The name comes from another machine.
+        if name.starts_with('.')
+            || !name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'.')
+        {
+            return Err(failed("the mesh listed an invalid file name"));
+        }
+        let (mut file, mut offset) = (
+            std::fs::File::create_new(partial.path().join(&name)).map_err(failed)?,
+            0,
+        );
+        while offset < bytes {
+            let path = with_query(
+                &format!("/v1/audit/files/{name}"),
+                &[("cluster", cluster), ("offset", Some(&offset.to_string()))],
+            );
+            let chunk: Chunk = context.mesh()?.get(&path).await?;
+            let mut chunk = base64::engine::general_purpose::STANDARD
+                .decode(chunk.base64)
+                .map_err(failed)?;
+            chunk.truncate(usize::try_from(bytes - offset).unwrap_or(usize::MAX));
+            if chunk.is_empty() {
+                return Err(failed("a segment expired meanwhile; try again"));
+            }
+            file.write_all(&chunk).map_err(failed)?;
+            offset += chunk.len() as u64;
+        }
+    }
+    std::fs::rename(partial.path(), &dir).map_err(failed)?;
+    Ok(dir)
+}
+
+/// Copies the trails of all other clusters below `to`. Fails if one is missing.
+pub async fn other_clusters(to: &Path, context: &Context) -> Result<Vec<PathBuf>, Failure> {
+    let (status, mut dirs): (kgents_status::Status, _) =
+        (context.mesh()?.get("/v1/status").await?, Vec::new());
+    for (number, peer) in status.peers.iter().enumerate() {
+        let copied = trail(Some(&peer.cluster), &to.join(number.to_string()), context).await;
+        dirs.push(copied.map_err(|failure| Failure {
+            message: format!(
+                "cannot fetch the trail of `{}`: {}",
+                peer.cluster, failure.message
+            ),
+            ..failure
+        })?);
+    }
+    Ok(dirs)
+}

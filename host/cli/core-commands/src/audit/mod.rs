@@ -1,0 +1,311 @@
+//! `kgents audit`: reads and verifies the audit trail in the data folder. Needs no running
+//! mesh.
+
+mod copy;
+pub mod query;
+mod trail;
+mod witnesses;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kgents_audit::{FsDisk, Report, VerifierKey, verify_disk};
+use kgents_federation::operator::Command;
+use serde::Serialize;
+
+use super::Context;
+use kgents_cli_args::{AuditCommand, TailArgs, VerifyArgs};
+use kgents_cli_base::client::chain;
+use kgents_cli_base::clock;
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_cli_base::output::{Style, safe};
+
+pub use trail::{Entry, Latest, line};
+
+/// Name of the trail's folder in the data folder.
+const AUDIT_DIR: &str = "audit";
+/// Between two looks for new events; a person does not notice less.
+const FOLLOW_EVERY: Duration = Duration::from_millis(300);
+
+/// Where the trail lies.
+pub fn dir(data_dir: &Path) -> PathBuf {
+    data_dir.join(AUDIT_DIR)
+}
+
+/// Verifies the trail, with the key in `key_file` as the only one that counts
+/// if it is given.
+///
+/// # Errors
+/// When there is no trail, it cannot be read, or the key is none. Damage is no
+/// error but the report.
+pub fn report(dir: &Path, key_file: Option<&Path>) -> Result<Report, Failure> {
+    let key = key_file.map(key).transpose()?;
+    verify_disk(&FsDisk::read_only(dir), key.as_ref()).map_err(failure)
+}
+
+/// Runs `kgents audit`.
+pub async fn run(command: AuditCommand, context: &Context) -> Result<Exit, Failure> {
+    match command {
+        AuditCommand::Tail(args) => tail(&args, context).await,
+        AuditCommand::Verify(args) => verify(&args, context).await,
+        AuditCommand::Search(args) => query::search(&args, context).await,
+        AuditCommand::Export(args) => query::export(&args, context).await,
+        AuditCommand::Copy { dir, cluster } => {
+            let copied = copy::trail(
+                cluster.as_ref().map(|name| name.get()),
+                &context.environment.current_dir.join(dir),
+                context,
+            )
+            .await?;
+            context
+                .output
+                .show(&serde_json::json!({ "dir": copied }), |_| {
+                    format!("copied the trail to {}", copied.display())
+                });
+            Ok(Exit::Done)
+        }
+        AuditCommand::Prove { event } => query::prove(&event, context).await,
+    }
+}
+
+/// What `verify` tells a program.
+#[derive(Serialize)]
+struct Verified {
+    #[serde(flatten)]
+    report: Report,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    witnesses: Option<Vec<witnesses::Verdict>>,
+}
+
+async fn verify(args: &VerifyArgs, context: &Context) -> Result<Exit, Failure> {
+    let key_file = args
+        .key
+        .as_ref()
+        .map(|file| context.environment.current_dir.join(file));
+    let dir = dir(&context.data_dir);
+    // First, so that the trail is verified at least as far as any checkpoint reaches.
+    let witnessed: Option<Vec<_>> = match args.witnesses {
+        true => Some(super::federation::send(&Command::Witnessed, context).await?),
+        false => None,
+    };
+    let mut report = report(&dir, key_file.as_deref())?;
+    let compare = |all: Vec<_>| {
+        all.into_iter()
+            .map(|one| witnesses::compare(&dir, one))
+            .collect::<Result<Vec<_>, _>>()
+    };
+    let witnesses = witnessed
+        .filter(|_| report.ok)
+        .map(compare)
+        .transpose()
+        .map_err(failure)?;
+    report.ok &= witnesses.as_deref().is_none_or(witnesses::holds);
+    let shown = Verified { report, witnesses };
+    context.output.show(&shown, |style| match &shown.witnesses {
+        Some(all) if shown.report.ok => format!(
+            "{}
+{}",
+            verdict(&shown.report, style),
+            witnesses::text(all, style)
+        ),
+        Some(all) => witnesses::text(all, style),
+        None => verdict(&shown.report, style),
+    });
+    Ok(if shown.report.ok {
+        Exit::Done
+    } else {
+        Exit::Failed
+    })
+}
+
+/// A report for a person.
+pub fn verdict(report: &Report, style: &Style) -> String {
+    let mut lines = Vec::new();
+    match &report.first_bad {
+        None => lines.push(format!(
+            "{} {} events, none changed",
+            style.green("ok"),
+            report.events
+        )),
+        Some(bad) => {
+            let event = bad
+                .event
+                .as_deref()
+                .unwrap_or("an event with an unreadable name");
+            lines.push(format!(
+                "{} at {}",
+                style.red("changed or damaged"),
+                style.bold(&safe(event))
+            ));
+            lines.push(format!("  {}", safe(&bad.why)));
+            lines.push(format!(
+                "  record {}, {} at byte {}",
+                bad.index, bad.file, bad.offset
+            ));
+            lines.push(format!("  {} earlier events verified", report.events));
+        }
+    }
+    if report.unknown > 0 {
+        lines.push(format!(
+            "{} {} started but have no outcome: interrupted by a crash, or still running",
+            style.yellow("unknown"),
+            report.unknown
+        ));
+    }
+    if let Some(head) = &report.head {
+        let beyond = match report.unsigned {
+            0 => String::new(),
+            records => format!(", {records} more not signed yet"),
+        };
+        lines.push(style.dim(&format!("signed up to record {}{beyond}", head.size)));
+    }
+    if report.torn_bytes > 0 {
+        lines.push(style.dim(&format!(
+            "a crash left {} bytes of an incomplete, unacknowledged record",
+            report.torn_bytes
+        )));
+    }
+    lines.join("\n")
+}
+
+/// The folder of a trail that exists.
+fn require_trail(dir: PathBuf) -> Result<PathBuf, Failure> {
+    if dir.is_dir() {
+        return Ok(dir);
+    }
+    Err(failure(kgents_audit::Error::Absent {
+        dir: dir.display().to_string(),
+        file: "vkey",
+    }))
+}
+
+/// What `tail` tells a program.
+#[derive(Serialize)]
+struct Tail<'a> {
+    events: Vec<&'a Entry>,
+}
+
+async fn tail(args: &TailArgs, context: &Context) -> Result<Exit, Failure> {
+    let dir = require_trail(dir(&context.data_dir))?;
+    let mut latest = Latest::new(args.count);
+    latest.read(&dir).map_err(failure)?;
+    let now_ms = clock::now_ms();
+    let entries = latest.take();
+    if !args.follow {
+        let tail = Tail {
+            events: entries.iter().collect(),
+        };
+        context
+            .output
+            .show(&tail, |style| match entries.as_slice() {
+                [] => "no audit events yet".to_owned(),
+                some => {
+                    let lines: Vec<String> = some
+                        .iter()
+                        .map(|entry| line(entry, Some(now_ms), style))
+                        .collect();
+                    lines.join("\n")
+                }
+            });
+        return Ok(Exit::Done);
+    }
+    let show = |entries: &[Entry]| {
+        for entry in entries {
+            context
+                .output
+                .show_next(entry, |style| line(entry, None, style));
+        }
+    };
+    show(&entries);
+    latest.follow();
+    loop {
+        tokio::time::sleep(FOLLOW_EVERY).await;
+        latest.read(&dir).map_err(failure)?;
+        show(&latest.take());
+    }
+}
+
+/// Reads a C2SP verifier key from a file.
+pub fn key(file: &Path) -> Result<VerifierKey, Failure> {
+    let bad = |why: String| {
+        Failure::new(
+            Exit::Usage,
+            "AUDIT_KEY",
+            format!("`{}` {why}", file.display()),
+        )
+        .hint("expected a C2SP verifier key: <name>+<id>+<key>")
+    };
+    let text =
+        std::fs::read_to_string(file).map_err(|error| bad(format!("cannot be read: {error}")))?;
+    VerifierKey::parse(text.trim()).map_err(|why| bad(format!("is not a valid key: {why}")))
+}
+
+fn failure(error: kgents_audit::Error) -> Failure {
+    let code = error.code().to_uppercase().replace('-', "_");
+    let failure = Failure::new(Exit::Failed, &code, chain(&error));
+    match error {
+        kgents_audit::Error::Absent { .. } => failure.hint(
+            "the first `kgents up` creates the audit trail; check that --data is the right \
+                 folder",
+        ),
+        kgents_audit::Error::Corrupt(_) => failure.hint("run `kgents audit verify`"),
+        _ => failure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kgents_audit::FirstBad;
+
+    fn report() -> Report {
+        Report {
+            ok: true,
+            events: 7,
+            unknown: 0,
+            head: None,
+            first_bad: None,
+            unsigned: 0,
+            torn_bytes: 0,
+        }
+    }
+
+    #[test]
+    fn a_trail_that_never_began_is_told_alike_by_tail_and_verify() {
+        let data = tempfile::tempdir().unwrap();
+        let dir = dir(data.path());
+        let tailed = require_trail(dir.clone()).unwrap_err();
+        let verified = super::report(&dir, None).unwrap_err();
+        assert_eq!(tailed.code, "AUDIT_ABSENT");
+        assert_eq!(tailed.message, verified.message);
+        assert_eq!(tailed.hint, verified.hint);
+        assert!(tailed.hint.is_some());
+    }
+
+    #[test]
+    fn a_good_trail_is_one_line_and_a_bad_one_names_the_event() {
+        assert_eq!(
+            verdict(&report(), &Style::plain()),
+            "ok 7 events, none changed"
+        );
+        let bad = FirstBad {
+            index: 14,
+            event: Some("evt-9".into()),
+            file: "0.log".into(),
+            offset: 99,
+            why: "its leaf hash differs".into(),
+        };
+        let report = Report {
+            ok: false,
+            unknown: 2,
+            first_bad: Some(bad),
+            ..report()
+        };
+        assert_eq!(
+            verdict(&report, &Style::plain()),
+            "changed or damaged at evt-9\n  its leaf hash differs\n  record 14, 0.log at byte 99\n  \
+             7 earlier events verified\n\
+             unknown 2 started but have no outcome: interrupted by a crash, or still running"
+        );
+    }
+}

@@ -1,0 +1,235 @@
+//! `kgents audit search`, `export` and `prove`. They read only what is verified and signed.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::BufWriter;
+use std::path::PathBuf;
+
+use kgents_compliance::export::{self, Format};
+use kgents_compliance::proof::Inclusion;
+use kgents_compliance::{Checkpoint, Error, Filter, Period, Trails};
+use serde_json::json;
+
+use tempfile::TempDir;
+
+use super::{Entry, copy, line};
+use kgents_cli_args::{ExportArgs, ExportFormat, FilterArgs, SearchArgs, TrailArgs};
+use kgents_cli_base::Context;
+use kgents_cli_base::client::chain;
+use kgents_cli_base::clock;
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_cli_base::output::safe;
+
+/// The folders of the mesh's trail and of the others that were asked for; with the folder that
+/// holds the copies of remote ones.
+pub async fn folders(
+    more: Option<&TrailArgs>,
+    context: &Context,
+) -> Result<(Vec<PathBuf>, Option<TempDir>), Failure> {
+    let of_all = more.is_some_and(|more| more.all_clusters);
+    let copies = (of_all || context.remote.is_some())
+        .then(tempfile::tempdir)
+        .transpose()
+        .map_err(|error| failure(error.into()))?;
+    let mut dirs = vec![match copies.as_ref().filter(|_| context.remote.is_some()) {
+        Some(copies) => copy::trail(None, copies.path(), context).await?,
+        None => super::dir(&context.data_dir),
+    }];
+    if let Some(copies) = copies.as_ref().filter(|_| of_all) {
+        dirs.extend(copy::other_clusters(copies.path(), context).await?);
+    }
+    let given = more
+        .iter()
+        .flat_map(|more| &more.trail)
+        .map(|dir| context.environment.current_dir.join(dir));
+    dirs.extend(given.map(|dir| {
+        Some(super::dir(&dir))
+            .filter(|inner| inner.is_dir())
+            .unwrap_or(dir)
+    }));
+    let dirs = dirs
+        .into_iter()
+        .map(super::require_trail)
+        .collect::<Result<Vec<_>, _>>()?;
+    Ok((dirs, copies))
+}
+
+/// The verified trails that a search or an export reads. Says what they leave out.
+async fn trails(more: &TrailArgs, context: &Context) -> Result<(Trails, Option<TempDir>), Failure> {
+    let (dirs, copies) = folders(Some(more), context).await?;
+    let trails = Trails::open(&dirs, None).map_err(failure)?;
+    for Checkpoint {
+        origin,
+        unsigned,
+        expired,
+        ..
+    } in trails.checkpoints()
+    {
+        let origin = safe(&origin);
+        if unsigned > 0 {
+            context.output.note(&format!(
+                "the last {unsigned} records of `{origin}` are not signed yet, and are left out; a running mesh signs them within a second"
+            ));
+        }
+        if expired > 0 {
+            context.output.note(&format!(
+                "the first {expired} records of `{origin}` have expired"
+            ));
+        }
+    }
+    Ok((trails, copies))
+}
+
+/// Converts a query error to a failure with an exit code and a hint.
+pub fn failure(error: Error) -> Failure {
+    let told = |exit| {
+        Failure::new(
+            exit,
+            &error.code().to_uppercase().replace('-', "_"),
+            safe(&chain(&error)),
+        )
+    };
+    match error {
+        Error::Audit(error) => super::failure(error),
+        Error::Usage(_) => told(Exit::Usage),
+        Error::Damaged { .. } => told(Exit::Failed)
+            .hint("no figure can be proven; run `kgents audit verify`, and use a backup"),
+        Error::Unproven(_) | Error::Write(_) => told(Exit::Failed),
+    }
+}
+
+fn filter(args: &FilterArgs, context: &Context) -> Result<Filter, Failure> {
+    if args.subject.is_some()
+        && (context.remote.is_some() || args.trails.all_clusters || !args.trails.trail.is_empty())
+    {
+        return Err(Failure::new(
+            Exit::Usage,
+            "USAGE",
+            "--subject needs the subject's key, which is only in each cluster's data folder",
+        )
+        .hint("run it there, or use GET /v1/audit/events?subject=ID"));
+    }
+    let key = args
+        .subject
+        .as_ref()
+        .map(|subject| kgents_audit::subjects::Subjects::of(&context.data_dir).get(subject))
+        .transpose()
+        .map_err(super::failure)?;
+    if matches!(key, Some(None)) {
+        context.output.note("this data folder has no key of that subject: it is unknown or erased, or the folder is a copy");
+    }
+    Ok(Filter {
+        subject: key.map(|key| key.map(|key| key.pseudonym()).unwrap_or_default()),
+        actions: Vec::new(),
+        period: Period::parse(args.start.as_deref(), args.end.as_deref(), &args.tz)
+            .map_err(failure)?,
+        caller: args.caller.clone(),
+        target: args.target.clone(),
+        outcome: args
+            .outcome
+            .as_ref()
+            .and_then(|name| serde_json::from_value(name.to_uppercase().into()).ok()),
+        task: args.task.clone(),
+        trace: args.trace.clone(),
+    })
+}
+
+pub(super) async fn search(args: &SearchArgs, context: &Context) -> Result<Exit, Failure> {
+    let (filter, mut latest, mut matches) =
+        (filter(&args.filter, context)?, BTreeMap::new(), 0_usize);
+    let (trails, _copies) = trails(&args.filter.trails, context).await?;
+    let scanned = trails.scan(|row| {
+        if filter.matches(row) {
+            matches += 1;
+            latest.insert(
+                (row.time, matches),
+                Entry::Ended(Box::new(row.event.clone())),
+            );
+            if latest.len() > args.count {
+                latest.pop_first();
+            }
+        }
+        Ok(())
+    });
+    scanned.map_err(failure)?;
+    let events: Vec<Entry> = latest.into_values().collect();
+    context
+        .output
+        .show(&json!({ "events": events, "matches": matches }), |style| {
+            let mut lines: Vec<String> = events
+                .iter()
+                .map(|entry| line(entry, Some(clock::now_ms()), style))
+                .collect();
+            lines.push(style.dim(&format!("{} of {matches} matching events", events.len())));
+            lines.join("\n")
+        });
+    Ok(Exit::Done)
+}
+
+fn format_of(args: &ExportArgs) -> Result<Format, Failure> {
+    let extension = args
+        .file
+        .extension()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    match (args.format, extension.to_str()) {
+        (Some(ExportFormat::Parquet), _) | (None, Some("parquet")) => Ok(Format::Parquet),
+        (Some(ExportFormat::Ocsf), _) => Ok(Format::Ocsf),
+        (None, Some(table @ ("csv" | "tsv" | "xlsx"))) => Err(Failure::new(
+            Exit::Usage,
+            "USAGE",
+            format!("cannot export events as `{table}`"),
+        )
+        .hint("name a `.parquet` or `.jsonl` file; DuckDB converts either")),
+        (Some(ExportFormat::Jsonl) | None, _) => Ok(Format::JsonLines),
+    }
+}
+
+pub(super) async fn export(args: &ExportArgs, context: &Context) -> Result<Exit, Failure> {
+    let format = format_of(args)?;
+    let filter = filter(&args.filter, context)?;
+    let (trails, _copies) = trails(&args.filter.trails, context).await?;
+    if args.file.as_os_str() == "-" {
+        return export::write(&trails, &filter, format, BufWriter::new(std::io::stdout()))
+            .map(|_| Exit::Done)
+            .map_err(failure);
+    }
+    let path = context.environment.current_dir.join(&args.file);
+    let file = File::create_new(&path).map_err(|error| {
+        Failure::new(
+            Exit::Failed,
+            "WRITE",
+            format!("cannot create `{}`: {error}", args.file.display()),
+        )
+        .hint("name a new file in a folder that exists")
+    })?;
+    let written = export::write(&trails, &filter, format, BufWriter::new(file));
+    // Half an export would pass for a whole one.
+    let count = written
+        .inspect_err(|_| drop(std::fs::remove_file(&path)))
+        .map_err(failure)?;
+    context
+        .output
+        .show(&json!({ "events": count, "file": path }), |_| {
+            format!("wrote {count} events to {}", args.file.display())
+        });
+    Ok(Exit::Done)
+}
+
+pub(super) async fn prove(event: &str, context: &Context) -> Result<Exit, Failure> {
+    let (dirs, _copies) = folders(None, context).await?;
+    let proof = Trails::with_verified(&dirs, None, |trails| Inclusion::prove(trails, event))
+        .map_err(failure)?;
+    context.output.show(&proof, |style| {
+        let hint =
+            style.dim("`--output json` writes the whole proof, for `kgents compliance verify`");
+        format!(
+            "{} is record {}; {} hashes lead from it to this checkpoint:\n\n{}\n{hint}",
+            safe(event),
+            proof.index,
+            proof.path.len(),
+            proof.checkpoint
+        )
+    });
+    Ok(Exit::Done)
+}

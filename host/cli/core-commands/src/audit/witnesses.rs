@@ -1,0 +1,91 @@
+//! Compares the trail with the checkpoints that other clusters have cosigned.
+
+use std::path::Path;
+
+use kgents_audit::witness::open_cosigned;
+use kgents_audit::{FsDisk, consistency, timestamp};
+use kgents_federation::Witnessed;
+use serde::Serialize;
+
+use kgents_cli_base::output::{Style, safe};
+
+/// What one member of the federation says of the trail.
+#[derive(Serialize)]
+pub struct Verdict {
+    cluster: String,
+    state: State,
+    /// The number of records in its checkpoint.
+    size: Option<u64>,
+    cosigned_at: Option<String>,
+    why: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    Confirmed,
+    Contradicted,
+    Unreachable,
+    None,
+}
+
+pub fn compare(dir: &Path, witnessed: Witnessed) -> Result<Verdict, kgents_audit::Error> {
+    let Witnessed { cluster, key, note } = witnessed;
+    let verdict = |state, why: &str| Verdict {
+        cluster: cluster.clone(),
+        state,
+        size: None,
+        cosigned_at: None,
+        why: why.to_owned(),
+    };
+    let (head, time) = match note.map(|note| note.map(|note| open_cosigned(&note, &key))) {
+        Err(why) => return Ok(verdict(State::Unreachable, &why)),
+        Ok(None) => return Ok(verdict(State::None, "it has no checkpoint of this trail")),
+        Ok(Some(None)) => return Ok(verdict(State::Unreachable, "its cosignature is invalid")),
+        Ok(Some(Some(cosigned))) => cosigned,
+    };
+    let (state, why) = match consistency::tree_at(&FsDisk::read_only(dir), head.size)? {
+        Some(tree) if tree.root() == head.root => (State::Confirmed, "are unchanged"),
+        Some(_) => (
+            State::Contradicted,
+            "differ from this trail's: it was rolled back or replaced",
+        ),
+        None => (
+            State::Contradicted,
+            "are more than this trail has: it was truncated or rolled back",
+        ),
+    };
+    let at = timestamp(time.saturating_mul(1000));
+    let why = format!("the {} records that it cosigned at {at} {why}", head.size);
+    Ok(Verdict {
+        size: Some(head.size),
+        cosigned_at: Some(at),
+        ..verdict(state, &why)
+    })
+}
+
+/// Whether one confirms the trail and none contradicts it.
+pub fn holds(verdicts: &[Verdict]) -> bool {
+    let has = |state| verdicts.iter().any(|one| one.state == state);
+    has(State::Confirmed) && !has(State::Contradicted)
+}
+
+pub fn text(verdicts: &[Verdict], style: &Style) -> String {
+    let line = |one: &Verdict| {
+        let word = match one.state {
+            State::Confirmed => style.green("confirmed by"),
+            State::Contradicted => style.red("contradicted by"),
+            State::Unreachable => style.yellow("not checked with"),
+            State::None => return None,
+        };
+        Some(format!("{word} {}: {}", one.cluster, safe(&one.why)))
+    };
+    let mut lines: Vec<String> = verdicts.iter().filter_map(line).collect();
+    if verdicts.iter().all(|one| one.size.is_none()) {
+        lines.push(format!(
+            "{} no other cluster showed a checkpoint of this trail",
+            style.red("not witnessed:")
+        ));
+    }
+    lines.join("\n")
+}

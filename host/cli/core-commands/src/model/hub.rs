@@ -1,0 +1,247 @@
+//! Downloads the model's files from the Hugging Face hub or a mirror, through the proxy in
+//! the environment.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderValue, StatusCode, Uri, header};
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use indicatif::ProgressBar;
+use kgents_http_client::Roots;
+use reqwest::{Client, Response, Url, redirect};
+
+use kgents_cli_base::client::chain;
+use kgents_cli_base::exit::Failure;
+
+/// Where the files are, unless `HF_ENDPOINT` names a mirror.
+const HUB: &str = "https://huggingface.co";
+/// The model as its makers published it, at one commit.
+const FILES: &str =
+    "sentence-transformers/all-MiniLM-L6-v2/resolve/1110a243fdf4706b3f48f1d95db1a4f5529b4d41";
+/// The hub answers from another host.
+const REDIRECTS_MAX: usize = 5;
+/// To connect, and between two pieces: the hub is slow at times, a dead line is slower.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The weights are 91 MB; what is much longer is something else.
+const BYTES_MAX: usize = 128 * 1024 * 1024;
+/// What helps without the hub.
+const ALTERNATIVES: &str = "set HTTPS_PROXY or, for a mirror of the hub, HF_ENDPOINT; or fetch \
+                         model.safetensors and vocab.txt elsewhere and use --from DIR";
+
+/// A mirror's address and an `Authorization` value, each if the environment has one.
+pub type Access<'a> = (Option<&'a str>, Option<&'a HeaderValue>);
+
+/// The hub's address, or the mirror's.
+pub fn address(endpoint: Option<&str>) -> &str {
+    endpoint.unwrap_or(HUB).trim_end_matches('/')
+}
+
+/// Fetches one file, and tells `bar` how far it is.
+///
+/// # Errors
+/// When the hub cannot be reached or does not have it, with what helps.
+pub async fn fetch(
+    (endpoint, token): Access<'_>,
+    name: &str,
+    bar: &ProgressBar,
+) -> Result<Bytes, Failure> {
+    let hub = address(endpoint);
+    let url = format!("{hub}/{FILES}/{name}");
+    let fetching = async {
+        let response = follow(&url, token).await?;
+        read(response, bar).await
+    };
+    fetching
+        .await
+        .map_err(|problem| super::failed(format!("`{url}`: {problem}")).hint(ALTERNATIVES))
+}
+
+/// Gets `url` and follows its redirects. They are followed here because each hop has its own
+/// proxy, and only the first origin gets the token.
+async fn follow(url: &str, token: Option<&HeaderValue>) -> Result<Response, String> {
+    let mut url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
+    let is_secure = url.scheme() == "https";
+    let hub = url.origin();
+    for _ in 0..=REDIRECTS_MAX {
+        let mut request = client(&url)?.get(url.clone());
+        if let Some(token) = token.filter(|_| url.origin() == hub) {
+            request = request.header(header::AUTHORIZATION, token);
+        }
+        let response = request.send().await;
+        let response = response.map_err(|error| match error.is_timeout() {
+            true => "timed out waiting for a response".to_owned(),
+            false => chain(&error.without_url()),
+        })?;
+        if response.status() == StatusCode::OK {
+            return Ok(response);
+        }
+        let next = response.headers().get(header::LOCATION);
+        let next = next.filter(|_| response.status().is_redirection());
+        let Some(next) = next.and_then(|next| next.to_str().ok()) else {
+            return Err(format!("the server returned {}", response.status()));
+        };
+        url = url
+            .join(next)
+            .map_err(|error| format!("invalid redirect URL: {error}"))?;
+        if is_secure && url.scheme() != "https" {
+            return Err("refused a redirect from HTTPS to HTTP".to_owned());
+        }
+    }
+    Err("too many redirects".to_owned())
+}
+
+fn client(url: &Url) -> Result<Client, String> {
+    let tls = kgents_http_client::client_config(Roots::System)
+        .map_err(|error| format!("cannot load the system's root certificates: {error}"))?;
+    let mut builder = Client::builder()
+        .tls_backend_preconfigured(tls)
+        .user_agent(concat!("kgents/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        .read_timeout(IDLE_TIMEOUT);
+    let uri = url
+        .as_str()
+        .parse()
+        .map_err(|error| format!("invalid URL: {error}"))?;
+    // Otherwise reqwest finds the same proxy in the environment.
+    if proxy(&Matcher::from_env(), &uri)?.is_none() {
+        builder = builder.no_proxy();
+    }
+    builder.build().map_err(|error| chain(&error))
+}
+
+/// The proxy that leads to `url`. A mirror without TLS is near, and has no use for a tunnel.
+fn proxy(known: &Matcher, url: &Uri) -> Result<Option<Intercept>, String> {
+    let proxy = known.intercept(url);
+    let proxy = proxy.filter(|_| url.scheme_str() == Some("https"));
+    match proxy {
+        Some(proxy) if proxy.uri().scheme_str() != Some("http") => Err(format!(
+            "unsupported proxy {}: its URL must begin with http://",
+            proxy.uri()
+        )),
+        proxy => Ok(proxy),
+    }
+}
+
+async fn read(mut response: Response, bar: &ProgressBar) -> Result<Bytes, String> {
+    let length = response.content_length().unwrap_or(0);
+    bar.set_length(length);
+    let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or(0).min(BYTES_MAX));
+    let failed = |error: reqwest::Error| match error.is_timeout() {
+        true => "the download stalled".to_owned(),
+        false => format!(
+            "the download was interrupted: {}",
+            chain(&error.without_url())
+        ),
+    };
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        if bytes.len() + chunk.len() > BYTES_MAX {
+            return Err("the file is larger than the model".to_owned());
+        }
+        bytes.extend_from_slice(&chunk);
+        bar.set_position(bytes.len() as u64);
+    }
+    Ok(bytes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    /// A mirror that gives these answers in turn, one a connection; tells what it was asked.
+    async fn mirror(
+        answers: &'static [&'static str],
+    ) -> (String, tokio::task::JoinHandle<Vec<String>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        let serving = tokio::spawn(async move {
+            let mut asked = Vec::new();
+            for answer in answers {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut head = Vec::new();
+                while !head.ends_with(b"\r\n\r\n") {
+                    head.push(stream.read_u8().await.unwrap());
+                }
+                asked.push(String::from_utf8(head).unwrap());
+                stream.write_all(answer.as_bytes()).await.unwrap();
+            }
+            asked
+        });
+        (address, serving)
+    }
+
+    #[tokio::test]
+    async fn a_file_comes_from_where_the_hub_leads() {
+        let (hub, asked) = mirror(&[
+            "HTTP/1.1 302 Found\r\nlocation: /cdn/file?signed=1\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
+            "HTTP/1.1 200 OK\r\ncontent-length: 5\r\nconnection: close\r\n\r\nwords",
+        ])
+        .await;
+        let bar = ProgressBar::hidden();
+        let file = fetch((Some(&format!("{hub}/")), None), "vocab.txt", &bar)
+            .await
+            .unwrap();
+        assert_eq!(&file[..], b"words");
+        let asked = asked.await.unwrap();
+        assert!(asked[0].starts_with(&format!("GET /{FILES}/vocab.txt HTTP/1.1")));
+        assert!(asked[1].starts_with("GET /cdn/file?signed=1 HTTP/1.1"));
+    }
+
+    #[tokio::test]
+    async fn the_token_is_not_sent_to_another_host() {
+        let (cdn, at_cdn) = mirror(&["HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"]).await;
+        let redirect =
+            format!("HTTP/1.1 302 Found\r\nlocation: {cdn}/file\r\ncontent-length: 0\r\n\r\n");
+        let (hub, at_hub) = mirror(Box::leak(Box::new([&*redirect.leak()]))).await;
+        let token = HeaderValue::from_static("Bearer hf_1");
+        fetch(
+            (Some(&hub), Some(&token)),
+            "vocab.txt",
+            &ProgressBar::hidden(),
+        )
+        .await
+        .unwrap();
+        assert!(at_hub.await.unwrap()[0].contains("authorization: Bearer hf_1"));
+        assert!(!at_cdn.await.unwrap()[0].contains("hf_1"));
+    }
+
+    #[tokio::test]
+    async fn what_the_hub_does_not_give_is_told_with_what_helps() {
+        let answers = [
+            ("HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n", "404"),
+            (
+                "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nwords",
+                "interrupted",
+            ),
+        ];
+        for (answer, problem) in answers {
+            let (hub, _asked) = mirror(Box::leak(Box::new([answer]))).await;
+            let bar = ProgressBar::hidden();
+            let failure = fetch((Some(&hub), None), "vocab.txt", &bar)
+                .await
+                .unwrap_err();
+            assert!(failure.message.contains(problem), "{}", failure.message);
+            assert!(failure.hint.is_some_and(|hint| hint.contains("--from")));
+        }
+    }
+
+    #[test]
+    fn a_proxy_that_speaks_something_else_is_named_without_its_password() {
+        let led = |through: &str, to: &str| {
+            let known = Matcher::builder().all(through).build();
+            let proxy = proxy(&known, &to.parse().unwrap())?;
+            Ok::<_, String>(proxy.map(|proxy| proxy.uri().to_string()))
+        };
+        let hub = "https://hub.example/a";
+        let at = Some("http://p.example:3128/".to_owned());
+        assert_eq!(led("http://u:hidden@p.example:3128", hub), Ok(at));
+        assert_eq!(
+            led("http://p.example:3128", "http://near.example/"),
+            Ok(None)
+        );
+        let problem = led("socks5h://u:hidden@p.example:1080", hub).unwrap_err();
+        assert!(problem.contains("socks5h://p.example:1080"), "{problem}");
+        assert!(!problem.contains("hidden"), "{problem}");
+    }
+}

@@ -1,0 +1,124 @@
+//! `kgents tasks`: lists, shows, cancels and waits for the caller's A2A tasks.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::Context;
+use super::ask::{exit, show};
+use kgents_cli_args::{TaskArgs, TaskListArgs, TasksCommand};
+use kgents_cli_base::client::Answer;
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_cli_base::output::{Style, one_line, said, table};
+use kgents_config::values::Label;
+
+/// The first and the longest wait between two polls of a task. Each poll is an audit event.
+const POLL_FIRST: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(3);
+
+/// Runs `kgents tasks`.
+pub async fn run(command: TasksCommand, context: &Context) -> Result<Exit, Failure> {
+    let once = async |method, args: &TaskArgs| {
+        let agent = args.agent.as_ref().map(Label::get);
+        show(&request(method, agent, &args.id, context).await?, context);
+        Ok(Exit::Done)
+    };
+    match command {
+        TasksCommand::List(args) => list(&args, context).await,
+        TasksCommand::Get(args) => once("GetTask", &args).await,
+        TasksCommand::Cancel(args) => once("CancelTask", &args).await,
+        TasksCommand::Watch(args) => {
+            let answer = wait(args.agent.as_ref().map(Label::get), &args.id, context).await?;
+            show(&answer, context);
+            Ok(exit(&answer.head, &said(&answer.result)))
+        }
+    }
+}
+
+/// Sends a request about a task. The result has the task under `task`, like that of a message.
+pub async fn request(
+    method: &str,
+    agent: Option<&str>,
+    id: &str,
+    context: &Context,
+) -> Result<Answer, Failure> {
+    // Found anew each time: a wait can outlast a token.
+    let Answer { head, result } = context
+        .mesh()?
+        .rpc(agent, method, &json!({ "id": id }))
+        .await?;
+    Ok(Answer {
+        head,
+        result: json!({ "task": result }),
+    })
+}
+
+/// Polls a task until it ends or needs input. Polling works with agents that do not stream.
+/// Changes of its state go to standard error.
+pub async fn wait(agent: Option<&str>, id: &str, context: &Context) -> Result<Answer, Failure> {
+    let (mut pause, mut told) = (POLL_FIRST, None);
+    loop {
+        let answer = request("GetTask", agent, id, context).await?;
+        let now = said(&answer.result);
+        if !now.is_running() {
+            return Ok(answer);
+        }
+        if pause == POLL_MAX && told != now.state {
+            let state = now.remark().unwrap_or_default();
+            context.output.note(&format!(
+                "task {} is {state}; Ctrl-C stops waiting, not the task",
+                one_line(id)
+            ));
+            told = now.state;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(POLL_MAX);
+    }
+}
+
+async fn list(args: &TaskListArgs, context: &Context) -> Result<Exit, Failure> {
+    let (agent, params) = (
+        args.agent.as_ref().map(Label::get),
+        json!({ "pageSize": args.limit }),
+    );
+    let Answer { head, result } = context.mesh()?.rpc(agent, "ListTasks", &params).await?;
+    context.output.show(&result, |style| {
+        list_text(&result, context.output.columns, style)
+    });
+    if let Some(missing) = head.missing {
+        context.output.note(&format!(
+            "warning: the tasks of these agents are missing: {missing}"
+        ));
+    }
+    Ok(Exit::Done)
+}
+
+fn list_text(listing: &Value, columns: Option<usize>, style: &Style) -> String {
+    let tasks = listing.get("tasks").and_then(Value::as_array);
+    let Some(tasks) = tasks.filter(|tasks| !tasks.is_empty()) else {
+        return "no tasks".to_owned();
+    };
+    let row = |task: &Value| {
+        let text = |pointer| {
+            one_line(
+                task.pointer(pointer)
+                    .and_then(Value::as_str)
+                    .unwrap_or_default(),
+            )
+        };
+        let state = said(&json!({ "task": task })).remark();
+        vec![
+            text("/id"),
+            one_line(state.as_deref().unwrap_or("completed")),
+            text("/status/timestamp"),
+        ]
+    };
+    let rows: Vec<Vec<String>> = tasks.iter().map(row).collect();
+    table(
+        style,
+        columns,
+        &["ID", "STATE", "UPDATED"],
+        &rows,
+        |_, _, cell| cell.to_owned(),
+    )
+}

@@ -1,0 +1,49 @@
+//! Runs this binary's commands on a demo's mesh, and waits for results.
+
+use std::time::{Duration, Instant};
+
+use tokio::process::Command;
+
+use super::folder::Folder;
+use super::reporter::Outcome;
+use kgents_cli_base::exit::{Exit, Failure};
+
+/// For another process to learn of a change.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+
+pub async fn eventually(attempt: impl AsyncFn() -> Outcome) -> Outcome {
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Err(_) if began.elapsed() < PATIENCE => {
+                tokio::time::sleep(Duration::from_millis(100)).await
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// What a command prints about the demo's mesh.
+pub async fn kgents(folder: &Folder, arguments: &[&str]) -> Result<String, Failure> {
+    let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+    command
+        .env_remove("KGENTS_CONTEXT")
+        .env_remove("KGENTS_SERVER");
+    let output = command
+        .args(arguments)
+        .arg("--data")
+        .arg(folder.data())
+        .output()
+        .await
+        .map_err(failed)?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout)
+            .trim_end()
+            .to_owned()),
+        false => Err(failed(String::from_utf8_lossy(&output.stderr))),
+    }
+}
+
+pub fn failed(error: impl std::fmt::Display) -> Failure {
+    Failure::new(Exit::Failed, "DEMO_START", error.to_string())
+}

@@ -1,0 +1,202 @@
+//! `kgents demo --live`: three clusters with traffic, an agent that fails and recovers, and proposals.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::agents::{Agent, AgentServer, Calc, Compliance, TextStats, open, open_on};
+use super::clusters::Cluster;
+use super::commands::{failed, kgents};
+use super::folder::Folder;
+use kgents_cli_base::Context;
+use kgents_cli_base::client::{Mesh, Message, MessageId};
+use kgents_cli_base::clock;
+use kgents_cli_base::exit::{Exit, Failure};
+use kgents_config::templates;
+
+const POLICY: &str = r#"@id("demo-callers")
+permit (principal in Group::"everyone", action in [Action::"use", Action::"ask", Action::"signal", Action::"balance", Action::"propose"], resource)
+unless { principal == User::"eve" };
+@id("demo-observers")
+permit (principal in Group::"clusters", action in [Action::"observe", Action::"top-consumers"], resource);
+"#;
+const CALLERS: [&str; 3] = ["/agents/planner", "/users/ada", "/agents/support-bot"];
+const QUESTIONS: [&str; 7] = [
+    "What is the sum of 12 and 30?",
+    "Do we need consent under the GDPR?",
+    "count the words in this text: the mesh routes by meaning",
+    "how many tokens are left?",
+    "What is the average of 3, 5 and 10?",
+    "Who handles GDPR compliance?",
+    "will it rain in Lisbon tomorrow?",
+];
+const PHEROMONES: [&str; 4] = ["OPPORTUNITY", "SCARCITY", "INTENT", "STATE"];
+const TICK: Duration = Duration::from_millis(250);
+/// The spare agent is down for half of so many ticks.
+const OUTAGE_TICKS: u32 = 240;
+
+/// Runs until it is dropped.
+pub async fn run(home: &Folder, operator: &str, context: &Context) -> Result<Exit, Failure> {
+    let (is_connected, mut clusters, mut servers) =
+        (watch::Sender::new(true), Vec::<Cluster>::new(), Vec::new());
+    let agents: [(&str, Arc<dyn Agent>); 3] = [
+        ("us-west", Arc::new(Calc)),
+        ("eu", Arc::new(Compliance)),
+        ("apac", Arc::new(TextStats)),
+    ];
+    for (name, agent) in agents {
+        let cluster =
+            Cluster::start(name, home.inner(name), operator, is_connected.subscribe()).await?;
+        templates::put(&cluster.folder.mesh().join("policies/demo.cedar"), POLICY)
+            .map_err(failed)?;
+        let server = open(agent).await.map_err(failed)?;
+        kgents(&cluster.folder, &["agents", "add", &server.card_url()]).await?;
+        if let Some(first) = clusters.first() {
+            kgents(
+                &cluster.folder,
+                &[
+                    "federation",
+                    "join",
+                    &kgents(&first.folder, &["federation", "invite"]).await?,
+                ],
+            )
+            .await?;
+        }
+        clusters.push(cluster);
+        servers.push(server);
+    }
+    let first = &clusters
+        .first()
+        .ok_or_else(|| failed("no cluster started"))?
+        .folder;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+        .await
+        .map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    let spare = open_on(Arc::new(Spare), listener).map_err(failed)?;
+    kgents(first, &["agents", "add", &spare.card_url()]).await?;
+    propose(first).await?;
+    let data: Vec<_> = clusters
+        .iter()
+        .map(|cluster| cluster.folder.data())
+        .collect();
+    context.output.show_next(&json!({ "data": data }), |style| {
+        let commands = ["ui", "terrarium --all-clusters", "status --all-clusters"].map(|command| format!("  kgents {command} --data {}\n", first.data().display()));
+        format!("{} three clusters are running, with traffic. In another terminal, try:\n{}Ctrl-C stops them.", style.green("ready:"), commands.concat())
+    });
+    let mut spare: Option<AgentServer> = Some(spare);
+    for tick in 0..u32::MAX {
+        match (tick % OUTAGE_TICKS, spare.take()) {
+            (0, Some(server)) => server.close().await,
+            (step, None) if step >= OUTAGE_TICKS / 2 => {
+                spare = tokio::net::TcpListener::bind(address)
+                    .await
+                    .and_then(|listener| open_on(Arc::new(Spare), listener))
+                    .ok()
+            }
+            (_, server) => spare = server,
+        }
+        // The traffic comes in waves, and mostly to the first cluster.
+        for (number, cluster) in (1..)
+            .zip(&clusters)
+            .filter(|(number, _)| tick % (number * (1 + tick / 80 % 2)) == 0)
+        {
+            // Refusals are part of the show.
+            let _ = send(&cluster.folder, tick / number + number).await;
+        }
+        tokio::time::sleep(TICK).await;
+    }
+    Ok(Exit::Done)
+}
+
+async fn send(folder: &Folder, turn: u32) -> Result<(), Failure> {
+    let pick = |all: &[&'static str], at: u32| {
+        all.get(at as usize % all.len())
+            .copied()
+            .unwrap_or_default()
+    };
+    let mesh = Mesh::find(
+        &folder.data(),
+        if turn % 97 == 50 {
+            "/users/eve"
+        } else {
+            pick(&CALLERS, turn)
+        },
+        clock::now_ms(),
+    )?;
+    if turn % 10 == 1 {
+        let draft = json!({ "type": pick(&PHEROMONES, turn / 10), "target": pick(&["calc", "b-gent", "spare"], turn / 10), "halfLifeMinutes": 0.15 });
+        mesh.post::<Value>("/v1/pheromones", draft.to_string().into())
+            .await?;
+    }
+    let id = MessageId::new(clock::now_ms(), std::process::id(), turn);
+    mesh.send(
+        None,
+        &Message {
+            text: pick(&QUESTIONS, turn),
+            data: None,
+            id,
+            stream: false,
+        },
+    )
+    .await?;
+    Ok(())
+}
+
+/// One proposal that merges by itself, and one that waits for the operator.
+async fn propose(folder: &Folder) -> Result<(), Failure> {
+    let examples = "apiVersion: routing.kgents.io/v1\nkind: RoutingExamples\nmetadata:\n  name: calc\nspec:\n  agent: calc\n  examples:\n    - add up these numbers\n";
+    let budget = "apiVersion: policy.kgents.io/v1\nkind: Budget\nmetadata:\n  name: planner\nspec:\n  account: planner\n  parent: mesh\n  tokens: 500000\n";
+    // The demo's policy is in force once the mesh has reloaded its folder.
+    super::commands::eventually(async || {
+        let mesh = Mesh::find(&folder.data(), "/agents/planner", clock::now_ms())
+            .map_err(|error| error.to_string())?;
+        for (target, content, reason) in [
+            (
+                "RoutingExamples/calc",
+                examples,
+                "this wording was misrouted",
+            ),
+            (
+                "Budget/planner",
+                budget,
+                "I need a budget of my own for long plans",
+            ),
+        ] {
+            let draft = json!({ "target": target, "content": content, "reason": reason });
+            mesh.post::<Value>("/v1/proposals", draft.to_string().into())
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    })
+    .await
+    .map_err(failed)
+}
+
+/// The agent that the demo stops and starts.
+struct Spare;
+
+impl Agent for Spare {
+    fn name(&self) -> &'static str {
+        "spare"
+    }
+
+    fn description(&self) -> &'static str {
+        "Reverses a string; the demo stops it every minute"
+    }
+
+    fn skills(&self) -> Value {
+        json!([{ "id": "reverse", "name": "Reverse", "description": "Reverses a string", "tags": ["string"], "examples": ["reverse this string"] }])
+    }
+
+    fn solve(&self, text: &str) -> Result<super::agents::Solution, String> {
+        Ok(super::agents::Solution {
+            steps: Vec::new(),
+            answer: text.chars().rev().collect(),
+            data: json!({}),
+        })
+    }
+}

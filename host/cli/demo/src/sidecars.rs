@@ -1,0 +1,247 @@
+//! `kgents demo --sidecars`: two agents call each other over mutual TLS, with and without the
+//! nucleus.
+
+use std::collections::BTreeSet;
+use std::process::Stdio;
+use std::sync::Arc;
+
+use kgents_client::{Client, Message, MessageId};
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::{Child, Command};
+
+use super::agents::{Agent, AgentServer, Calc, TextStats, open};
+use super::commands::{PATIENCE, eventually, failed, kgents};
+use super::folder::Folder;
+use super::process::MeshProcess;
+use super::reporter::{Outcome, Reporter, Step, ensure};
+use super::scenario::RunInfo;
+use kgents_cli_base::Context;
+use kgents_cli_base::client::chain;
+use kgents_cli_base::clock;
+use kgents_cli_base::exit::Failure;
+use kgents_cli_base::output::said;
+use kgents_config::templates;
+use kgents_core_commands::audit;
+
+const POLICY: &str =
+    "@id(\"agents\")\npermit (principal is Agent, action in Action::\"use\", resource);\n";
+const CALLS_WITHOUT_NUCLEUS: usize = 100;
+
+/// An agent and its sidecar, which is killed when this is dropped.
+struct Cell {
+    name: &'static str,
+    /// What the other agent asks it.
+    question: &'static str,
+    client: Client,
+    _sidecar: Child,
+    _agent: AgentServer,
+}
+
+/// Runs the demo.
+///
+/// # Errors
+/// When a process does not start. Everything else is in the steps.
+pub async fn run(
+    reporter: &mut Reporter,
+    facts: &mut RunInfo,
+    mesh: &mut MeshProcess,
+    context: &Context,
+    folder: &Folder,
+) -> Result<(), Failure> {
+    let mut step = reporter.begin("Start the nucleus, and a sidecar for each of two agents");
+    templates::put(&folder.mesh().join("policies/agents.cedar"), POLICY)
+        .map_err(|error| failed(chain(&error)))?;
+    let run = mesh.listening().await?;
+    let cells = [
+        Cell::start(
+            (Arc::new(Calc), "calc", "add 12 and 30"),
+            &run.listen,
+            folder,
+            (reporter, &mut step),
+        )
+        .await?,
+        Cell::start(
+            (
+                Arc::new(TextStats),
+                "text-stats",
+                "count the words in: to be or not to be",
+            ),
+            &run.listen,
+            folder,
+            (reporter, &mut step),
+        )
+        .await?,
+    ];
+    let [calc, stats] = &cells;
+    let both = [(stats, calc), (calc, stats)];
+    let ready = eventually(async || {
+        for (from, to) in both {
+            from.call(to).await?;
+        }
+        Ok(())
+    });
+    reporter.end(step, ready.await);
+
+    let mut events = Vec::new();
+    let step = reporter.begin("The agents call each other over mutual TLS");
+    let outcome = exchange(reporter, &both, both.len(), &mut events).await;
+    reporter.end(step, outcome);
+
+    let step = reporter.begin("Stop the nucleus; calls go on within the sidecars' leases");
+    mesh.stop().await?;
+    let outcome = exchange(reporter, &both, CALLS_WITHOUT_NUCLEUS, &mut events).await;
+    reporter.end(step, outcome);
+
+    let mut step = reporter.begin("Start it again; every call is in its audit trail, once");
+    let listen = run
+        .listen
+        .trim_start_matches("http://")
+        .parse()
+        .map_err(failed)?;
+    *mesh = MeshProcess::start(folder, &listen)?;
+    facts.mesh = Some(mesh.listening().await?);
+    let outcome = eventually(async || in_trail(context, &events)).await;
+    reporter.command(&mut step, "$ kgents sidecars list".to_owned());
+    reporter.print(&kgents(folder, &["sidecars", "list"]).await?);
+    reporter.end(step, outcome);
+    drop(cells);
+    mesh.stop().await
+}
+
+impl Cell {
+    async fn start(
+        (agent, name, question): (Arc<dyn Agent>, &'static str, &'static str),
+        server: &str,
+        folder: &Folder,
+        (reporter, step): (&Reporter, &mut Step),
+    ) -> Result<Self, Failure> {
+        let agent = open(agent).await.map_err(failed)?;
+        let upstream = agent.card_url().replace("/.well-known/agent-card.json", "");
+        let arguments = [
+            "sidecar",
+            "--agent",
+            name,
+            "--upstream",
+            &upstream,
+            "--server",
+            server,
+        ];
+        reporter.command(
+            step,
+            format!(
+                "$ kgents {} --join $(kgents identity join {name})",
+                arguments.join(" ")
+            ),
+        );
+        let log =
+            std::fs::File::create(folder.path().join(format!("{name}.log"))).map_err(failed)?;
+        let mut sidecar = Command::new(std::env::current_exe().map_err(failed)?);
+        sidecar.args(arguments).args([
+            "--listen",
+            "127.0.0.1:0",
+            "--inbound",
+            "127.0.0.1:0",
+            "--output",
+            "json",
+        ]);
+        sidecar.arg("--data").arg(folder.path().join(name));
+        sidecar.env(
+            "KGENTS_JOIN",
+            kgents(folder, &["identity", "join", name]).await?,
+        );
+        let mut sidecar = sidecar
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(log)
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(failed)?;
+        let mut line = String::new();
+        if let Some(stdout) = sidecar.stdout.take() {
+            let mut stdout = BufReader::new(stdout);
+            let _ = tokio::time::timeout(PATIENCE, stdout.read_line(&mut line)).await;
+        }
+        let listening: Value = serde_json::from_str(&line).unwrap_or_default();
+        let text = |key| {
+            listening
+                .get(key)
+                .and_then(Value::as_str)
+                .ok_or_else(|| failed(format!("the sidecar did not start: {line}")))
+        };
+        reporter.print(&format!(
+            "{} takes calls at {}",
+            text("svid")?,
+            text("inbound")?
+        ));
+        Ok(Self {
+            name,
+            question,
+            client: Client::new(text("listen")?)?,
+            _sidecar: sidecar,
+            _agent: agent,
+        })
+    }
+
+    /// Asks the other agent as this one; returns the event and the answer.
+    async fn call(&self, other: &Self) -> Result<(String, String), String> {
+        let id = MessageId::new(clock::now_ms(), std::process::id(), 0);
+        let message = Message {
+            text: other.question,
+            data: None,
+            id,
+            stream: false,
+        };
+        let answer = self
+            .client
+            .send(Some(other.name), &message)
+            .await
+            .map_err(|error| chain(&error))?;
+        Ok((
+            answer.head.event.unwrap_or_default(),
+            said(&answer.result).text,
+        ))
+    }
+}
+
+/// Makes `count` calls, in both directions.
+async fn exchange(
+    reporter: &Reporter,
+    both: &[(&Cell, &Cell)],
+    count: usize,
+    events: &mut Vec<String>,
+) -> Outcome {
+    for (number, (from, to)) in both.iter().cycle().take(count).enumerate() {
+        let (event, answer) = from.call(to).await?;
+        events.push(event);
+        if number < both.len() {
+            reporter.print(&format!(
+                "{} asks {}: {}\n  {}",
+                from.name,
+                to.name,
+                to.question,
+                kgents_cli_base::output::one_line(&answer)
+            ));
+        }
+    }
+    reporter.print(&format!("{count} of {count} calls answered"));
+    Ok(())
+}
+
+fn in_trail(context: &Context, events: &[String]) -> Outcome {
+    let mut latest = audit::Latest::new(usize::MAX);
+    latest
+        .read(&audit::dir(&context.data_dir))
+        .map_err(|error| chain(&error))?;
+    let (entries, events) = (
+        latest.take(),
+        events.iter().map(String::as_str).collect::<BTreeSet<_>>(),
+    );
+    let found = entries
+        .iter()
+        .filter(|entry| events.contains(entry.event()))
+        .count();
+    ensure(found == events.len(), || {
+        format!("the trail has {found} events for {} calls", events.len())
+    })
+}
